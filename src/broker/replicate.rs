@@ -166,8 +166,9 @@ async fn stream(
             answer = answers.next::<FetchResponse>() => match answer {
                 Ok(Some((response, mut batches))) => {
                     if let Some(handle) = joined.get(&response.key) {
+                        let producers = (response.producers as usize).min(batches.len());
                         if is_kept_out(&space, handle) {
-                            batches.clear();
+                            batches.truncate(producers);
                         }
                         space.spend(batches.len());
                         // What waits for the disk waits here, and at the leader, not in memory.
@@ -176,7 +177,6 @@ async fn stream(
                             0 => None,
                             units => copying.clone().acquire_many_owned(units).await.ok(),
                         };
-                        let producers = (response.producers as usize).min(batches.len());
                         let batches = ReplicaBatches {
                             producers: batches.split_to(producers),
                             batches,
@@ -302,6 +302,13 @@ async fn tell(
                 from.read_replica(fetch.fetch_offset, ANSWER_BYTES, begins)
                     .await
             }
+            FetchAnswer::OutOfRange { log_start } => {
+                let producers = from.producers_at(log_start).await;
+                producers.map(|producers| ReplicaBatches {
+                    producers,
+                    ..ReplicaBatches::default()
+                })
+            }
             _ => Ok(ReplicaBatches::default()),
         };
         let (answer, batches) = match batches {
@@ -316,13 +323,9 @@ async fn tell(
         };
         // Read while another took the lead, the batches may be another reign's.
         let role = from.role();
-        let answer = match role.leads && role.epoch == fetch.leader_epoch {
-            true => answer,
-            false => FetchAnswer::NotLeader,
-        };
-        let batches = match answer {
-            FetchAnswer::Ok { .. } => batches,
-            _ => ReplicaBatches::default(),
+        let (answer, batches) = match role.leads && role.epoch == fetch.leader_epoch {
+            true => (answer, batches),
+            false => (FetchAnswer::NotLeader, ReplicaBatches::default()),
         };
         let response = FetchResponse {
             key: PartitionKey::of(&from),

@@ -159,7 +159,10 @@ impl Follow {
                 })
             }
             (Step::Truncate { to }, _) => Next::Run(Job::Truncate { to }),
-            (Step::Restart { start }, _) => Next::Run(Job::Restart { start }),
+            (Step::Restart { start }, _) => Next::Run(Job::Restart {
+                start,
+                producers: batches.producers,
+            }),
             (Step::Stop(refused), _) => Next::Stop(refused),
             (Step::Wait, FetchAnswer::Unreadable) => {
                 self.retry();

@@ -436,6 +436,16 @@ impl PartitionHandle {
         read.await.unwrap_or(Err(ReadError::Closed))
     }
 
+    /// What is remembered of producers at `offset`, for a follower that begins anew there.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn producers_at(&self, offset: Offset) -> Result<Bytes, ReadError> {
+        let reader = self.shared.reader.clone();
+        let read = tokio::task::spawn_blocking(move || reader.producers_at(offset));
+        read.await.unwrap_or(Err(ReadError::Closed))
+    }
+
     /// The first record at or after `time`, and its time.
     ///
     /// # Errors

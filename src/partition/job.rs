@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::handle::{AppendRequest, Appended, Message, Reply};
@@ -68,8 +68,8 @@ pub(super) enum Job {
     },
     /// Everything from here on goes (PROTOCOL T2).
     Truncate { to: Offset },
-    /// Everything goes, and the log begins here.
-    Restart { start: Offset },
+    /// Everything goes, and the log begins here with what the leader remembers of producers.
+    Restart { start: Offset, producers: Bytes },
     /// What was copied or inherited becomes durable.
     Sync,
     /// Trimming, retention, recompression, settings.
@@ -164,9 +164,11 @@ impl Job {
                 restarted: false,
                 result: log.truncate(to).map(drop).map_err(|error| chain(&error)),
             },
-            Self::Restart { start } => Outcome::Cut {
+            Self::Restart { start, producers } => Outcome::Cut {
                 restarted: true,
-                result: log.reset_to(start).map_err(|error| chain(&error)),
+                result: log
+                    .reset_to(start, &producers)
+                    .map_err(|error| chain(&error)),
             },
             Self::Sync => Outcome::Synced(match sync(&mut log, &around.stats) {
                 Ok(_) => Ok(()),

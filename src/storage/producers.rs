@@ -7,8 +7,12 @@
 //!
 //! A file that is lost or damaged costs a longer look into the log. Only retention could lose what
 //! a file tells, so the file of the first segment that stays is made durable before.
+//!
+//! A log that begins in the middle *inherits* the state as of its beginning. That has a file of its own,
+//! since such a log may be in sync, and lead, before it has any segment.
 
 use std::io::IoSlice;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -32,6 +36,9 @@ const FILE_HEADER: usize = 40;
 /// Longer than any state can be.
 const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
+/// The file with what a log has inherited.
+const INHERITED: &str = "inherited.producers";
+
 /// What a log knows of the marks in it.
 pub(super) struct Marks {
     /// Batches of the log had marks, deleted ones included, or nobody can tell.
@@ -40,8 +47,6 @@ pub(super) struct Marks {
     state: Option<Producers>,
     /// Segments that have begun and whose file is not written yet.
     due: Vec<Offset>,
-    /// Where a log begins whose file alone tells what was before.
-    inherited: Option<Offset>,
     /// What the logs of the node know together.
     pub(super) known: Option<Arc<KnownKeys>>,
 }
@@ -53,7 +58,6 @@ impl Marks {
             any: false,
             state: Some(Producers::at(start)),
             due: Vec::new(),
-            inherited: None,
             known: None,
         }
     }
@@ -143,23 +147,24 @@ impl PartitionLog {
         }
     }
 
-    /// Takes over from a leader what cannot be read from a log that begins here.
+    /// Takes over what cannot be read from a log that begins here, unless it has done so already.
     pub(super) fn inherit_marks(&mut self, file: &[u8]) {
         if file.is_empty() || !self.shared.segments.load().is_empty() {
             return;
         }
-        match parse(self.place(), self.log_end(), file) {
-            Some((_, state)) => {
-                self.note_known(&state);
-                self.marks.begin_anew(self.log_end());
-                (self.marks.any, self.marks.state) = (true, Some(state));
-                self.marks.inherited = Some(self.log_end());
-            }
-            None => {
-                let dir = self.place().dir.display();
-                tracing::warn!(%dir, "what the leader tells of producers is damaged");
-            }
+        let (place, start) = (self.place(), self.log_end());
+        let Some((_, state)) = parse(place, start, file) else {
+            tracing::warn!(dir = %place.dir.display(), "what the leader tells of producers is damaged");
+            return;
+        };
+        if place.read_inherited(start).as_ref() != Some(&state)
+            && let Err(error) = place.store_inherited(file)
+        {
+            tracing::warn!(%error, "what is known of producers cannot be written down");
         }
+        self.note_known(&state);
+        self.marks.begin_anew(start);
+        (self.marks.any, self.marks.state) = (true, Some(state));
     }
 
     /// Batches with these headers were appended; `marks` are those of some of them.
@@ -209,13 +214,7 @@ impl PartitionLog {
         let Some(header) = segment.and_then(|segment| segment.header.as_ref()) else {
             return;
         };
-        let place = self.place();
-        let stored = store(place, base, header.prev_crc, state);
-        let stored = stored.and_then(|()| match self.marks.inherited == Some(base) {
-            true => place.sync_producers(base),
-            false => Ok(()),
-        });
-        if let Err(error) = stored {
+        if let Err(error) = store(self.place(), base, header.prev_crc, state) {
             tracing::warn!(%error, "what is known of producers cannot be written down");
         }
     }
@@ -234,39 +233,44 @@ impl LogReader {
             if offset < start {
                 return Err(ReadError::Trimmed { start });
             }
-            let state = self.shared.fold_producers(offset)?;
+            let file = self.shared.producers_file(offset)?;
             let now = self.replica_start();
             if now != start {
                 // Files went while they were looked for.
                 return Err(ReadError::Trimmed { start: now });
             }
-            Ok(match state.is_empty() {
-                true => Bytes::new(),
-                false => to_file(&self.shared.place, offset, 0, &state),
-            })
+            Ok(file)
         })
     }
 }
 
 impl Shared {
+    /// What a log inherits that begins at `start`. Empty when there is nothing.
+    pub(super) fn producers_file(&self, start: Offset) -> Result<Bytes, StorageError> {
+        let state = self.fold_producers(start)?;
+        Ok(match state.is_empty() {
+            true => Bytes::new(),
+            false => to_file(&self.place, start, 0, &state),
+        })
+    }
+
     /// The fold of the log up to `to`, where a batch begins or the log ends.
     pub(super) fn fold_producers(&self, to: Offset) -> Result<Producers, StorageError> {
         let segments = self.segments.load_full();
         let upto = segments.partition_point(|segment| segment.base <= to);
         let segments = segments.get(..upto).unwrap_or_default();
         let start = segments.first().map_or(to, |first| first.base);
-        let mut from = 0;
-        let mut state = Producers::at(start);
-        for (at, segment) in segments.iter().enumerate().rev() {
+        let known = segments.iter().enumerate().rev().find_map(|(at, segment)| {
             let known = match &segment.header {
-                Some(header) if !header.marked => Some(Producers::at(segment.base)),
-                _ => self.place.read_producers(segment),
+                Some(header) if !header.marked => Producers::at(segment.base),
+                _ => self.place.read_producers(segment)?,
             };
-            if let Some(known) = known {
-                (from, state) = (at, known);
-                break;
-            }
-        }
+            Some((at, known))
+        });
+        let (from, mut state) = known.unwrap_or_else(|| {
+            let inherited = self.place.read_inherited(start);
+            (0, inherited.unwrap_or_else(|| Producers::at(start)))
+        });
         for segment in segments.get(from..).unwrap_or_default() {
             self.fold_segment(segment, to, &mut state)?;
         }
@@ -316,8 +320,7 @@ pub(super) fn mark_at(
     Ok(Mark::with(header, Extension::default()))
 }
 
-/// Writes the state as of the beginning of the segment at `base`. Not synced: unless it was inherited, it can
-/// be read from the log again.
+/// Writes the state as of the beginning of the segment at `base`. Not synced: it can be read from the log again.
 fn store(
     place: &Place,
     base: Offset,
@@ -369,16 +372,41 @@ impl Place {
 
     /// What the file beside a segment tells, if it is of the one that continues `prev_crc`.
     pub(super) fn producers_beside(&self, segment: &Segment, prev_crc: u32) -> Option<Producers> {
-        let file = self
-            .disk
-            .open(&segment.producers_path(), OpenMode::Read)
-            .ok()?;
+        let (told, state) = self.read_state(&segment.producers_path(), segment.base)?;
+        (told == prev_crc).then_some(state)
+    }
+
+    /// What the log has inherited, if that was for a beginning at `start`.
+    pub(super) fn read_inherited(&self, start: Offset) -> Option<Producers> {
+        let (_, state) = self.read_state(&self.dir.join(INHERITED), start)?;
+        Some(state)
+    }
+
+    /// Durably, and in the place of the one before as a whole.
+    pub(super) fn store_inherited(&self, bytes: &[u8]) -> Result<(), StorageError> {
+        let path = self.dir.join(INHERITED);
+        let new = path.with_extension("tmp");
+        self.remove_quietly(&new);
+        let file = self.disk.open(&new, OpenMode::Create);
+        let file = file.attempt("create", &new)?;
+        file.write_all_at(&mut [IoSlice::new(bytes)], 0)
+            .attempt("write", &new)?;
+        file.sync_all().attempt("fsync", &new)?;
+        self.disk.rename(&new, &path).attempt("rename", &new)?;
+        self.sync_dir()
+    }
+
+    pub(super) fn remove_inherited(&self) {
+        self.remove_quietly(&self.dir.join(INHERITED));
+    }
+
+    fn read_state(&self, path: &Path, base: Offset) -> Option<(u32, Producers)> {
+        let file = self.disk.open(path, OpenMode::Read).ok()?;
         let len = file.len().ok().filter(|len| *len <= FILE_BYTES_MAX)?;
         let mut bytes = vec![0; usize::try_from(len).ok()?];
         let have = read_full(file.as_ref(), &mut bytes, 0).ok()?;
         bytes.truncate(have);
-        let (told, state) = parse(self, segment.base, &bytes)?;
-        (told == prev_crc).then_some(state)
+        parse(self, base, &bytes)
     }
 
     fn sync_producers(&self, base: Offset) -> Result<(), StorageError> {

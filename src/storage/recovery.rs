@@ -157,9 +157,10 @@ pub(super) fn open(
     };
     let marked = last.marked
         || checkpoint.as_ref().is_some_and(|c| c.marked)
-        || segments
-            .last()
-            .is_some_and(|last| last.header.as_ref().is_none_or(|header| header.marked));
+        || match segments.last() {
+            Some(last) => last.header.as_ref().is_none_or(|header| header.marked),
+            None => !fresh && place.read_inherited(log_end).is_some(),
+        };
     let shared = Shared::new(place, log_start, high_watermark, log_end, segments);
     if marked {
         shared.find_parts(noted.max(log_start))?;

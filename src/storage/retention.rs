@@ -226,6 +226,7 @@ impl PartitionLog {
             .store_segments(Arc::new(segments[gone..].to_vec()));
         self.forget_epochs_before(segments[gone].base);
         let place = &self.shared.place;
+        place.remove_inherited();
         for segment in &segments[..gone] {
             remove_if_there(place.disk.as_ref(), &segment.path)?;
             place.remove_quietly(&segment.index_path());

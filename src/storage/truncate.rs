@@ -48,10 +48,11 @@ impl PartitionLog {
         let segments = self.shared.segments.load_full();
         let cut = match self.find_cut(&segments, to)? {
             Some(cut) if self.log_start() < cut.tail.offset => cut,
-            Some(cut) => return self.reset_to(cut.tail.offset).map(|()| cut.tail.offset),
-            None => {
-                let end = segments.first().map_or(to, |first| first.base.min(to));
-                return self.reset_to(end).map(|()| end);
+            cut => {
+                let first = segments.first().map_or(to, |first| first.base.min(to));
+                let end = cut.map_or(first, |cut| cut.tail.offset);
+                let producers = self.shared.producers_file(end)?;
+                return self.reset_to(end, &producers).map(|()| end);
             }
         };
         let end = cut.tail.offset;
@@ -75,14 +76,23 @@ impl PartitionLog {
 
     /// Deletes everything: the log begins anew at `start`, before, within or behind what it held,
     /// and the batch that comes next is chained to nothing. For a follower whose log has nothing
-    /// in common with its leader's. Durable when this returns.
+    /// in common with its leader's. `producers` is what is remembered of them at `start`
+    /// ([`LogReader::producers_at`](super::LogReader::producers_at)). Durable when this returns.
     ///
     /// # Errors
     /// When the disk fails. The log is then either as it was, or poisoned: opened anew it is empty.
-    pub fn reset_to(&mut self, start: Offset) -> Result<(), StorageError> {
+    pub fn reset_to(&mut self, start: Offset, producers: &[u8]) -> Result<(), StorageError> {
         self.check_poison()?;
         let place = &self.shared.place;
         super::create_dirs(place.disk.as_ref(), &place.dir).attempt("create", &place.dir)?;
+        // First: a log that is found to begin there counts as a whole copy (P2). On a full disk it is written
+        // when the segments have made room.
+        if !producers.is_empty()
+            && let Err(error) = place.store_inherited(producers)
+            && !error.is_full()
+        {
+            return Err(error);
+        }
         let tail = Expect {
             prev_crc: (start == Offset::ZERO).then_some(0),
             ..Expect::after_gap(place.topic_id, place.partition, start)
@@ -101,8 +111,12 @@ impl PartitionLog {
         for segment in segments.iter() {
             self.place().files.forget(segment.id);
         }
+        if producers.is_empty() {
+            self.place().remove_inherited();
+        }
         self.or_poison(|log| {
             remove_segments(log.place())?;
+            log.inherit_marks(producers);
             log.note_emptied()
         })
     }

@@ -21,6 +21,7 @@ mod faces;
 mod idempotence;
 mod local_cluster;
 mod long_bodies;
+mod moves;
 mod nodes;
 mod operations;
 mod queues;

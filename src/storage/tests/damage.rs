@@ -337,7 +337,7 @@ fn what_a_torn_batch_holds_is_not_taken_for_batches() {
     // Whoever may write knows the topic's id and can make a batch that says anything.
     let elsewhere = SimDisk::default();
     let (mut log, _) = open(&elsewhere, options());
-    log.reset_to(Offset(1_000)).unwrap();
+    log.reset_to(Offset(1_000), &[]).unwrap();
     log.append(
         vec![batch(&["forged"])],
         LeaderEpoch(u32::MAX),

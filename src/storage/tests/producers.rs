@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::replica::follow;
+use super::replica::{follow, replicated};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
 use crate::producer::Producers;
@@ -336,7 +336,7 @@ fn a_replica_that_begins_in_the_middle_knows_what_its_leader_knew_there() {
         let start = leader.reader().replica_start();
         assert!(Offset::ZERO < start);
         let (mut log, _) = open(&disks[1], options.clone());
-        log.reset_to(start).unwrap();
+        log.reset_to(start, &[]).unwrap();
         let mut read = leader.reader().read_replica(start, piece).unwrap();
         read.producers = leader.reader().producers_at(start).unwrap();
         log.append_replicated(read, Timestamp(0)).unwrap();
@@ -350,6 +350,49 @@ fn a_replica_that_begins_in_the_middle_knows_what_its_leader_knew_there() {
         log.close().unwrap();
         check(&mut open(&disks[1], options.clone()).0, &history);
     }
+}
+
+/// What a leader whose records are all deleted tells a new copy: where to begin, and who has produced.
+fn emptied() -> (Offset, Bytes, History) {
+    let (mut leader, history) = grown(&SimDisk::default(), replicated(2_000), 20);
+    let start = leader.trim(leader.log_end()).unwrap();
+    (start, leader.reader().producers_at(start).unwrap(), history)
+}
+
+#[test]
+fn a_copy_of_an_emptied_log_knows_its_producers_whenever_the_power_goes() {
+    let (start, producers, history) = emptied();
+    for halt in 0.. {
+        let disk = SimDisk::default();
+        let (mut log, _) = open(&disk, replicated(2_000));
+        disk.set_faults(Faults {
+            halt_after: Some(halt),
+            ..Faults::default()
+        });
+        let done = log.reset_to(start, &producers).is_ok();
+        for crash in [Crash::DropAll, Crash::KeepAll, Crash::RandomSubset(halt)] {
+            let (mut left, _) = open(&disk.crash(crash), replicated(2_000));
+            assert!(!done || left.log_end() == start);
+            check(&mut left, &history);
+        }
+        if done {
+            check(&mut log, &history);
+            return assert_eq!(log.reader().producers_at(start).unwrap(), producers);
+        }
+    }
+}
+
+#[test]
+fn a_log_that_is_cut_to_its_beginning_knows_who_produced_before_it() {
+    let disk = SimDisk::default();
+    let (mut log, mut history) = grown(&disk, replicated(2_000), 20);
+    let start = log.trim(log.log_end()).unwrap();
+    let more = (0..9).map(|n| some_batch(&mut Rng(n.into()), 100 + n, 900));
+    append(&mut log, &mut history, more.collect(), 900);
+    assert_eq!(log.truncate(start).unwrap(), start);
+    check(&mut log, &history);
+    let cut_off = disk.crash(Crash::DropAll);
+    check(&mut open(&cut_off, replicated(2_000)).0, &history);
 }
 
 /// Appends, rolls, deletes and restarts, until the disk stops.

@@ -51,7 +51,7 @@ pub(super) fn follow(leader: &mut PartitionLog, log: &mut PartitionLog, piece: u
             let common = leader.end_offset_for_epoch(last).unwrap();
             let Some((epoch, end)) = common.filter(|_| from.replica_start() <= log.log_end())
             else {
-                log.reset_to(from.replica_start()).unwrap();
+                log.reset_to(from.replica_start(), &[]).unwrap();
                 continue;
             };
             if epoch < last || end < log.log_end() {
@@ -61,7 +61,7 @@ pub(super) fn follow(leader: &mut PartitionLog, log: &mut PartitionLog, piece: u
                 continue;
             }
         } else if log.log_end() < from.replica_start() || from.log_end() < log.log_end() {
-            log.reset_to(from.replica_start()).unwrap();
+            log.reset_to(from.replica_start(), &[]).unwrap();
         }
         let read = from.read_replica(log.log_end(), piece).unwrap();
         if read.batches.is_empty() {
@@ -71,7 +71,7 @@ pub(super) fn follow(leader: &mut PartitionLog, log: &mut PartitionLog, piece: u
             // An empty log may begin in the middle of a batch.
             Err(ReplicateError::NotNext { found, .. }) if log.log_start() == log.log_end() => {
                 assert!(found < log.log_end());
-                log.reset_to(from.replica_start()).unwrap();
+                log.reset_to(from.replica_start(), &[]).unwrap();
             }
             appended => drop(appended.unwrap()),
         }
@@ -381,7 +381,7 @@ fn a_copy_begins_with_the_oldest_batch_that_is_stored_and_not_within_it() {
     let known = leader.end_offset_for_epoch(LeaderEpoch(7)).unwrap();
     assert_eq!(known, Some((EPOCH, Offset(40))));
     follow(&mut leader, &mut log, 500);
-    log.reset_to(Offset(7)).unwrap();
+    log.reset_to(Offset(7), &[]).unwrap();
     assert_eq!((log.last_epoch(), log.epochs().unwrap()), (None, &[][..]));
     let (mut log, recovery) = open(&disk, replicated(1_000));
     drop(recovery);
@@ -451,7 +451,7 @@ fn a_disk_that_fails_in_a_truncation_or_a_reset_leaves_a_log_that_opens() {
                 ..Faults::default()
             });
             let done = if reset {
-                log.reset_to(Offset(40)).map(|()| Offset(40))
+                log.reset_to(Offset(40), &[]).map(|()| Offset(40))
             } else {
                 log.truncate(Offset(4))
             };

@@ -127,7 +127,7 @@ fn run(disk: &SimDisk, leaders: &[PartitionLog; 2], steps: &[Step]) -> Expected 
             Reset(leader) => {
                 let start = leaders[leader].reader().replica_start();
                 expected.emptied = Some(start);
-                let done = log.reset_to(start).is_ok();
+                let done = log.reset_to(start, &[]).is_ok();
                 if done {
                     (expected.batches, expected.least) = (Vec::new(), 0);
                 }

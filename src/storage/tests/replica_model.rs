@@ -144,7 +144,7 @@ proptest! {
                 }
                 Op::Reset(to) => {
                     let to = to % (*end + 9);
-                    log.reset_to(Offset(to)).unwrap();
+                    log.reset_to(Offset(to), &[]).unwrap();
                     (*batches, *start, *end) = (Vec::new(), to, to);
                 }
                 Op::Trim(to) => {
