@@ -18,9 +18,10 @@ use tokio::time::Instant;
 use super::Broker;
 use super::lifecycle::Inner;
 use super::peer::wire::{Lacking, PartitionKey};
+use crate::metadata::NodeStatus;
 use crate::partition::{self, PartitionHandle, Proposal};
 use crate::record::Header;
-use crate::storage::{Damage, ReadError, Survey};
+use crate::storage::{Damage, Gap, ReadError, Survey};
 use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
 
 /// Records of this node's copy of a partition that are, or were, damaged.
@@ -105,6 +106,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long until the other copies are asked again; doubled each time.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
+/// The same at most, while somebody waits for records of which it is not known whether they are lost.
+const RETRY_WANTED: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Records of this node's copies that are, or were, damaged.
@@ -122,6 +125,19 @@ impl Broker {
         };
         let _ = self.inner.discoveries.send(found).await;
         seen_to.await.ok()
+    }
+
+    /// What a follower that has come to `at` goes on without. Only what no copy has: it will count as a whole
+    /// one, and others may be given up for it. And only what is committed, or it would be acknowledged so.
+    pub(super) async fn gap_at(&self, partition: &PartitionHandle, at: Offset) -> Option<Gap> {
+        let damaged = self.damaged();
+        let range = open_range(&damaged, partition.name(), at)?;
+        let end = range.offsets.end;
+        if range.state != DamageState::Lost || partition.reader().high_watermark() < end {
+            return None;
+        }
+        let epoch = partition.epoch_before(end).await?;
+        Some(Gap { end, epoch })
     }
 
     /// A read of `at` has failed. If that is for damage, it is seen to.
@@ -278,6 +294,11 @@ impl Ledger {
                 if known.is_none() {
                     (self.again, self.pause) = (Instant::now() + RETRY, RETRY);
                     self.mend(broker, &partition, at).await;
+                }
+                let state =
+                    open_range(&self.shown.borrow(), partition.name(), at).map(|of| of.state);
+                if state == Some(DamageState::Damaged) {
+                    self.again = self.again.min(Instant::now() + RETRY_WANTED);
                 }
                 if let Some(reply) = reply {
                     let now = behind(&self.shown.borrow());
@@ -471,14 +492,20 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| partition::chain(&error))
 }
 
-/// The nodes with other copies: the leader, those in sync, the others.
+/// The nodes with other copies: the leader, those in sync, the others. Not those that are dead and being
+/// replaced: they go when their successors have everything, who would wait for their word.
 fn others(inner: &Inner, key: PartitionKey) -> Vec<NodeId> {
     let view = inner.store.view().borrow().clone();
     let Some(record) = view.partition(key.topic, key.partition) else {
         return Vec::new();
     };
     let nodes = record.replicas.iter().map(|replica| replica.node);
-    let mut others: Vec<NodeId> = nodes.filter(|node| *node != inner.node).collect();
+    let is_given_up = |node: NodeId| {
+        let entry = view.node(node);
+        entry.is_some_and(|entry| entry.successor.is_some() && entry.status == NodeStatus::Fenced)
+    };
+    let others = nodes.filter(|node| *node != inner.node && !is_given_up(*node));
+    let mut others: Vec<NodeId> = others.collect();
     others.sort_by_key(|node| (record.leader != Some(*node), !record.isr.contains(node)));
     others
 }

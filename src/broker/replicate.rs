@@ -21,8 +21,8 @@ use super::peer::wire::{FetchRequest, FetchResponse, PartitionKey, REPLICATE};
 use super::status::Space;
 use crate::cluster::{Body, Lane};
 use crate::partition::{PartitionHandle, Ready, Request, Upstream};
-use crate::replication::FetchAnswer;
-use crate::storage::ReplicaBatches;
+use crate::replication::{Fetch, FetchAnswer};
+use crate::storage::{ReadError, ReplicaBatches};
 use crate::types::NodeId;
 
 /// Bytes of records in one answer.
@@ -181,6 +181,7 @@ async fn stream(
                             producers: batches.split_to(producers),
                             batches,
                             begins_chain: response.begins_chain,
+                            gap: response.gap,
                         };
                         handle.copied(response.fetch, response.answer, batches, room);
                     }
@@ -262,6 +263,7 @@ async fn hear(
             answer,
             begins_chain: false,
             producers: 0,
+            gap: None,
         };
         if let (true, Ok(message)) = (wants, frame(&response, &[]))
             && outgoing.send(message).await.is_err()
@@ -295,32 +297,10 @@ async fn tell(
         else {
             return;
         };
-        let batches = match answer {
-            FetchAnswer::Ok { .. } => {
-                // A log that begins in the middle cannot tell what came before.
-                let begins = fetch.last_epoch.is_none();
-                from.read_replica(fetch.fetch_offset, ANSWER_BYTES, begins)
-                    .await
-            }
-            FetchAnswer::OutOfRange { log_start } => {
-                let producers = from.producers_at(log_start).await;
-                producers.map(|producers| ReplicaBatches {
-                    producers,
-                    ..ReplicaBatches::default()
-                })
-            }
-            _ => Ok(ReplicaBatches::default()),
+        let Some(inner) = broker.upgrade() else {
+            return;
         };
-        let (answer, batches) = match batches {
-            Ok(batches) => (answer, batches),
-            Err(error) => {
-                tracing::warn!(partition = %from.name(), %error, "a follower cannot be served");
-                if let Some(inner) = broker.upgrade() {
-                    Broker { inner }.read_failed(&from, fetch.fetch_offset, &error);
-                }
-                (FetchAnswer::Unreadable, ReplicaBatches::default())
-            }
-        };
+        let (answer, batches) = Broker { inner }.read_for(&from, &fetch, answer).await;
         // Read while another took the lead, the batches may be another reign's.
         let role = from.role();
         let (answer, batches) = match role.leads && role.epoch == fetch.leader_epoch {
@@ -333,6 +313,7 @@ async fn tell(
             answer,
             begins_chain: batches.begins_chain,
             producers: batches.producers.len() as u32,
+            gap: batches.gap,
         };
         let has_records = !batches.batches.is_empty();
         let message = match batches.producers.is_empty() {
@@ -352,6 +333,47 @@ async fn tell(
             true if has_records => inner.live.note(),
             false => turns.answered(inner.live.is_recent()),
             _ => {}
+        }
+    }
+}
+
+impl Broker {
+    /// What goes to a follower with its answer; another answer if that cannot be read.
+    async fn read_for(
+        &self,
+        from: &PartitionHandle,
+        fetch: &Fetch,
+        answer: FetchAnswer,
+    ) -> (FetchAnswer, ReplicaBatches) {
+        let (at, nothing) = (fetch.fetch_offset, ReplicaBatches::default);
+        let read = match answer {
+            FetchAnswer::Ok { .. } => {
+                // A log that begins in the middle cannot tell what came before.
+                let begins = fetch.last_epoch.is_none();
+                match from.read_replica(at, ANSWER_BYTES, begins).await {
+                    Err(error @ ReadError::Corrupt { .. }) => match self.gap_at(from, at).await {
+                        None => Err(error),
+                        gap => Ok(ReplicaBatches { gap, ..nothing() }),
+                    },
+                    read => read,
+                }
+            }
+            FetchAnswer::OutOfRange { log_start } => {
+                let producers = from.producers_at(log_start).await;
+                producers.map(|producers| ReplicaBatches {
+                    producers,
+                    ..nothing()
+                })
+            }
+            _ => Ok(nothing()),
+        };
+        match read {
+            Ok(batches) => (answer, batches),
+            Err(error) => {
+                tracing::warn!(partition = %from.name(), %error, "a follower cannot be served");
+                self.read_failed(from, at, &error);
+                (FetchAnswer::Unreadable, nothing())
+            }
         }
     }
 }

@@ -149,7 +149,8 @@ impl Follow {
             });
         let next = match (step, answer) {
             (Step::Append, FetchAnswer::Ok { log_start, .. }) => {
-                if batches.batches.is_empty() && log_start <= reader.log_start() {
+                let is_empty = batches.batches.is_empty() && batches.gap.is_none();
+                if is_empty && log_start <= reader.log_start() {
                     return Next::Nothing;
                 }
                 Next::Run(Job::Copy {

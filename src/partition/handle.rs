@@ -173,7 +173,7 @@ pub(super) enum Message {
         answer: AlterAnswer,
     },
     Replicas(oneshot::Sender<Vec<ReplicaProgress>>),
-    LastEpoch(oneshot::Sender<Option<LeaderEpoch>>),
+    EpochBefore(Offset, oneshot::Sender<Option<LeaderEpoch>>),
     /// Readers see more, though nothing was committed.
     Shown,
     SetOptions(LogOptions),
@@ -301,8 +301,13 @@ impl PartitionHandle {
 
     /// The epoch of the last record that the log has had, also if that is deleted.
     pub async fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epoch_before(Offset(u64::MAX)).await
+    }
+
+    /// The epoch of the record before `offset`, also if that cannot be read.
+    pub async fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
         let (reply, answer) = oneshot::channel();
-        self.tell(Message::LastEpoch(reply));
+        self.tell(Message::EpochBefore(offset, reply));
         answer.await.ok()?
     }
 

@@ -200,7 +200,12 @@ fn copy(
     around: &mut Surroundings,
     epochs: &mut Vec<(LeaderEpoch, Offset)>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    if !batches.batches.is_empty() {
+    if let Some(gap) = batches.gap {
+        let start = log.log_end();
+        let passed = log.pass_gap(gap);
+        epochs.extend((start < log.log_end()).then_some((gap.epoch, start)));
+        passed?;
+    } else if !batches.batches.is_empty() {
         let bytes = batches.batches.len() as u64;
         for header in log.append_replicated(batches, around.now)? {
             if epochs

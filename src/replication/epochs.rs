@@ -45,6 +45,14 @@ impl EpochCache {
         self.starts.last().map(|(epoch, _)| *epoch)
     }
 
+    /// The epoch of the record before `offset`.
+    pub fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let after = self.starts.partition_point(|(_, start)| *start < offset);
+        // Of records before the first that can be read, nothing else is known.
+        let (epoch, _) = self.starts.get(after.saturating_sub(1))?;
+        Some(*epoch)
+    }
+
     /// The greatest known epoch that is not above `epoch`, and where it ends in a log that ends at
     /// `log_end` (T1). None if all epochs are above, or there are none.
     pub fn end_offset_for_epoch(

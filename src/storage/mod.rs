@@ -42,7 +42,7 @@ pub use reader::{HighWatermark, LogReader, LogStats};
 pub use recompress::{Recompressed, Recompression};
 pub use recovery::Recovery;
 pub use repair::{Damage, Mended, Survey};
-pub use replicate::{Digest, ReplicaBatches};
+pub use replicate::{Digest, Gap, ReplicaBatches};
 pub use retention::{Deleted, destroy};
 pub use segment::SegmentHeader;
 

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::append::Failure;
-use super::error::{AppendError, ReadError, ReplicateError};
-use super::log::{PartitionLog, remove_if_there};
+use super::error::{AppendError, ReadError, ReplicateError, StorageError};
+use super::log::{PartitionLog, Standing, remove_if_there};
 use super::reader::LogReader;
 use super::segment::FIRST;
 use crate::record::{Batch, Header, Mark};
-use crate::types::{Offset, Timestamp};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// Whole batches as they stand in a log, on their way to another.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -24,6 +24,17 @@ pub struct ReplicaBatches {
     /// For a log that begins with these batches: what is remembered of producers there
     /// ([`LogReader::producers_at`]).
     pub producers: Bytes,
+    /// In the place of batches: what comes next is damaged on every copy.
+    pub gap: Option<Gap>,
+}
+
+/// Committed records that no copy can read any more (PROTOCOL D5).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// The offset behind them.
+    pub end: Offset,
+    /// The epoch of the last of them: a log that ends there is compared by it (T1).
+    pub epoch: LeaderEpoch,
 }
 
 /// What a range of a log comes to: equal on all replicas that hold the same bytes.
@@ -93,7 +104,7 @@ impl LogReader {
             Ok(ReplicaBatches {
                 batches: self.read_segment(segment, from, until, max_bytes)?,
                 begins_chain: from == segment.base && (rewritten || after_gap),
-                producers: Bytes::new(),
+                ..ReplicaBatches::default()
             })
         })
     }
@@ -216,6 +227,37 @@ impl PartitionLog {
         self.show_end();
         self.note_marks(&headers, &marks);
         Ok(headers)
+    }
+
+    /// Goes on behind records that are lost. They are missing at the end of a sealed segment, like any that
+    /// a disk has lost: reads of them fail, and they can be mended. Durable when this returns.
+    ///
+    /// # Errors
+    /// When the disk fails. The log then ends where it did, or behind the gap.
+    pub fn pass_gap(&mut self, gap: Gap) -> Result<(), StorageError> {
+        self.check_poison()?;
+        if gap.end <= self.log_end() {
+            return Ok(());
+        }
+        self.touched = true;
+        self.learn_marks();
+        if self.shared.segments.load().is_empty() {
+            // Before the first segment they would count as deleted.
+            self.begin_empty()?;
+        }
+        self.seal_or_poison()?;
+        let before = self.tail.clone();
+        (self.tail.offset, self.tail.prev_crc) = (gap.end, None);
+        self.tail.epoch = before.epoch.max(gap.epoch);
+        if let Err(error) = self.begin_empty() {
+            self.marks.roll_back(before.offset);
+            self.tail = before;
+            return Err(error);
+        }
+        self.epochs = None;
+        self.show_end();
+        // No batch tells the epoch.
+        self.store_checkpoint(None, Standing::Open, true)
     }
 
     fn checked(&self, mut bytes: Bytes, begins_chain: bool) -> Result<Vec<Batch>, ReplicateError> {

@@ -159,15 +159,19 @@ impl PartitionLog {
         }
         self.touched = true;
         self.learn_marks();
-        match self.seal() {
-            Ok(()) => {}
-            Err(Failure::Refused(error)) => return Err(error),
-            Err(Failure::Fatal(error)) => {
-                self.poisoned = true;
-                return Err(error);
-            }
-        }
+        self.seal_or_poison()?;
         self.begin_empty()
+    }
+
+    /// Seals the active segment where no append is to be taken back.
+    pub(super) fn seal_or_poison(&mut self) -> Result<(), StorageError> {
+        self.seal().map_err(|failure| match failure {
+            Failure::Refused(error) => error,
+            Failure::Fatal(error) => {
+                self.poisoned = true;
+                error
+            }
+        })
     }
 
     /// Begins a segment before there is a batch for it, durably.

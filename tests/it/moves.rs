@@ -1,10 +1,13 @@
 //! New copies of partitions that lack records: what was deleted or lost does not come along, all else does.
 
-use pilgrimage::client::{Idempotency, ProduceOptions, Publish};
-use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
+use std::os::unix::fs::FileExt;
+
+use pilgrimage::client::{Client, Idempotency, ProduceOptions, Publish, Read, Start};
+use pilgrimage::storage::{StdDisk, inspect};
+use pilgrimage::types::{Code, Offset, Partition, TopicName, TopicPatch};
 
 use crate::console_cluster::Nodes;
-use crate::support::wait_until;
+use crate::support::{Node, wait_for, wait_until};
 
 /// Moves the only copy of a topic's partition to `node`, and waits until that leads it.
 async fn move_to(cluster: &Nodes, topic: &TopicName, node: &str) {
@@ -17,12 +20,12 @@ async fn move_to(cluster: &Nodes, topic: &TopicName, node: &str) {
     .await;
 }
 
-/// A node, and a topic on it of one partition that is to have so many copies.
-async fn alone(copies: u32) -> (Nodes, TopicName) {
+/// A node, and a topic on it of one partition with one copy.
+async fn alone() -> (Nodes, TopicName) {
     let (cluster, topic) = (Nodes::of(&["one"]).await, "orders".parse().unwrap());
     let patch = TopicPatch {
         partitions: Some(1),
-        replication_factor: Some(copies),
+        replication_factor: Some(1),
         min_insync_replicas: Some(1),
         ..TopicPatch::default()
     };
@@ -33,7 +36,7 @@ async fn alone(copies: u32) -> (Nodes, TopicName) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_known_again_after_its_record_was_deleted_and_its_partition_has_moved() {
-    let (mut cluster, topic) = alone(1).await;
+    let (mut cluster, topic) = alone().await;
     let client = cluster.nodes[0].client();
     let once = ProduceOptions {
         idempotency: Idempotency::Key("order-17".into()),
@@ -49,4 +52,80 @@ async fn a_request_is_known_again_after_its_record_was_deleted_and_its_partition
         let again = client.publish(&topic, &order, &once).await.unwrap();
         assert_eq!(again.position, first.position, "on {node}");
     }
+}
+
+async fn publish_each(client: &Client, topic: &TopicName, values: &str) {
+    for value in values.chars() {
+        let (value, options) = (Publish::new(value.to_string()), ProduceOptions::default());
+        client.publish(topic, &value, &options).await.unwrap();
+    }
+}
+
+/// Damages the records at these offsets on a node's disk.
+async fn damage(node: &Node, topic: &TopicName, offsets: &[u64]) {
+    let id = node.client().topic(topic).await.unwrap().id;
+    let dir = node.storage().join("topics").join(id).join("0");
+    inspect::scan(&StdDisk, &dir, |seen| {
+        if offsets.contains(&seen.batch.header.base_offset.0) {
+            let file = std::fs::File::options().write(true).open(seen.path);
+            let other = [!seen.batch.bytes()[130]];
+            file.unwrap()
+                .write_all_at(&other, seen.position + 130)
+                .unwrap();
+        }
+        true
+    })
+    .unwrap();
+}
+
+/// The values of the first so many records, and a dash for each that is said to be lost.
+async fn left(client: &Client, topic: &TopicName, records: u64) -> String {
+    let mut left = String::new();
+    for offset in 0..records {
+        let read = Read {
+            from: Start::Offset(Offset(offset)),
+            limit: Some(1),
+            ..Read::default()
+        };
+        let value = wait_for("the record, or word that it is lost", || async {
+            match client.read(topic, Some(Partition(0)), &read).await {
+                Ok(page) => Some(page.records.first()?.value.as_ref()?.get().replace('"', "")),
+                Err(error) => (error.code() == Some(Code::RecordCorrupt)).then(|| "-".into()),
+            }
+        });
+        left += &value.await;
+    }
+    left
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_moves_with_what_is_left_when_its_first_last_and_other_records_are_lost() {
+    let (mut cluster, topic) = alone().await;
+    let client = cluster.nodes[0].client();
+    publish_each(&client, &topic, "abcdefg").await;
+    damage(&cluster.nodes[0], &topic, &[0, 3, 6]).await;
+    cluster.add("two", "two").await;
+    move_to(&cluster, &topic, "two").await;
+    publish_each(&client, &topic, "h").await;
+    assert_eq!(left(&client, &topic, 8).await, "-bc-ef-h");
+    move_to(&cluster, &topic, "one").await;
+    assert_eq!(left(&client, &topic, 8).await, "-bc-ef-h");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left() {
+    let mut cluster = Nodes::start().await;
+    cluster.topic("orders", 1).await;
+    let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
+    publish_each(&client, &topic, "abc").await;
+    drop(cluster.nodes.pop());
+    publish_each(&client, &topic, "d").await;
+    for node in &cluster.nodes {
+        damage(node, &topic, &[1]).await;
+    }
+    cluster.add("four", "four").await;
+    cluster.told(&["node", "replace", "three", "four"]);
+    cluster.in_sync("orders", 3).await;
+    cluster.told(&["cluster", "lead", "orders", "0", "four"]);
+    assert_eq!(left(&client, &topic, 4).await, "a-cd");
 }

@@ -17,7 +17,7 @@ use crate::metadata::NodeEntry;
 use crate::partition::{AppendError, Appended, MaintainError, PartitionHandle};
 use crate::record::PartOf;
 use crate::replication::control::Extent;
-use crate::storage::Digest;
+use crate::storage::{Digest, Gap};
 use crate::types::{
     Acks, BrokerId, Incarnation, LeaderEpoch, NodeId, Offset, Partition, Timestamp, TopicId,
 };
@@ -373,6 +373,9 @@ pub(in crate::broker) struct FetchResponse {
     pub(in crate::broker) begins_chain: bool,
     /// Bytes before the batches that tell what is remembered of producers.
     pub(in crate::broker) producers: u32,
+    /// In the place of batches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::broker) gap: Option<Gap>,
 }
 
 /// Which topic's readers want word.

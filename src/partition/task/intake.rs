@@ -98,7 +98,7 @@ impl Task {
                 };
                 let _ = reply.send(progress);
             }
-            Message::LastEpoch(reply) => drop(reply.send(self.epochs.last_epoch())),
+            Message::EpochBefore(at, reply) => drop(reply.send(self.epochs.epoch_before(at))),
             Message::Shown => self.announce(),
             Message::Close { reply } => self.ending = Some(End::Close(reply)),
             Message::Destroy { reply } => self.ending = Some(End::Destroy(reply)),

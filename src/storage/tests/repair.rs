@@ -8,7 +8,7 @@ use super::replica::{follow, open, replicated, stored};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
 use crate::record::Header;
-use crate::storage::{Damage, ReadError, inspect, loss_is_known};
+use crate::storage::{Damage, Gap, ReadError, inspect, loss_is_known};
 
 const DIR: &str = "/log";
 const SEGMENT: u64 = 1_500;
@@ -492,4 +492,42 @@ fn what_does_not_fit_between_its_neighbours_is_not_taken() {
         assert!(!damage.offer(wrong.bytes().clone()));
     }
     assert!(damage.offer(batches[3].bytes().clone()));
+}
+
+#[test]
+fn a_copy_that_went_on_behind_a_gap_lacks_that_alone_and_can_be_mended() {
+    let (mut leader, _) = open(&copies(1)[0], replicated(SEGMENT));
+    leader.publish(leader.log_end());
+    let all = stored(&leader);
+    for header in all.iter().map(|batch| &batch.header) {
+        let lost = header.base_offset..header.end_offset();
+        let gap = Gap {
+            end: lost.end,
+            epoch: header.leader_epoch,
+        };
+        let disk = SimDisk::default();
+        let (mut log, _) = open(&disk, replicated(SEGMENT));
+        while log.log_end() < lost.start {
+            let read = leader.reader().read_replica(log.log_end(), 1).unwrap();
+            log.append_replicated(read, Timestamp(0)).unwrap();
+        }
+        log.pass_gap(gap).unwrap();
+        let (mut log, recovery) = open(&disk.crash(Crash::DropAll), replicated(SEGMENT));
+        assert_eq!(
+            (
+                log.log_start(),
+                log.log_end(),
+                log.last_epoch(),
+                recovery.lossy
+            ),
+            (Offset::ZERO, gap.end, Some(gap.epoch), false)
+        );
+        follow(&mut leader, &mut log, 700);
+        log.publish(log.log_end());
+        let read = log.reader().read(lost.start, 700);
+        assert!(matches!(read, Err(ReadError::Corrupt { offset }) if offset == lost.start));
+        assert_eq!(heal(&mut log, &[]), [lost]);
+        assert_eq!(heal(&mut log, &[leader.reader()]), []);
+        assert_eq!(read_all(&log.reader()), read_all(&leader.reader()));
+    }
 }

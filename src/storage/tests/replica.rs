@@ -140,6 +140,7 @@ fn f3_only_the_very_next_sound_batches_of_this_log_are_appended() {
         let mut bytes = rest.to_vec();
         bytes[at] ^= 1 << (at % 8);
         let damaged = ReplicaBatches {
+            gap: None,
             batches: bytes.into(),
             begins_chain: false,
             producers: Bytes::new(),
@@ -148,6 +149,7 @@ fn f3_only_the_very_next_sound_batches_of_this_log_are_appended() {
     }
     for len in 1..rest.len() {
         let cut = ReplicaBatches {
+            gap: None,
             batches: rest.slice(..len),
             begins_chain: true,
             producers: Bytes::new(),
@@ -192,6 +194,7 @@ fn f3_only_the_very_next_sound_batches_of_this_log_are_appended() {
     )
     .unwrap();
     let fallen = ReplicaBatches {
+        gap: None,
         batches: bytes.freeze(),
         begins_chain: true,
         producers: Bytes::new(),
