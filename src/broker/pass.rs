@@ -48,6 +48,8 @@ const LOOK: Duration = Duration::from_millis(5);
 pub struct PassedRequest {
     /// Path and query.
     pub target: String,
+    /// Where its records go, if the client left that open.
+    pub chosen: Option<Partition>,
     /// Headers, in order.
     pub headers: Vec<(String, Vec<u8>)>,
 }

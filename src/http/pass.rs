@@ -31,7 +31,9 @@ const HELD: usize = 1024 * 1024;
 
 /// The node that was asked has judged the request, and passed it on: this one does it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Judged;
+pub(super) struct Judged {
+    chosen: Option<Partition>,
+}
 
 /// Where records go that name no partition, as far as is known before the body has come.
 #[derive(Debug, Clone, Copy)]
@@ -67,19 +69,19 @@ pub(super) async fn pass_on(
     request: Request<Body>,
 ) -> Result<ControlFlow<Response<Body>, Request<Body>>, ApiError> {
     let (parts, body) = request.into_parts();
-    let held = parts.extensions.get::<Judged>().is_some();
-    let (longer, body) = match held {
-        true => (false, body),
-        false => is_longer(&parts.headers, body, HELD, &app.admission).await?,
-    };
+    if let Some(Judged { chosen }) = parts.extensions.get() {
+        *partition = partition.or(chosen.map(|chosen| chosen.0));
+        return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));
+    }
+    let (longer, body) = is_longer(&parts.headers, body, HELD, &app.admission).await?;
     if !longer {
         return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));
     }
     let (mut chosen, mut key) = (None, None);
     match unnamed {
         Unnamed::Any if partition.is_none() => {
-            chosen = app.broker.any_partition(topic, HELD).map(|chosen| chosen.0);
-            *partition = chosen;
+            chosen = app.broker.any_partition(topic, HELD);
+            *partition = chosen.map(|chosen| chosen.0);
         }
         Unnamed::Key(common) => key = Some(common),
         Unnamed::Any | Unnamed::Apart => {}
@@ -143,15 +145,11 @@ where
 }
 
 /// A request's head for another node.
-fn written(parts: &Parts, chosen: Option<u32>) -> PassedRequest {
+fn written(parts: &Parts, chosen: Option<Partition>) -> PassedRequest {
     let target = parts.uri.path_and_query();
-    let mut target = target.map_or("/", |target| target.as_str()).to_owned();
-    if let Some(partition) = chosen {
-        target.push(if target.contains('?') { '&' } else { '?' });
-        target.push_str(&format!("partition={partition}"));
-    }
     PassedRequest {
-        target,
+        target: target.map_or("/", |target| target.as_str()).to_owned(),
+        chosen,
         headers: list(&parts.headers),
     }
 }
@@ -209,7 +207,8 @@ async fn answer(mut router: Router, passed: Passed) {
     let response = match request {
         Ok(mut request) => {
             *request.headers_mut() = read(passed.request.headers);
-            request.extensions_mut().insert(Judged);
+            let chosen = passed.request.chosen;
+            request.extensions_mut().insert(Judged { chosen });
             match router.call(request).await {
                 Ok(response) => response,
                 Err(never) => match never {},

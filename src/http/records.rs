@@ -88,7 +88,7 @@ pub(super) async fn produce(
     Params(mut params): Params<ProduceParams>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    let kind = media_type(request.headers());
+    let (kind, named) = (media_type(request.headers()), params.partition);
     let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
         ControlFlow::Continue(request) => request,
@@ -136,7 +136,7 @@ pub(super) async fn produce(
             let once = once(headers, None)?;
             produce_records(&app, &topic, &params, records.collect(), once).await
         }
-        Some(BATCHES) => produce_batches(&app, &topic, &params, headers, body).await,
+        Some(BATCHES) => produce_batches(&app, &topic, &params, named, headers, body).await,
         other => Err(not_taken(other, "application/json")),
     }
 }
@@ -151,9 +151,8 @@ async fn place(
 ) -> Result<ControlFlow<Response, Request<Body>>, ApiError> {
     let once = once(request.headers(), None)?;
     let unnamed = match kind {
-        // Of others only their own headers tell whether they may go into any partition.
-        Some(BATCHES) if let Once::Key(key) = &once => Unnamed::Key(key.as_bytes()),
-        Some("application/json" | CLOUDEVENT | CLOUDEVENT_BATCH | BATCHES) => Unnamed::Apart,
+        Some(BATCHES) => Unnamed::together(None, &once),
+        Some("application/json" | CLOUDEVENT | CLOUDEVENT_BATCH) => Unnamed::Apart,
         _ => return Ok(ControlFlow::Continue(request)),
     };
     pass_on(app, topic, &mut params.partition, unnamed, request).await
@@ -208,6 +207,7 @@ async fn produce_batches(
     app: &App,
     topic: &TopicName,
     params: &ProduceParams,
+    named: Option<u32>,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
@@ -221,7 +221,9 @@ async fn produce_batches(
             "batches carry their producer and sequence in their own headers",
         ));
     }
-    let partition = params.partition.map(Partition);
+    // A repetition would not meet its first attempt in a partition that a node has chosen.
+    let is_counted = batches.iter().any(|batch| batch.header.is_marked());
+    let partition = if is_counted { named } else { params.partition }.map(Partition);
     let appended = app
         .broker
         .produce_batches(topic, partition, batches, &params.how(once))

@@ -1,10 +1,13 @@
 //! Messages that are longer than a node holds for others: they go to their leader while they are sent.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::future::join_all;
-use pilgrimage::client::Read;
-use pilgrimage::types::{TopicName, TopicPatch};
+use pilgrimage::api::v1::BATCHES;
+use pilgrimage::client::{ProduceOptions, Read};
+use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage::types::{Clock, Code, SystemClock, TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -92,6 +95,32 @@ async fn a_node_passes_on_more_than_it_could_hold() {
     let ends = client.partitions(&topic).await.unwrap().partitions;
     let ends = ends.iter().map(|at| at.high_watermark);
     assert_eq!(ends.sum::<u64>(), MESSAGES as u64);
+
+    // So do batches that leave the partition open. Who gets all of them can say that they are none.
+    let kind = format!("content-type: {BATCHES}\r\n");
+    let begun =
+        (0..MESSAGES).map(|_| Begun::new(asked, "/v1/topics/films/records", &kind, MESSAGE));
+    for (_, answer) in join_all(join_all(begun).await.into_iter().map(Begun::end)).await {
+        assert_eq!(answer["code"], "invalid_body", "{answer}");
+    }
+    let send = async |producer| {
+        let mut batch = BatchBuilder::default();
+        batch.push(&Record::binary(vec![0; 2 * MIB]), SystemClock.now());
+        let batches = [batch.build(Codec::None, producer).unwrap()];
+        let (client, options) = (asked.client(), ProduceOptions::default());
+        let sent = client.produce_batches(&topic, &batches, &options).await;
+        sent.map(|sent| sent.batches[0].partition)
+            .map_err(|error| error.code())
+    };
+    let taken = join_all([Producer::default(); 6].map(send)).await;
+    let taken: BTreeSet<u32> = taken.into_iter().map(Result::unwrap).collect();
+    assert_eq!(taken, (0..6).collect());
+    let counting = Producer {
+        id: 1,
+        ..Producer::default()
+    };
+    let refused = join_all([counting; 6].map(send)).await;
+    assert_eq!(refused, [Err(Some(Code::InvalidRequest)); 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
