@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use pilgrimage::api::v1::PartitionInfo;
 use pilgrimage::client::{Acks, Client};
-use pilgrimage::types::{TopicName, TopicPatch};
+use pilgrimage::types::{BrokerId, TopicName, TopicPatch};
 
 use super::bare::{Bare, Site};
 use super::load::Load;
@@ -80,16 +80,22 @@ impl Spawned {
             if partitions.iter().all(whole)
                 && let Some(leader) = partitions.first().and_then(|at| at.leader.as_ref())
             {
-                let leader = self.entry(&leader.parse()?)?;
-                let mut others = self.ids.iter().filter(|id| **id != leader.id);
-                let other = others.next().map(|id| self.entry(id)).transpose()?;
-                return Ok(Doors { leader, other });
+                return self.doors(&leader.parse()?);
             }
             tokio::time::sleep(LOOK).await;
         }
         Err(Failure::failed(format!(
             "{topic} did not get {copies} copies in sync in time"
         )))
+    }
+
+    /// The node that leads, and another one.
+    pub(crate) fn doors(&self, leader: &BrokerId) -> Result<Doors, Failure> {
+        let other = self.ids.iter().find(|id| *id != leader);
+        Ok(Doors {
+            leader: self.entry(leader)?,
+            other: other.map(|id| self.entry(id)).transpose()?,
+        })
     }
 
     /// What the same load costs with less: the disk alone, a node alone, no waiting for the others;
