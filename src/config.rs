@@ -16,7 +16,8 @@ use crate::auth::guard::{AllowedHosts, InvalidEntry};
 use crate::auth::{AnonymousAccess, Policy};
 use crate::broker::Scrub;
 use crate::types::{
-    BrokerId, InvalidName, InvalidSettings, TopicPatch, TopicSettings, limits, majority_above_two,
+    BrokerId, InvalidName, InvalidSettings, RoundTrip, TopicPatch, TopicSettings, limits,
+    majority_above_two,
 };
 
 pub(crate) use nodes::PEER_PORT;
@@ -81,6 +82,8 @@ pub struct Options {
     pub cluster_secret_file: Option<PathBuf>,
     /// Where the node stands (rack, room, zone): copies are spread over different ones.
     pub rack: Option<String>,
+    /// The longest round trip between nodes in milliseconds, 200 to 800. Default 200.
+    pub round_trip_ms: Option<u64>,
     /// Whether producing to a topic that does not exist creates it. Default true.
     pub auto_create_topics: Option<bool>,
     /// Milliseconds within which every record is read again once, to see whether it is what it was.
@@ -120,6 +123,7 @@ impl Options {
             advertise: self.advertise.or(below.advertise),
             cluster_secret_file: self.cluster_secret_file.or(below.cluster_secret_file),
             rack: self.rack.or(below.rack),
+            round_trip_ms: self.round_trip_ms.or(below.round_trip_ms),
             auto_create_topics: self.auto_create_topics.or(below.auto_create_topics),
             scrub_interval_ms: self.scrub_interval_ms.or(below.scrub_interval_ms),
             scrub_bytes_per_second: self.scrub_bytes_per_second.or(below.scrub_bytes_per_second),
@@ -174,6 +178,9 @@ pub enum ConfigError {
     /// Not a name for a place.
     #[error("rack {0:?} is not 1 to 249 letters, digits, \".\", \"_\" and \"-\"")]
     Rack(String),
+    /// Nodes cannot work with that.
+    #[error("round_trip_ms must be between {least} and {most}, and is {0}", least = RoundTrip::MILLIS.start(), most = RoundTrip::MILLIS.end())]
+    RoundTrip(u64),
     /// More nodes than one machine runs, or none.
     #[error("nodes must be between 1 and {most}, and is {0}", most = limits::LOCAL_NODES)]
     Nodes(u32),
@@ -249,6 +256,8 @@ pub struct Config {
     pub cluster_secret_file: Option<PathBuf>,
     /// Where the node stands.
     pub rack: Option<String>,
+    /// How far nodes may be from one another.
+    pub round_trip: RoundTrip,
     /// Whether producing to a topic that does not exist creates it.
     pub auto_create_topics: bool,
     /// How records are read again now and then.
@@ -389,6 +398,10 @@ impl Config {
             advertise: options.advertise,
             cluster_secret_file: options.cluster_secret_file,
             rack: options.rack,
+            round_trip: match options.round_trip_ms {
+                Some(ms) => RoundTrip::from_millis(ms).ok_or(ConfigError::RoundTrip(ms))?,
+                None => RoundTrip::default(),
+            },
             auto_create_topics: options.auto_create_topics.unwrap_or(true),
             scrub: Scrub {
                 every: options
@@ -482,6 +495,7 @@ mod tests {
                 advertise: None,
                 cluster_secret_file: None,
                 rack: None,
+                round_trip: RoundTrip::default(),
                 auto_create_topics: true,
                 scrub: Scrub {
                     every: Duration::from_secs(604_800),
@@ -527,6 +541,7 @@ mod tests {
             ("log_level = \"x=y=z\"", "log_level"),
             ("join = [\"node1\"]", "join \"node1\""),
             ("peer_advertise = \":1\"", "peer_advertise"),
+            ("round_trip_ms = 20", "round_trip_ms"),
             ("peer_listen = \"x\"", "peer_listen"),
             ("advertise = \"node1:8080\"", "advertise"),
             ("rack = \"a b\"", "rack"),

@@ -261,6 +261,7 @@ async fn cluster_options(
         bootstrap: config.bootstrap,
         secret,
         rack: config.rack.clone(),
+        round_trip: config.round_trip,
     })
 }
 

@@ -103,6 +103,15 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     rack: Option<String>,
+    /// The longest round trip between nodes, 200ms to 800ms; the same on all [default: 200ms].
+    #[arg(
+        long,
+        value_name = "SPAN",
+        env = "PILGRIMAGE_ROUND_TRIP_MS",
+        hide_env_values = true,
+        value_parser = input::number_of_ms
+    )]
+    round_trip_ms: Option<u64>,
     /// Directory of all data; created if absent [default: ./data].
     #[arg(
         long,
@@ -215,6 +224,7 @@ impl StartArgs {
             advertise: self.advertise.clone(),
             cluster_secret_file: self.cluster_secret_file.clone(),
             rack: self.rack.clone(),
+            round_trip_ms: self.round_trip_ms,
             auto_create_topics: self.auto_create_topics,
             scrub_interval_ms: self.scrub_interval_ms,
             scrub_bytes_per_second: self.scrub_bytes_per_second,

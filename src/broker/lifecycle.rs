@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,9 +30,7 @@ use super::topics::Topic;
 use super::{
     Broker, Fatal, OpenError, confirm, controller, groups, positions, reach, replicate, whereabouts,
 };
-use crate::cluster::{
-    self, ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, ServeOptions,
-};
+use crate::cluster::{self, ClusterSecret, Gossip, Hello, Peers, ServeOptions};
 use crate::coordinator;
 use crate::metadata::{Loss, Store, StoreOptions, View};
 use crate::partition;
@@ -41,7 +38,7 @@ use crate::storage::{Disk, FileCache, KnownKeys, StdDisk};
 use crate::tasks::Tasks;
 use crate::telemetry::Stats;
 use crate::types::{
-    BrokerId, Clock, Incarnation, NodeId, SystemClock, Timestamp, TopicName, TopicPatch,
+    BrokerId, Clock, Incarnation, NodeId, RoundTrip, SystemClock, Timestamp, TopicName, TopicPatch,
     TopicSettings, limits,
 };
 
@@ -88,6 +85,8 @@ pub struct ClusterOptions {
     pub secret: Option<ClusterSecret>,
     /// Where it stands.
     pub rack: Option<String>,
+    /// How far other nodes may be.
+    pub round_trip: RoundTrip,
 }
 
 impl Options {
@@ -207,7 +206,7 @@ impl Broker {
 
         let (listener, peer_address) = membership::listen(&options.cluster).await?;
         let wires = Arc::new(Wires::default());
-        let store = open_store(&options.storage, wires.clone(), &peer_address).await?;
+        let store = open_store(&options, wires.clone(), &peer_address).await?;
         let secret = match &options.cluster.secret {
             Some(secret) => secret.clone(),
             None => membership::own_secret(&options.storage, &store).await?,
@@ -281,7 +280,7 @@ impl Broker {
         let (positions, requests) = positions::Desks::new();
         let gossip = match &listener {
             Some(listener) => {
-                let gossip = start_gossip(
+                let gossip = whereabouts::start_gossip(
                     listener,
                     &options,
                     &secret,
@@ -542,12 +541,17 @@ pub(super) async fn blocking<T: Send + 'static>(
 /// on a full disk, topics can still be deleted.
 const METADATA_ROOM: u64 = 1 << 20;
 
-async fn open_store(storage: &Path, wires: Arc<Wires>, address: &str) -> Result<Store, OpenError> {
-    let path = storage.join("metadata.db");
+async fn open_store(
+    options: &Options,
+    wires: Arc<Wires>,
+    address: &str,
+) -> Result<Store, OpenError> {
+    let path = options.storage.join("metadata.db");
     let options = StoreOptions {
         transport: wires,
         address: address.to_owned(),
         reserve: METADATA_ROOM,
+        lease: 4 * options.cluster.round_trip.get(),
         ..StoreOptions::default()
     };
     let opened = Store::open_member(&path, options).await;
@@ -555,45 +559,4 @@ async fn open_store(storage: &Path, wires: Arc<Wires>, address: &str) -> Result<
         path,
         reason: partition::chain(&error),
     })
-}
-
-async fn start_gossip(
-    listener: &TcpListener,
-    options: &Options,
-    secret: &ClusterSecret,
-    node: NodeId,
-    peer_address: &str,
-    generation: Timestamp,
-    tasks: &Tasks,
-) -> Result<Gossip, OpenError> {
-    let failed = |reason: String| OpenError::Gossip { reason };
-    let listen = listener
-        .local_addr()
-        .map_err(|error| failed(error.to_string()))?;
-    let advertise = match &options.cluster.advertise {
-        None => None,
-        Some(advertise) => {
-            let found = tokio::net::lookup_host(advertise.as_str()).await;
-            let found = found.map_err(|error| failed(format!("{advertise}: {error}")))?;
-            found.into_iter().next()
-        }
-    };
-    let started = Gossip::start(
-        GossipOptions {
-            node,
-            name: options.id.clone(),
-            generation: generation.0.max(0) as u64,
-            listen,
-            advertise,
-            seeds: options.cluster.join.clone(),
-            secret: secret.clone(),
-            interval: GOSSIP_INTERVAL,
-            http: options.cluster.http.clone(),
-            peer: peer_address.to_owned(),
-        },
-        tasks,
-    );
-    started
-        .await
-        .map_err(|error| failed(partition::chain(&error)))
 }

@@ -388,6 +388,7 @@ impl Broker {
                     .rack
                     .clone()
                     .or_else(|| Some(self.inner.options.id.to_string())),
+                round_trip: own.round_trip,
                 ..ClusterOptions::default()
             },
         }

@@ -18,8 +18,6 @@ use crate::types::NodeId;
 const EVERY: Duration = Duration::from_millis(500);
 /// With more of them, each is greeted less often: the sum of greetings is bounded.
 const FEW: usize = 8;
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_millis(400);
 /// Greetings without an answer after which a node counts as out of reach.
 const MISSED: u32 = 2;
 
@@ -47,12 +45,13 @@ pub(super) async fn run(broker: Weak<Inner>) {
             near = neighbours(&views.borrow_and_update(), inner.node);
             missed.retain(|node, _| near.contains(node));
         }
+        let patience = 2 * inner.options.cluster.round_trip.get();
         let mut greetings = JoinSet::new();
         for node in near.iter().copied() {
             let peering = inner.peering.clone();
             greetings.spawn(async move {
                 let greeting = peering.ask(node, &Greet {}, &[]);
-                let answered = tokio::time::timeout(PATIENCE, greeting).await;
+                let answered = tokio::time::timeout(patience, greeting).await;
                 (node, matches!(answered, Ok(Ok(_))))
             });
         }

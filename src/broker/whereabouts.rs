@@ -3,10 +3,58 @@
 use std::collections::BTreeMap;
 use std::sync::Weak;
 
+use tokio::net::TcpListener;
+
 use super::lifecycle::Inner;
 use super::peer::Peering;
+use super::{OpenError, Options};
+use crate::cluster::{ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions};
 use crate::metadata::View;
-use crate::types::{Incarnation, NodeId};
+use crate::partition;
+use crate::tasks::Tasks;
+use crate::types::{Incarnation, NodeId, Timestamp};
+
+/// Begins to gossip, on the port of `listener`.
+pub(super) async fn start_gossip(
+    listener: &TcpListener,
+    options: &Options,
+    secret: &ClusterSecret,
+    node: NodeId,
+    peer_address: &str,
+    generation: Timestamp,
+    tasks: &Tasks,
+) -> Result<Gossip, OpenError> {
+    let failed = |reason: String| OpenError::Gossip { reason };
+    let listen = listener
+        .local_addr()
+        .map_err(|error| failed(error.to_string()))?;
+    let advertise = match &options.cluster.advertise {
+        None => None,
+        Some(advertise) => {
+            let found = tokio::net::lookup_host(advertise.as_str()).await;
+            let found = found.map_err(|error| failed(format!("{advertise}: {error}")))?;
+            found.into_iter().next()
+        }
+    };
+    let started = Gossip::start(
+        GossipOptions {
+            node,
+            name: options.id.clone(),
+            generation: generation.0.max(0) as u64,
+            listen,
+            advertise,
+            seeds: options.cluster.join.clone(),
+            secret: secret.clone(),
+            interval: GOSSIP_INTERVAL,
+            http: options.cluster.http.clone(),
+            peer: peer_address.to_owned(),
+        },
+        tasks,
+    );
+    started
+        .await
+        .map_err(|error| failed(partition::chain(&error)))
+}
 
 /// Keeps it in mind.
 pub(super) async fn run(broker: Weak<Inner>) {

@@ -2,11 +2,42 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{FetchPosition, LeaderEpoch, Offset, Timestamp};
+
+/// The longest time that a word to another node and its answer take. How long a node may be silent before others
+/// go on without it is a multiple of that, so it is the same on all nodes of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RoundTrip(Duration);
+
+impl RoundTrip {
+    /// What it may be, in milliseconds: with less, busy nodes are taken for dead; with more, connections are not
+    /// made in time.
+    pub const MILLIS: RangeInclusive<u64> = 200..=800;
+
+    /// None outside [`MILLIS`](Self::MILLIS).
+    pub fn from_millis(ms: u64) -> Option<Self> {
+        Self::MILLIS
+            .contains(&ms)
+            .then(|| Self(Duration::from_millis(ms)))
+    }
+
+    /// How long that is.
+    pub const fn get(self) -> Duration {
+        self.0
+    }
+}
+
+impl Default for RoundTrip {
+    fn default() -> Self {
+        Self(Duration::from_millis(*Self::MILLIS.start()))
+    }
+}
 
 /// A node, for machines: drawn with its disk id, so that a node that comes back with an empty
 /// disk is another node and cannot vote or answer with what it no longer has (PROTOCOL N1, N8).

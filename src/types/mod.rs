@@ -12,7 +12,7 @@ mod settings;
 mod span;
 
 pub use clock::{Clock, SystemClock};
-pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica};
+pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
 pub(crate) use code::GoesOn;
 pub use code::{Code, Outcome};
 pub use name::{BrokerId, GroupName, InvalidName, TopicName};

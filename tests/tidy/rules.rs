@@ -155,8 +155,10 @@ pub(super) const POLLS: &[(&str, usize)] = &[
     ("tests/it/support.rs", 2),
     // How long a fault lasts.
     ("tests/it/cluster/run.rs", 1),
-    // What becomes of a cluster whose members see each other through cut wires.
-    ("src/metadata/raft/tests/cluster.rs", 1),
+    // How long bytes are under way.
+    ("tests/it/cluster/delay.rs", 1),
+    // What becomes of a cluster whose members see each other through cut wires; how long a narrow one takes.
+    ("src/metadata/raft/tests/cluster.rs", 2),
 ];
 
 /// Texts that no file may contain, whatever the case.

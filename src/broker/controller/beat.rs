@@ -15,8 +15,6 @@ use crate::types::{Incarnation, NodeId};
 
 /// How often a node gives a sign of life (N4).
 const BEAT: Duration = Duration::from_millis(200);
-/// How long a sign of life may take.
-const BEAT_PATIENCE: Duration = Duration::from_millis(500);
 /// How often a node looks whether its disk keeps up (E6).
 const PACE: Duration = Duration::from_secs(1);
 
@@ -72,7 +70,8 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>) {
             .heard(&beat)
         } else {
             let asked = inner.peering.ask(controller, &beat, &[]);
-            match tokio::time::timeout(BEAT_PATIENCE, asked).await {
+            let patience = inner.options.cluster.round_trip.get() * 5 / 2;
+            match tokio::time::timeout(patience, asked).await {
                 Ok(Ok((answer, _))) => answer,
                 Ok(Err(_)) | Err(_) => {
                     whom.told = whom.another(&inner);

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Incarnation, NodeId};
+use crate::types::{Incarnation, NodeId, RoundTrip};
 
 /// Milliseconds on the controller's monotonic clock.
 pub(super) type Millis = u64;
@@ -27,10 +27,10 @@ pub(super) struct Patience {
     pub(super) flaps: usize,
 }
 
-impl Default for Patience {
-    fn default() -> Self {
+impl Patience {
+    pub(super) fn of(round_trip: RoundTrip) -> Self {
         Self {
-            suspect: 600,
+            suspect: 3 * round_trip.get().as_millis() as Millis,
             probes: 3,
             silence: 5_000,
             start: 30_000,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     fn watching() -> Detector {
-        let mut detector = Detector::new(Patience::default());
+        let mut detector = Detector::new(Patience::of(RoundTrip::default()));
         detector.heard(NODE, FIRST, 1_000);
         detector
     }
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_node_that_was_lost_before_anybody_watched_is_asked_at_once() {
-        let mut detector = Detector::new(Patience::default());
+        let mut detector = Detector::new(Patience::of(RoundTrip::default()));
         detector.suspect(NODE, FIRST, 1_000);
         assert_eq!(
             detector.tick(&known(FIRST, true), 1_000),
@@ -466,7 +466,7 @@ mod tests {
 
     #[test]
     fn a_new_controller_observes_before_it_judges() {
-        let mut detector = Detector::new(Patience::default());
+        let mut detector = Detector::new(Patience::of(RoundTrip::default()));
         let node = known(FIRST, true);
         assert_eq!(detector.tick(&node, 50_000), []);
         assert_eq!(detector.tick(&node, 50_600), []);

@@ -25,7 +25,7 @@ use super::{Broker, copies, peer::Peering};
 use crate::cluster::{Lane, Link, Live, Probe};
 use crate::metadata::{Applied, Command, NodeStatus, Store, View};
 use crate::partition::{self, Proposal};
-use crate::types::{Incarnation, NodeId, PartitionRecord};
+use crate::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
 use balance::Balance;
 use connectivity::{Connectivity, Report};
 use detector::{Act, Detector, Known, Patience, Probed};
@@ -43,8 +43,11 @@ pub(super) enum News {
 
 /// How often the controller looks.
 const LOOK: Duration = Duration::from_millis(50);
+
 /// How long a probe may take (E4).
-const PROBE: Duration = Duration::from_millis(150);
+fn probe_patience(inner: &Inner) -> Duration {
+    inner.options.cluster.round_trip.get() * 3 / 4
+}
 
 impl Broker {
     /// A sign of life of another node.
@@ -98,7 +101,7 @@ pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
             continue;
         }
         let now = began.elapsed().as_millis() as u64;
-        let reign = reign.get_or_insert_with(Reign::begin);
+        let reign = reign.get_or_insert_with(|| Reign::begin(inner.options.cluster.round_trip));
         match heard {
             Some(News::Heard(node, incarnation, report)) => {
                 reign.detector.heard(node, incarnation, now);
@@ -248,9 +251,9 @@ const RELIEVE: u64 = 250;
 const PROPOSALS: usize = 64;
 
 impl Reign {
-    fn begin() -> Self {
+    fn begin(round_trip: RoundTrip) -> Self {
         Self {
-            detector: Detector::new(Patience::default()),
+            detector: Detector::new(Patience::of(round_trip)),
             connectivity: Connectivity::default(),
             relieved_at: 0,
             balance: Balance::default(),
@@ -301,8 +304,9 @@ impl Reign {
                     return self.detector.probed(node, Probed::Silent);
                 };
                 let (peers, news) = (inner.peering.peers.clone(), inner.news.clone());
+                let patience = probe_patience(inner);
                 tasks.spawn("probe", async move {
-                    let found = match peers.probe(node, &address, PROBE).await {
+                    let found = match peers.probe(node, &address, patience).await {
                         Probe::Alive(_) => Probed::Alive,
                         // Somebody else has its address: it is not there.
                         Probe::Refused | Probe::Other(_) => Probed::Refused,

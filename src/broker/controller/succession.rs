@@ -9,16 +9,15 @@ use crate::broker::peer::Peering;
 use crate::cluster::{Lane, Link, Probe};
 use crate::types::NodeId;
 
-use super::PROBE;
-
 /// How long until a controller is looked for again that was not heard.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// Watches the connection to whoever leads the metadata.
 pub(in crate::broker) async fn watch(broker: Weak<Inner>) {
-    let Some((node, store, peering, stop)) = broker.upgrade().map(|inner| {
+    let Some((node, store, peering, patience, stop)) = broker.upgrade().map(|inner| {
         let (store, peering) = (inner.store.clone(), inner.peering.clone());
-        (inner.node, store, peering, inner.tasks.stopping())
+        let patience = super::probe_patience(&inner);
+        (inner.node, store, peering, patience, inner.tasks.stopping())
     }) else {
         return;
     };
@@ -35,7 +34,7 @@ pub(in crate::broker) async fn watch(broker: Weak<Inner>) {
             },
             lost = lost(&peering, controller) => lost,
         };
-        if has_ended(&peering, lost).await {
+        if has_ended(&peering, lost, patience).await {
             // Without a majority nobody succeeds it, and this comes again and again.
             if told.replace(lost) != Some(lost) {
                 tracing::warn!(node = %lost, "the controller's process has ended");
@@ -62,10 +61,10 @@ async fn lost(peering: &Peering, controller: Option<NodeId>) -> NodeId {
     node
 }
 
-async fn has_ended(peering: &Peering, node: NodeId) -> bool {
+async fn has_ended(peering: &Peering, node: NodeId, patience: Duration) -> bool {
     let Some(address) = peering.address(node) else {
         return false;
     };
-    let probe = peering.peers.probe(node, &address, PROBE).await;
+    let probe = peering.peers.probe(node, &address, patience).await;
     matches!(probe, Probe::Refused | Probe::Other(_))
 }

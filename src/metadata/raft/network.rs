@@ -224,6 +224,10 @@ pub(in crate::metadata) async fn handle(
     }
 }
 
+/// How long entries may take to get to another node and onto its disk. openraft proposes the time between two
+/// heartbeats: what takes longer on a narrow link would be sent again and again, and never be agreed on.
+const ENTRIES_PATIENCE: Duration = Duration::from_secs(5);
+
 /// Makes connections for openraft.
 pub(in crate::metadata) struct Network {
     pub(in crate::metadata) own: u64,
@@ -312,6 +316,10 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let option = match self.append {
+            RaftRpc::AppendEntries => RPCOption::new(ENTRIES_PATIENCE),
+            _ => option,
+        };
         self.call(self.append, RPCTypes::AppendEntries, &request, &option)
             .await
     }

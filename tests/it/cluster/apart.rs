@@ -10,7 +10,7 @@ use super::nodes::TURN;
 const INSIDE: &str = "PILGRIMAGE_TEST_APART";
 
 /// Says that nothing was tested. Where everything is to be, that is a failure.
-fn skipped(name: &str, why: &str) {
+pub(super) fn skipped(name: &str, why: &str) {
     println!("{name} is skipped: {why}");
     assert!(std::env::var_os("PILGRIMAGE_SKIP_NOTHING").is_none());
 }
@@ -56,12 +56,7 @@ fn is_there(tool: &str) -> bool {
 
 /// Runs a command of words without spaces in them, which must succeed.
 pub(super) fn done(command: &str) {
-    assert!(try_to(command), "{command}");
-}
-
-/// Whether a command succeeds.
-pub(super) fn try_to(command: &str) -> bool {
     let mut words = command.split(' ');
     let mut run = Command::new(words.next().unwrap());
-    run.args(words).status().unwrap().success()
+    assert!(run.args(words).status().unwrap().success(), "{command}");
 }

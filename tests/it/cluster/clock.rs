@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::apart::skipped;
 use super::nodes::{Cluster, NAMES, Seat, loopback};
 use super::run::{Run, rounds};
 
@@ -51,7 +52,7 @@ const LOOKED_AT: Duration = Duration::from_secs(7);
 
 async fn jumps(what: &'static str, monotonic: bool, offset: impl Fn(usize) -> String) {
     let Some(library) = library() else {
-        return println!("{what} is skipped: libfaketime is not installed");
+        return skipped(what, "libfaketime is not installed");
     };
     let dir = tempfile::tempdir().unwrap();
     let seats = seats(dir.path(), &library, monotonic);

@@ -8,7 +8,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish};
 use pilgrimage::types::TopicPatch;
 
 use super::PARTITIONS;
-use super::apart::{apart, done};
+use super::apart::{apart, done, skipped};
 use super::clock;
 use super::network::{self, CUTS};
 use super::nodes::Cluster;
@@ -56,7 +56,10 @@ fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
     let Some(library) = clock::library() else {
-        return println!("clocks that jump are skipped: libfaketime is not installed");
+        return skipped(
+            "a pipeline whose clocks jump",
+            "libfaketime is not installed",
+        );
     };
     let dir = tempfile::tempdir().unwrap();
     let seats = clock::seats(dir.path(), &library, false);

@@ -12,6 +12,7 @@ mod clock;
 mod consumers;
 mod copies;
 mod damage;
+mod delay;
 mod disk;
 mod history;
 mod kill;

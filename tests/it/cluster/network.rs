@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::PARTITIONS;
-use super::apart::{apart, done, try_to};
+use super::apart::{apart, done};
 use super::nodes::{Cluster, NAMES, NODES, Seat};
 use super::run::{Run, rounds};
 
@@ -181,7 +181,7 @@ fn a_network_that_comes_and_goes_loses_nothing() {
 fn bad_networks_slow_the_nodes_down_and_lose_nothing() {
     let name = "cluster::network::bad_networks_slow_the_nodes_down_and_lose_nothing";
     apart(name, TOOLS, || async {
-        let what = "packets lost, narrow links, delay";
+        let what = "packets lost, narrow links";
         let mut run = Run::start(what, cluster().await).await;
         for round in 0..rounds(3) {
             let slow = run
@@ -190,20 +190,14 @@ fn bad_networks_slow_the_nodes_down_and_lose_nothing() {
                 .await;
             let link = format!("n{slow} qdisc add dev e{slow} root");
             let narrow = "tbf rate 1mbit burst 32k latency 50ms";
-            let mut shaped = false;
-            run.strike([], |_| match round % 5 {
-                0 => lossy(0.05),
-                1 => shaped = try_to(&format!("tc -n {link} {narrow}")),
-                2 => lossy(0.2),
-                3 => lossy(0.1),
-                _ => shaped = try_to(&format!("tc -n {link} netem delay 100ms 50ms")),
+            let lost = [Some(0.05), None, Some(0.2), Some(0.1)][round % 4];
+            run.strike([], |_| match lost {
+                Some(share) => lossy(share),
+                None => done(&format!("tc -n {link} {narrow}")),
             });
-            if !shaped && [1, 4].contains(&(round % 5)) {
-                println!("this kernel cannot shape the link so: a round without harm");
-            }
             run.progress(50).await;
             whole();
-            if shaped {
+            if lost.is_none() {
                 done(&format!("tc -n n{slow} qdisc del dev e{slow} root"));
             }
             run.heals().await;

@@ -38,7 +38,7 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    fn peer(&self) -> String {
+    pub(super) fn peer(&self) -> String {
         format!("{}:{PEERS}", self.host)
     }
 }

@@ -30,6 +30,8 @@ struct Wires {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Requests whose answers are lost.
     unanswered: Option<RaftRpc>,
+    /// How long entries are under way.
+    narrow: Option<Duration>,
 }
 
 /// One member's end of the wires.
@@ -52,6 +54,10 @@ impl RaftTransport for Wire {
         };
         Box::pin(async move {
             let own = *self.own.get().ok_or(lost(false, "not connected yet"))?;
+            let narrow = self.wires.lock().unwrap().narrow;
+            if let Some(time) = narrow.filter(|_| rpc == RaftRpc::AppendEntries) {
+                tokio::time::sleep(time).await;
+            }
             let reach = |wires: &Wires, from, to| {
                 let store = wires.stores.get(&to).cloned();
                 store.filter(|_| !wires.cut.contains(&(from, to)))
@@ -546,4 +552,12 @@ async fn a_leader_that_has_ended_is_succeeded_without_waiting_for_its_lease() {
     }
     cluster.store(leader).apply(create(2)).await.unwrap();
     assert_eq!(cluster.store(leader).status().term, term);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_take_longer_than_a_heartbeat_to_arrive_are_agreed_on() {
+    let cluster = Cluster::of_voters(3).await;
+    cluster.wires.lock().unwrap().narrow = Some(cluster.lease / 2);
+    let leader = cluster.store(cluster.leader().await);
+    leader.apply(Command::RegisterProducer).await.unwrap();
 }
