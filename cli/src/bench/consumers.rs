@@ -12,17 +12,19 @@ use pilgrimage::api::v1::{
     AcknowledgeRequest, AcquireRequest, CommitRequest, GroupPosition, Membership, PollRequest,
 };
 use pilgrimage::client::{Client, Idempotency, ProduceOptions, Read, ReadBatches, Start};
-use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage::record::{Batch, BatchBuilder, Codec, Producer, Record, split_batches};
 use pilgrimage::types::{Clock, GroupName, Offset, Partition, SystemClock, TopicName, TopicPatch};
-use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::spawn::Spawned;
 use crate::failure::Failure;
-use crate::output;
 use crate::target::Target;
 
+mod figure;
 mod repeatable;
+
+pub(super) use figure::text;
+use figure::{Figure, compared, figure};
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumersArgs {
@@ -44,41 +46,6 @@ pub(super) struct ConsumersArgs {
     /// Partitions that move.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     partitions: u32,
-}
-
-/// One figure.
-#[derive(Debug, Serialize)]
-pub(super) struct Figure {
-    what: &'static str,
-    value: f64,
-    unit: &'static str,
-    /// The same work in another way, in the same run: `value` over it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ratio: Option<f64>,
-}
-
-fn figure(what: &'static str, value: f64, unit: &'static str) -> Figure {
-    Figure {
-        what,
-        value,
-        unit,
-        ratio: None,
-    }
-}
-
-/// All figures, for people.
-pub(super) fn text(figures: &[Figure]) -> String {
-    let rows = figures.iter().map(|figure| {
-        vec![
-            figure.what.to_owned(),
-            format!("{:.*}", usize::from(figure.value < 100.0), figure.value),
-            figure.unit.to_owned(),
-            figure
-                .ratio
-                .map_or_else(String::new, |ratio| format!("{ratio:.2}")),
-        ]
-    });
-    output::table(&["WHAT", "VALUE>", "UNIT", "RATIO>"], rows.collect())
 }
 
 /// Has everybody work in a task of its own, as programs of their own would.
@@ -126,7 +93,14 @@ async fn poll(
     binary: bool,
 ) -> Result<Membership, Failure> {
     Ok(match binary {
-        true => client.poll_batches(group, request, Duration::ZERO).await?.0,
+        true => {
+            let (membership, bytes) = client.poll_batches(group, request, Duration::ZERO).await?;
+            // As the plain reader does.
+            let checked =
+                split_batches(bytes).and_then(|all| all.iter().try_for_each(Batch::verify));
+            checked.map_err(|error| Failure::failed(format!("what {group} has read: {error}")))?;
+            membership
+        }
         false => {
             client
                 .poll(group, request, Duration::ZERO)
@@ -173,11 +147,14 @@ async fn poll_all(
     Ok(())
 }
 
+/// How often everything is read in each way.
+const ROUNDS: usize = 9;
 /// Records per request.
 const PAGE: usize = 1000;
 /// Consumers at once.
 const WORKERS: usize = 16;
 
+#[derive(Clone)]
 struct Run {
     client: Client,
     name: String,
@@ -273,28 +250,25 @@ impl Run {
             self.fill_partition(&topic, Some(Partition(partition)), each)
                 .await?;
         }
-        let (mut plain, mut polled) = ([0.0; 2], [0.0; 4]);
-        for round in 0..4 {
+        let mut pairs: [Vec<[f64; 2]>; 4] = Default::default();
+        for round in 0..ROUNDS {
             for binary in [false, true] {
-                let form = usize::from(binary);
-                // Both orders.
-                let mut ways = [None, Some(Duration::ZERO), Some(Duration::from_secs(1))];
-                if round % 2 != 0 {
-                    ways.reverse();
-                }
-                for way in ways {
-                    let (rate, best) = match way {
-                        None => (
-                            self.plain(&topic, readers, each, binary).await?,
-                            &mut plain[form],
-                        ),
-                        Some(pause) => (
-                            self.polled(&topic, readers, each, binary, pause).await?,
-                            &mut polled[form + 2 * usize::from(!pause.is_zero())],
-                        ),
-                    };
-                    *best = f64::max(*best, rate);
-                }
+                let polled = |seconds| {
+                    self.polled(
+                        &topic,
+                        readers,
+                        each,
+                        binary,
+                        Duration::from_secs(seconds as u64),
+                    )
+                };
+                // The plain read stands between the two, which change places.
+                let (first, last) = (round % 2, 1 - round % 2);
+                let before = polled(first).await?;
+                let plain = self.plain(&topic, readers, each, binary).await?;
+                let after = polled(last).await?;
+                pairs[usize::from(binary) + 2 * first].push([plain, before]);
+                pairs[usize::from(binary) + 2 * last].push([plain, after]);
             }
         }
         let what = match readers {
@@ -311,10 +285,7 @@ impl Run {
                 "the same batches, committed once a second",
             ],
         };
-        Ok([0, 1, 2, 3].map(|i| Figure {
-            ratio: Some(polled[i] / plain[i % 2]),
-            ..figure(what[i], polled[i], "records/s")
-        }))
+        Ok([0, 1, 2, 3].map(|i| compared(what[i], &pairs[i], "records/s")))
     }
 
     async fn plain(

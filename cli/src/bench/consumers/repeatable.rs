@@ -6,9 +6,11 @@ use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
 use pilgrimage::types::{Clock, Partition, SystemClock, TopicName};
 use tokio::sync::Mutex;
 
-use super::{Figure, Run, WORKERS, figure};
+use super::{Figure, Run, WORKERS, compared};
 use crate::failure::Failure;
 
+/// Pairs of turns that are compared.
+const PAIRS: usize = 31;
 /// Records that a producer sends at once.
 const BATCH: usize = 100;
 
@@ -16,25 +18,27 @@ impl Run {
     /// The same writes, so that they may be repeated and so that they may not.
     pub(super) async fn repeatable(&self) -> Result<[Figure; 2], Failure> {
         let topic = self.topic("repeatable", 1).await?;
-        let [mut keyed, mut counted] = [[0.0; 2]; 2];
-        for once in [false, true, true, false] {
-            let way = usize::from(once);
-            keyed[way] = f64::max(keyed[way], self.requests(&topic, once).await?);
-            counted[way] = f64::max(counted[way], self.batches(&topic, once).await?);
-        }
-        let over = |what, [without, with]: [f64; 2], unit| Figure {
-            ratio: Some(with / without),
-            ..figure(what, with, unit)
+        let turn = Self {
+            duration: self.duration / 8,
+            ..self.clone()
         };
+        let [mut keyed, mut counted] = [[[0.0; 2]; PAIRS]; 2];
+        let turns = || (0..PAIRS).flat_map(|pair| [(pair, pair % 2), (pair, 1 - pair % 2)]);
+        for (pair, way) in turns() {
+            keyed[pair][way] = turn.requests(&topic, way == 1).await?;
+        }
+        for (pair, way) in turns() {
+            counted[pair][way] = turn.batches(&topic, way == 1).await?;
+        }
         Ok([
-            over(
+            compared(
                 "one record per request, under idempotency keys, over without",
-                keyed,
+                &keyed,
                 "requests/s",
             ),
-            over(
+            compared(
                 "100 records per request, by producers that count them, over without",
-                counted,
+                &counted,
                 "records/s",
             ),
         ])
