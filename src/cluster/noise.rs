@@ -397,6 +397,12 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NoiseStream<IO> {
         if OUTGOING_BYTES <= this.outgoing.len() {
             ready!(this.poll_drain(cx))?;
         }
+        // What fills a frame by itself is sealed from where it is.
+        if let Some(frame) = plain.get(..PLAIN_BYTES) {
+            this.seal_gathered()?;
+            this.seal(frame)?;
+            return Poll::Ready(Ok(frame.len()));
+        }
         let room = PLAIN_BYTES - this.gathered.len();
         let part = plain.get(..room).unwrap_or(plain);
         // HTTP/2 writes heads of 9 bytes and payloads, and says when all of it is to leave.
