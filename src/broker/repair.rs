@@ -5,6 +5,7 @@
 //! is missing, and has the partition put the mended segment in the place of the damaged one. What it
 //! has found is kept in a file, so that a restart forgets neither damage nor since when it is known.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -37,6 +38,9 @@ pub struct DamagedRange {
     pub found_at: Timestamp,
     /// What has become of them.
     pub state: DamageState,
+    /// Nodes with copies that did not answer when they were last asked for them.
+    #[serde(default)]
+    pub unheard: BTreeSet<NodeId>,
 }
 
 /// What has become of damaged records.
@@ -133,7 +137,9 @@ impl Broker {
         let damaged = self.damaged();
         let range = open_range(&damaged, partition.name(), at)?;
         let end = range.offsets.end;
-        if range.state != DamageState::Lost || partition.reader().high_watermark() < end {
+        // Who was not waited for may be back.
+        let is_lost = range.state == DamageState::Lost && are_given_up(&self.inner, &range.unheard);
+        if !is_lost || partition.reader().high_watermark() < end {
             return None;
         }
         let epoch = partition.epoch_before(end).await?;
@@ -222,8 +228,9 @@ struct Seen {
     /// What was damaged, and is made good.
     repaired: Vec<Damage>,
     left: Vec<Damage>,
-    /// Every other copy has said that it lacks what is left.
+    /// Every other copy has said that it lacks what is left, or is given up.
     lost: bool,
+    unheard: BTreeSet<NodeId>,
     /// More is to be had at once.
     more: bool,
 }
@@ -281,6 +288,7 @@ impl Ledger {
                 bytes,
                 found_at: broker.inner.clock.now(),
                 state,
+                unheard: BTreeSet::new(),
             }),
             Some(Discovery::Unreadable {
                 partition,
@@ -295,9 +303,9 @@ impl Ledger {
                     (self.again, self.pause) = (Instant::now() + RETRY, RETRY);
                     self.mend(broker, &partition, at).await;
                 }
-                let state =
-                    open_range(&self.shown.borrow(), partition.name(), at).map(|of| of.state);
-                if state == Some(DamageState::Damaged) {
+                let shown = self.shown.borrow().clone();
+                if open_range(&shown, partition.name(), at).is_some_and(|of| !of.unheard.is_empty())
+                {
                     self.again = self.again.min(Instant::now() + RETRY_WANTED);
                 }
                 if let Some(reply) = reply {
@@ -409,6 +417,7 @@ impl Ledger {
                     bytes: of.len(),
                     found_at: known.map_or(now, |known| known.found_at),
                     state,
+                    unheard: seen.unheard.clone(),
                 });
             }
         });
@@ -449,17 +458,19 @@ async fn look_and_mend(
         all: survey.all(),
         repaired: Vec::new(),
         left: survey.damages().to_vec(),
-        lost: true,
+        lost: false,
+        unheard: BTreeSet::new(),
         more: false,
     };
     let mut room = FOUND_BYTES;
     for damage in survey.damages() {
-        seen.lost &= gather(&broker.inner, key, &others, damage, room).await;
+        let unheard = gather(&broker.inner, key, &others, damage, room).await;
+        seen.unheard.extend(unheard);
         seen.more |= !damage.wanted().is_empty();
         room = room.saturating_sub(damage.found());
     }
     // Nobody was asked for the rest yet.
-    seen.lost &= !seen.more;
+    seen.lost = !seen.more && are_given_up(&broker.inner, &seen.unheard);
     let mended = match blocking(move || Survey::mend(survey)).await {
         Ok(Some(mended)) => mended,
         Ok(None) => return Ok(Some(seen)),
@@ -492,34 +503,35 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| partition::chain(&error))
 }
 
-/// The nodes with other copies: the leader, those in sync, the others. Not those that are dead and being
-/// replaced: they go when their successors have everything, who would wait for their word.
+/// Whether all of them are away and being replaced, or gone. Their word is not waited for: they go when their
+/// successors have everything.
+fn are_given_up(inner: &Inner, nodes: &BTreeSet<NodeId>) -> bool {
+    let view = inner.store.view().borrow().clone();
+    let mut known = nodes.iter().filter_map(|node| view.node(*node));
+    known.all(|node| node.successor.is_some() && node.status == NodeStatus::Fenced)
+}
+
+/// The nodes with other copies: the leader, those in sync, the others.
 fn others(inner: &Inner, key: PartitionKey) -> Vec<NodeId> {
     let view = inner.store.view().borrow().clone();
     let Some(record) = view.partition(key.topic, key.partition) else {
         return Vec::new();
     };
     let nodes = record.replicas.iter().map(|replica| replica.node);
-    let is_given_up = |node: NodeId| {
-        let entry = view.node(node);
-        entry.is_some_and(|entry| entry.successor.is_some() && entry.status == NodeStatus::Fenced)
-    };
-    let others = nodes.filter(|node| *node != inner.node && !is_given_up(*node));
-    let mut others: Vec<NodeId> = others.collect();
+    let mut others: Vec<NodeId> = nodes.filter(|node| *node != inner.node).collect();
     others.sort_by_key(|node| (record.leader != Some(*node), !record.isr.contains(node)));
     others
 }
 
-/// Asks one copy after the other for what is missing. Returns whether each of those that were asked
-/// in vain has said so.
+/// Asks one copy after the other for what is missing. Returns those that did not say whether they have it.
 async fn gather(
     inner: &Inner,
     key: PartitionKey,
     others: &[NodeId],
     damage: &mut Damage,
     room: usize,
-) -> bool {
-    let mut heard = true;
+) -> BTreeSet<NodeId> {
+    let mut unheard = BTreeSet::new();
     'missing: while !damage.wanted().is_empty() && damage.found() < room {
         let wanted = damage.wanted();
         let lacking = Lacking {
@@ -530,7 +542,7 @@ async fn gather(
         for node in others {
             let asked = inner.peering.ask(*node, &lacking, &[]);
             let Ok(Ok((true, batches))) = tokio::time::timeout(PATIENCE, asked).await else {
-                heard = false;
+                unheard.insert(*node);
                 continue;
             };
             if damage.offer(batches.clone()) {
@@ -544,5 +556,5 @@ async fn gather(
         }
         damage.pass(later);
     }
-    heard
+    unheard
 }

@@ -346,6 +346,14 @@ impl Broker {
         answer: FetchAnswer,
     ) -> (FetchAnswer, ReplicaBatches) {
         let (at, nothing) = (fetch.fetch_offset, ReplicaBatches::default);
+        let begins_at = |offset, gap| async move {
+            let producers = from.producers_at(offset).await?;
+            Ok(ReplicaBatches {
+                producers,
+                gap,
+                ..nothing()
+            })
+        };
         let read = match answer {
             FetchAnswer::Ok { .. } => {
                 // A log that begins in the middle cannot tell what came before.
@@ -353,18 +361,12 @@ impl Broker {
                 match from.read_replica(at, ANSWER_BYTES, begins).await {
                     Err(error @ ReadError::Corrupt { .. }) => match self.gap_at(from, at).await {
                         None => Err(error),
-                        gap => Ok(ReplicaBatches { gap, ..nothing() }),
+                        Some(gap) => begins_at(gap.end, Some(gap)).await,
                     },
                     read => read,
                 }
             }
-            FetchAnswer::OutOfRange { log_start } => {
-                let producers = from.producers_at(log_start).await;
-                producers.map(|producers| ReplicaBatches {
-                    producers,
-                    ..nothing()
-                })
-            }
+            FetchAnswer::OutOfRange { log_start } => begins_at(log_start, None).await,
             _ => Ok(nothing()),
         };
         match read {

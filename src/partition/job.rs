@@ -202,9 +202,8 @@ fn copy(
 ) -> Result<(), Box<dyn std::error::Error>> {
     if let Some(gap) = batches.gap {
         let start = log.log_end();
-        let passed = log.pass_gap(gap);
-        epochs.extend((start < log.log_end()).then_some((gap.epoch, start)));
-        passed?;
+        log.pass_gap(gap, &batches.producers)?;
+        epochs.push((gap.epoch, start));
     } else if !batches.batches.is_empty() {
         let bytes = batches.batches.len() as u64;
         for header in log.append_replicated(batches, around.now)? {

@@ -245,6 +245,10 @@ impl PartitionLog {
             marked: self.marks.any,
             base_offset: base,
             prev_crc: self.tail.prev_crc.unwrap_or(0),
+            prev_epoch: match self.tail.prev_crc {
+                None => self.tail.epoch,
+                Some(_) => LeaderEpoch(0),
+            },
             last_crc: 0,
             unpacked_bytes: 0,
             prev_append_time: self.tail.append_time,

@@ -2,7 +2,7 @@
 //!
 //! Read from the batches themselves when somebody asks for the first time: epochs never fall
 //! within a log, so two segments that begin in the same epoch tell everything between, and a
-//! change is found by bisection. Nothing of it is stored, so nothing can contradict the log.
+//! change is found by bisection. Nothing of it is stored apart from the segments, so nothing can contradict the log.
 
 use super::error::{Attempt, StorageError};
 use super::index::Entry;
@@ -54,7 +54,7 @@ impl PartitionLog {
     pub(super) fn note_epochs(&mut self, headers: &[Header]) {
         if let Some(epochs) = &mut self.epochs {
             for header in headers {
-                note(epochs, header);
+                note(epochs, header.leader_epoch, header.base_offset);
             }
         }
     }
@@ -86,8 +86,15 @@ impl PartitionLog {
         }
         let mut epochs = Vec::new();
         for (at, (segment, first)) in segments.iter().zip(&firsts).enumerate() {
+            if let Some(header) = segment.header.as_ref().filter(|header| header.after_gap)
+                && let Some(before) = at.checked_sub(1).and_then(|at| segments.get(at))
+                && let gap = before.tail(place)?.offset
+                && gap < segment.base
+            {
+                note(&mut epochs, header.prev_epoch, gap);
+            }
             let Some((_, first)) = first else { continue };
-            note(&mut epochs, first);
+            note(&mut epochs, first.leader_epoch, first.base_offset);
             let next = firsts[at + 1..].iter().flatten().next();
             let last = next.map_or(self.tail.epoch, |(_, next)| next.leader_epoch);
             let mut known = first.leader_epoch;
@@ -96,7 +103,7 @@ impl PartitionLog {
                 let Some(header) = first_above(place, segment, known)? else {
                     break;
                 };
-                note(&mut epochs, &header);
+                note(&mut epochs, header.leader_epoch, header.base_offset);
                 known = header.leader_epoch;
             }
         }
@@ -109,19 +116,16 @@ impl PartitionLog {
     }
 }
 
-fn note(epochs: &mut Vec<(LeaderEpoch, Offset)>, header: &Header) {
+fn note(epochs: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, at: Offset) {
     // An epoch that begins at the same place has no record left.
     while epochs
         .last()
-        .is_some_and(|(known, start)| *known < header.leader_epoch && header.base_offset <= *start)
+        .is_some_and(|(known, start)| *known < epoch && at <= *start)
     {
         epochs.pop();
     }
-    if epochs
-        .last()
-        .is_none_or(|(known, _)| *known < header.leader_epoch)
-    {
-        epochs.push((header.leader_epoch, header.base_offset));
+    if epochs.last().is_none_or(|(known, _)| *known < epoch) {
+        epochs.push((epoch, at));
     }
 }
 

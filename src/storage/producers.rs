@@ -167,6 +167,22 @@ impl PartitionLog {
         (self.marks.any, self.marks.state) = (true, Some(state));
     }
 
+    /// Begins the segment behind a gap with what the leader remembers there: this log never had the marks of
+    /// what is lost.
+    pub(super) fn begin_behind_gap(&mut self, file: &[u8]) -> Result<(), StorageError> {
+        let base = self.log_end();
+        let Some((_, state)) = parse(self.place(), base, file) else {
+            return self.begin_empty();
+        };
+        self.note_known(&state);
+        (self.marks.any, self.marks.state) = (true, Some(state));
+        self.begin_empty()?;
+        if let Err(error) = self.place().sync_producers(base) {
+            tracing::warn!(%error, "what is known of producers cannot be written down");
+        }
+        Ok(())
+    }
+
     /// Batches with these headers were appended; `marks` are those of some of them.
     pub(super) fn note_marks(&mut self, headers: &[Header], marks: &[(usize, Mark)]) {
         if marks.is_empty() && self.marks.due.is_empty() {

@@ -25,7 +25,7 @@ use super::segment::{
 };
 use super::truncate::remove_segments;
 use super::walk::{Expect, SECTOR, Walk};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::Offset;
 
 /// What opening a log found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -560,6 +560,6 @@ fn begin(
         Some(header) => header.first(),
         None => Expect::after_gap(place.topic_id, place.partition, base),
     };
-    expect.epoch = trusted.map_or(LeaderEpoch(0), |c| c.epoch);
+    expect.epoch = trusted.map_or(expect.epoch, |c| c.epoch);
     (expect, FIRST)
 }

@@ -22,7 +22,7 @@ use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::{Expect, Walk};
 use crate::record::{Batch, Header};
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 
 /// Records of a segment that cannot be read, and what other copies have of them.
 #[derive(Debug, Clone)]
@@ -286,6 +286,7 @@ impl LogReader {
             marked,
             base_offset,
             prev_crc,
+            prev_epoch: LeaderEpoch(0),
             last_crc: 0,
             unpacked_bytes: 0,
             prev_append_time: before.append_time,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::append::Failure;
 use super::error::{AppendError, ReadError, ReplicateError, StorageError};
-use super::log::{PartitionLog, Standing, remove_if_there};
+use super::log::{PartitionLog, remove_if_there};
 use super::reader::LogReader;
 use super::segment::FIRST;
 use crate::record::{Batch, Header, Mark};
@@ -21,7 +21,7 @@ pub struct ReplicaBatches {
     /// Whether the first of them is not chained to the batch before it as that stands in the log:
     /// records between are missing, or the segment before was rewritten when the log had no copies.
     pub begins_chain: bool,
-    /// For a log that begins with these batches: what is remembered of producers there
+    /// For a log that begins with these batches, or goes on behind the gap: what is remembered of producers there
     /// ([`LogReader::producers_at`]).
     pub producers: Bytes,
     /// In the place of batches: what comes next is damaged on every copy.
@@ -230,11 +230,12 @@ impl PartitionLog {
     }
 
     /// Goes on behind records that are lost. They are missing at the end of a sealed segment, like any that
-    /// a disk has lost: reads of them fail, and they can be mended. Durable when this returns.
+    /// a disk has lost: reads of them fail, and they can be mended. `producers` is what is remembered of them
+    /// behind the gap. Durable when this returns.
     ///
     /// # Errors
-    /// When the disk fails. The log then ends where it did, or behind the gap.
-    pub fn pass_gap(&mut self, gap: Gap) -> Result<(), StorageError> {
+    /// When the disk fails. The log then ends where it did.
+    pub fn pass_gap(&mut self, gap: Gap, producers: &[u8]) -> Result<(), StorageError> {
         self.check_poison()?;
         if gap.end <= self.log_end() {
             return Ok(());
@@ -249,15 +250,14 @@ impl PartitionLog {
         let before = self.tail.clone();
         (self.tail.offset, self.tail.prev_crc) = (gap.end, None);
         self.tail.epoch = before.epoch.max(gap.epoch);
-        if let Err(error) = self.begin_empty() {
+        if let Err(error) = self.begin_behind_gap(producers) {
             self.marks.roll_back(before.offset);
             self.tail = before;
             return Err(error);
         }
         self.epochs = None;
         self.show_end();
-        // No batch tells the epoch.
-        self.store_checkpoint(None, Standing::Open, true)
+        Ok(())
     }
 
     fn checked(&self, mut bytes: Bytes, begins_chain: bool) -> Result<Vec<Batch>, ReplicateError> {

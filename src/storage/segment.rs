@@ -12,7 +12,7 @@ use super::files::{FileCache, FileId};
 use super::index::{self, Entry};
 use super::walk::{self, Expect, Walk};
 use crate::record::{Header, flags};
-use crate::types::{Offset, Partition, Timestamp, TopicId};
+use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// The first four bytes of a segment: `PLS` and the format version.
 pub(super) const MAGIC: [u8; 4] = *b"PLS\x01";
@@ -59,6 +59,8 @@ pub struct SegmentHeader {
     pub base_offset: Offset,
     /// `header_crc` of the last batch before this segment, as it was when it was appended; 0 for none.
     pub prev_crc: u32,
+    /// After a gap: the epoch of the last record before this segment, which no batch may tell. Otherwise 0.
+    pub prev_epoch: LeaderEpoch,
     /// Recompressed: the `header_crc` that the last batch had when it was appended, to which the
     /// next segment is chained. Otherwise 0.
     pub last_crc: u32,
@@ -86,7 +88,12 @@ impl SegmentHeader {
         b[24..28].copy_from_slice(&self.partition.0.to_le_bytes());
         b[28..32].copy_from_slice(&flags.to_le_bytes());
         b[32..40].copy_from_slice(&self.base_offset.0.to_le_bytes());
-        b[40..44].copy_from_slice(&self.prev_crc.to_le_bytes());
+        let prev = if self.after_gap {
+            self.prev_epoch.0
+        } else {
+            self.prev_crc
+        };
+        b[40..44].copy_from_slice(&prev.to_le_bytes());
         b[44..48].copy_from_slice(&self.last_crc.to_le_bytes());
         b[48..56].copy_from_slice(&self.unpacked_bytes.to_le_bytes());
         b[56..64].copy_from_slice(&self.prev_append_time.0.to_le_bytes());
@@ -102,6 +109,10 @@ impl SegmentHeader {
         if b[..4] != MAGIC || u32_at(b, 4) != crc32c::crc32c(&b[8..]) || flags & !KNOWN_FLAGS != 0 {
             return None;
         }
+        let (prev_crc, prev_epoch) = match flags & AFTER_GAP {
+            0 => (u32_at(b, 40), 0),
+            _ => (0, u32_at(b, 40)),
+        };
         Some(Self {
             topic_id: TopicId(Uuid::from_bytes(array(b, 8))),
             partition: Partition(u32_at(b, 24)),
@@ -109,7 +120,8 @@ impl SegmentHeader {
             after_gap: flags & AFTER_GAP != 0,
             marked: flags & MARKED != 0,
             base_offset: Offset(u64_at(b, 32)),
-            prev_crc: u32_at(b, 40),
+            prev_crc,
+            prev_epoch: LeaderEpoch(prev_epoch),
             last_crc: u32_at(b, 44),
             unpacked_bytes: u64_at(b, 48),
             prev_append_time: Timestamp(u64_at(b, 56) as i64),
@@ -121,6 +133,7 @@ impl SegmentHeader {
         let mut first = Expect::after_gap(self.topic_id, self.partition, self.base_offset);
         first.append_time = self.prev_append_time;
         first.prev_crc = (!self.after_gap).then_some(self.prev_crc);
+        first.epoch = self.prev_epoch;
         first
     }
 

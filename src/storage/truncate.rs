@@ -89,7 +89,7 @@ impl PartitionLog {
         // when the segments have made room.
         if !producers.is_empty()
             && let Err(error) = place.store_inherited(producers)
-            && !error.is_full()
+            && (!error.is_full() || self.shared.segments.load().is_empty())
         {
             return Err(error);
         }
@@ -150,8 +150,24 @@ impl PartitionLog {
             let Some(segment) = segments.get(at) else {
                 break;
             };
-            if let Some(cut) = self.find_cut_in(segment, at, to)? {
-                return Ok(Some(cut));
+            let cut = self.find_cut_in(segment, at, to)?;
+            let next = segments.get(after).and_then(|next| next.header.as_ref());
+            // T3: committed records keep their offsets, also when they are lost.
+            if let Some(next) = next.filter(|next| next.after_gap && next.base_offset == to)
+                && to <= self.shared.high_watermark()
+                && cut.as_ref().is_none_or(|cut| cut.tail.offset < to)
+            {
+                let mut tail = next.first();
+                tail.epoch = cut.map_or(tail.epoch, |cut| cut.tail.epoch.max(tail.epoch));
+                return Ok(Some(Cut {
+                    segment: at,
+                    position: segment.len(),
+                    points: Points4k::default(),
+                    tail,
+                }));
+            }
+            if cut.is_some() {
+                return Ok(cut);
             }
             (to, after) = (segment.base, at);
         }

@@ -59,9 +59,10 @@ fn a_recompressed_segments_header_has_these_bytes_and_no_prefix_is_one() {
         after_gap: true,
         marked: false,
         base_offset: Offset(0x0102_0304_0506_0708),
-        prev_crc: 0x1111_2222,
+        prev_crc: 0,
         last_crc: 0x3333_4444,
         unpacked_bytes: 0x5555_6666,
+        prev_epoch: LeaderEpoch(0x1111_2222),
         prev_append_time: Timestamp(1_700_000_000_123),
     };
     let bytes = header.to_bytes();

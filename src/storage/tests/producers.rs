@@ -8,6 +8,7 @@ use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
 use crate::producer::Producers;
 use crate::record::{Extension, Header, Key, Mark};
+use crate::storage::Gap;
 
 const DIR: &str = "/log";
 
@@ -393,6 +394,18 @@ fn a_log_that_is_cut_to_its_beginning_knows_who_produced_before_it() {
     check(&mut log, &history);
     let cut_off = disk.crash(Crash::DropAll);
     check(&mut open(&cut_off, replicated(2_000)).0, &history);
+}
+
+#[test]
+fn a_copy_knows_who_had_produced_what_is_lost() {
+    let (leader, history) = grown(&SimDisk::default(), replicated(2_000), 5);
+    let (disk, end) = (SimDisk::default(), leader.log_end());
+    let (mut log, _) = open(&disk, replicated(2_000));
+    let producers = leader.reader().producers_at(end).unwrap();
+    log.pass_gap(Gap { end, epoch: EPOCH }, &producers).unwrap();
+    check(&mut log, &history);
+    let (mut log, _) = open(&disk.crash(Crash::DropAll), replicated(2_000));
+    assert_eq!(*log.producers().unwrap(), history.fold(end));
 }
 
 /// Appends, rolls, deletes and restarts, until the disk stops.

@@ -511,7 +511,7 @@ fn a_copy_that_went_on_behind_a_gap_lacks_that_alone_and_can_be_mended() {
             let read = leader.reader().read_replica(log.log_end(), 1).unwrap();
             log.append_replicated(read, Timestamp(0)).unwrap();
         }
-        log.pass_gap(gap).unwrap();
+        log.pass_gap(gap, &[]).unwrap();
         let (mut log, recovery) = open(&disk.crash(Crash::DropAll), replicated(SEGMENT));
         assert_eq!(
             (
@@ -522,7 +522,18 @@ fn a_copy_that_went_on_behind_a_gap_lacks_that_alone_and_can_be_mended() {
             ),
             (Offset::ZERO, gap.end, Some(gap.epoch), false)
         );
+        // A reign that was never committed comes and goes behind it.
+        log.publish(gap.end);
+        log.append(vec![batch(&["x"])], LeaderEpoch(99), Timestamp(9_000))
+            .unwrap();
+        assert_eq!(
+            log.end_offset_for_epoch(gap.epoch).unwrap(),
+            Some((gap.epoch, gap.end))
+        );
+        assert_eq!(log.truncate(gap.end).unwrap(), gap.end);
+        assert_eq!(log.last_epoch(), Some(gap.epoch));
         follow(&mut leader, &mut log, 700);
+        assert_eq!(log.epochs().unwrap(), leader.epochs().unwrap());
         log.publish(log.log_end());
         let read = log.reader().read(lost.start, 700);
         assert!(matches!(read, Err(ReadError::Corrupt { offset }) if offset == lost.start));

@@ -514,6 +514,7 @@ fn spans_are_told_in_the_unit_that_people_would_use() {
 #[test]
 fn damaged_records_are_named_with_what_can_be_done() {
     let range = |start, end, state| DamagedRange {
+        unheard: Default::default(),
         partition: TopicPartition {
             topic: "orders".parse().unwrap(),
             partition: Partition(2),
