@@ -7,7 +7,7 @@ use bytes::Bytes;
 use reqwest::Method;
 use reqwest::header::ACCEPT;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, PolledBatches};
 use crate::api::v1::{
     BATCHES, CommitRequest, Group, GroupList, GroupPosition, GroupRecord, HEADER_MEMBERSHIP,
     LeaveRequest, Membership, PollRequest, Polled, ResetRequest, ResetResult, SkippedRecords,
@@ -45,7 +45,8 @@ impl Client {
     }
 
     /// As [`poll`](Self::poll), with the records as whole batches in the log's own layout. The first
-    /// may begin, and the last may end, beyond what is meant: `next` says where the member stands.
+    /// may begin, and the last may end, beyond what is meant: `next` says where the member stands
+    /// once it has had them all. They are to be taken within the time that a request may last.
     ///
     /// # Errors
     /// Any [`ClientError`].
@@ -54,13 +55,13 @@ impl Client {
         group: &GroupName,
         request: &PollRequest,
         wait: Duration,
-    ) -> Result<(Membership, Bytes), ClientError> {
+    ) -> Result<(Membership, PolledBatches), ClientError> {
         let call = self
             .request(Method::POST, &path(group, "/poll"))
             .with(|call| call.json(request).header(ACCEPT, BATCHES))
             .repeatable(request.member.is_some())
             .waiting(wait);
-        let (what, timeout) = (call.what.clone(), call.timeout);
+        let what = call.what.clone();
         let response = call.send().await?;
         let membership = response.headers().get(HEADER_MEMBERSHIP).cloned();
         let status = response.status().as_u16();
@@ -68,14 +69,7 @@ impl Client {
             .as_ref()
             .map_or(&[][..], |header| header.as_bytes());
         let membership = super::parse(&what, status, &Bytes::copy_from_slice(membership))?;
-        let body = super::collect(
-            response,
-            super::ANSWER_BYTES_MAX,
-            &what,
-            self.url(),
-            timeout,
-        );
-        Ok((membership, body.await?))
+        Ok((membership, PolledBatches::new(self, what, response)))
     }
 
     /// Commits offsets apart from a poll.

@@ -25,6 +25,7 @@
 //! long as its source, a follower may wait for ever. Answers, lines and batches beyond the
 //! protocol's bounds are errors, not memory.
 
+mod batch_body;
 mod brokers;
 mod cluster;
 mod error;
@@ -49,6 +50,7 @@ use serde::de::DeserializeOwned;
 
 pub use crate::tasks::Verdict;
 pub use crate::types::Acks;
+pub use batch_body::PolledBatches;
 pub use brokers::NO_MESSAGES;
 pub use error::ClientError;
 pub use groups::{Consumer, ConsumerError};

@@ -4,51 +4,16 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, stream};
 use reqwest::Method;
 use reqwest::header::ACCEPT;
 
+use super::batch_body::BatchBody;
 use super::read::path;
 use super::{Client, ClientError, Next, PAUSE_MAX, PAUSE_MIN, Read, Start};
 use crate::api::v1::{BATCHES, HEADER_HIGH_WATERMARK, Record, RecordPage};
-use crate::record::{Batch, BatchError, HEADER_LEN, Header};
-use crate::types::{FetchPosition, Offset, Partition, TopicName, limits};
-
-/// The bytes of an answer as they come, watched for silence.
-struct Body {
-    chunks: Pin<Box<dyn Stream<Item = reqwest::Result<Bytes>> + Send>>,
-    what: String,
-    url: String,
-    stall: Option<Duration>,
-}
-
-impl std::fmt::Debug for Body {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Body({})", self.what)
-    }
-}
-
-impl Body {
-    /// The next bytes; none at the end. Loses nothing when dropped before it is done.
-    async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        let next = self.chunks.next();
-        let chunk = match self.stall {
-            Some(stall) => {
-                tokio::time::timeout(stall, next)
-                    .await
-                    .map_err(|_| ClientError::Timeout {
-                        what: self.what.clone(),
-                        after: stall,
-                    })?
-            }
-            None => next.await,
-        };
-        chunk
-            .transpose()
-            .map_err(|error| ClientError::from_reqwest(&error, &self.what, &self.url, self.stall))
-    }
-}
+use crate::record::Batch;
+use crate::types::{FetchPosition, Offset, Partition, TopicName};
 
 /// Pauses between tries to get back to a node, up to the client's patience.
 #[derive(Debug)]
@@ -144,7 +109,6 @@ impl Client {
             high_watermark: Offset::ZERO,
             read,
             body: None,
-            buffer: BytesMut::new(),
             comeback: Comeback::new(),
         }
     }
@@ -269,8 +233,7 @@ pub struct Batches {
     read: ReadBatches,
     next: FetchPosition,
     high_watermark: Offset,
-    body: Option<Body>,
-    buffer: BytesMut,
+    body: Option<BatchBody>,
     comeback: Comeback,
 }
 
@@ -304,7 +267,6 @@ impl Batches {
                 Ok(None) => {}
                 Err(error) => {
                     self.body = None;
-                    self.buffer.clear();
                     self.comeback
                         .after(error, self.client.options.patience)
                         .await?;
@@ -341,50 +303,26 @@ impl Batches {
             self.comeback.since = None;
             return Ok(None);
         };
-        let want = batch_len(&self.buffer).map_err(|source| ClientError::Batch {
-            offset: self.next.offset,
-            source,
-        })?;
-        if want.is_some_and(|want| want <= self.buffer.len()) {
-            return self.take(want.unwrap_or_default()).map(Some);
-        }
-        let next = body.next().await;
-        if next.is_err() {
+        let next = body.next(self.next.offset).await;
+        if next.as_ref().is_err_and(ClientError::retryable) {
             self.client.nodes.pass_over(&body.url);
         }
-        match next? {
-            Some(chunk) => {
-                let missing = want.unwrap_or_default().saturating_sub(self.buffer.len());
-                self.buffer.reserve(missing.max(chunk.len()));
-                self.buffer.extend_from_slice(&chunk);
-            }
-            None if self.buffer.is_empty() => {
-                let empty = self.read.until.is_some() && self.high_watermark <= self.next.offset;
-                self.body = None;
-                if empty {
-                    let why = format!(
-                        "the partition ends at {}, offset {} was to be read",
-                        self.high_watermark, self.next.offset
-                    );
-                    return Err(super::unexpected(
-                        &path(&self.topic, Some(self.partition)),
-                        200,
-                        why.as_bytes(),
-                    ));
-                }
-            }
-            None => {
-                let what = body.what.clone();
-                return Err(ClientError::Transport {
-                    what,
-                    why: "the answer ended within a batch".into(),
-                });
-            }
+        if let Some(batch) = next? {
+            return self.following(batch).map(Some);
+        }
+        self.body = None;
+        if self.read.until.is_some() && self.high_watermark <= self.next.offset {
+            let why = format!(
+                "the partition ends at {}, offset {} was to be read",
+                self.high_watermark, self.next.offset
+            );
+            let what = path(&self.topic, Some(self.partition));
+            return Err(super::unexpected(&what, 200, why.as_bytes()));
         }
         Ok(None)
     }
 
-    async fn open(&mut self) -> Result<Body, ClientError> {
+    async fn open(&mut self) -> Result<BatchBody, ClientError> {
         let wait = if self.read.until.is_none() {
             FOLLOW_WAIT
         } else {
@@ -421,23 +359,12 @@ impl Batches {
             ));
         };
         self.high_watermark = Offset(mark);
-        Ok(Body {
-            chunks: Box::pin(response.bytes_stream()),
-            what,
-            url,
-            stall: Some(stall),
-        })
+        Ok(BatchBody::new(response, what, url, stall))
     }
 
-    /// Takes the batch off the front of the buffer and checks it: both checksums, and that it
-    /// follows the one before.
-    fn take(&mut self, len: usize) -> Result<Batch, ClientError> {
-        let mut bytes = self.buffer.split_to(len).freeze();
+    /// The batch, if it follows the one before.
+    fn following(&self, batch: Batch) -> Result<Batch, ClientError> {
         let offset = self.next.offset;
-        let broken = |source| ClientError::Batch { offset, source };
-        Header::parse_assigned(&bytes).map_err(|error| broken(error.into()))?;
-        let batch = Batch::take(&mut bytes).map_err(broken)?;
-        batch.verify().map_err(broken)?;
         let (start, end) = (batch.header.base_offset, batch.header.end_offset());
         let first = offset == self.read.from;
         if (first && start <= offset && offset < end) || start == offset {
@@ -449,16 +376,4 @@ impl Batches {
             end,
         })
     }
-}
-
-/// Length of the batch at the front, once its header is there.
-fn batch_len(buffer: &[u8]) -> Result<Option<usize>, BatchError> {
-    if buffer.len() < HEADER_LEN {
-        return Ok(None);
-    }
-    let len = Header::parse(buffer)?.batch_len as usize;
-    if limits::BATCH_BYTES < len {
-        return Err(BatchError::TooLarge);
-    }
-    Ok(Some(len))
 }

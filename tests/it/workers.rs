@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use pilgrimage::api::v1::{AcquireRequest, GroupRecord, Message, PollRequest, QueuePatch};
-use pilgrimage::client::{Client, ProduceOptions, Publish, Verdict};
-use pilgrimage::types::{GroupName, TopicName};
+use pilgrimage::client::{Client, Idempotency, ProduceOptions, Publish, Verdict};
+use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage::types::{Clock, GroupName, Partition, SystemClock, TopicName};
 
 use crate::support::{Node, wait_for, wait_until};
 
@@ -137,4 +138,45 @@ async fn a_member_that_is_taken_out_while_its_first_poll_waits_joins_anew() {
     };
     let (polled, ()) = tokio::join!(member.poll(Duration::from_secs(30)), others);
     assert_eq!(polled.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_poll_of_megabytes_gives_every_batch_once_and_in_order() {
+    let node = Node::start().await;
+    let client = node.client();
+    let (topic, group) = ("long".parse().unwrap(), "readers".parse().unwrap());
+    // Many to a chunk of the answer, and some that span several chunks.
+    let batch = |n: usize| {
+        let bytes = if n % 100 == 7 { 900_000 } else { n * 7 };
+        let mut builder = BatchBuilder::default();
+        builder.push(&Record::text("x".repeat(bytes)), SystemClock.now());
+        builder.build(Codec::None, Producer::default()).unwrap()
+    };
+    let sent: Vec<_> = (0..500).map(batch).collect();
+    let options = ProduceOptions {
+        partition: Some(Partition(0)),
+        idempotency: Idempotency::Off,
+        ..ProduceOptions::default()
+    };
+    client
+        .produce_batches(&topic, &sent, &options)
+        .await
+        .unwrap();
+
+    let request = PollRequest {
+        topics: vec!["long".into()],
+        limit: Some(1000),
+        max_bytes: Some(16 << 20),
+        ..PollRequest::default()
+    };
+    let polled = client.poll_batches(&group, &request, Duration::ZERO).await;
+    let (membership, mut batches) = polled.unwrap();
+    let mut read = Vec::new();
+    while let Some(batch) = batches.next().await.unwrap() {
+        read.push((batch.header.base_offset.0, batch.header.unpacked_len));
+    }
+    let lengths = sent.iter().map(|batch| batch.header.unpacked_len);
+    assert_eq!(read, (0..).zip(lengths).collect::<Vec<_>>());
+    let next: Vec<_> = membership.next.iter().map(|at| at.offset).collect();
+    assert_eq!(next, [500]);
 }

@@ -12,7 +12,7 @@ use pilgrimage::api::v1::{
     AcknowledgeRequest, AcquireRequest, CommitRequest, GroupPosition, Membership, PollRequest,
 };
 use pilgrimage::client::{Client, Idempotency, ProduceOptions, Read, ReadBatches, Start};
-use pilgrimage::record::{Batch, BatchBuilder, Codec, Producer, Record, split_batches};
+use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
 use pilgrimage::types::{Clock, GroupName, Offset, Partition, SystemClock, TopicName, TopicPatch};
 use tokio::task::JoinSet;
 
@@ -94,11 +94,9 @@ async fn poll(
 ) -> Result<Membership, Failure> {
     Ok(match binary {
         true => {
-            let (membership, bytes) = client.poll_batches(group, request, Duration::ZERO).await?;
-            // As the plain reader does.
-            let checked =
-                split_batches(bytes).and_then(|all| all.iter().try_for_each(Batch::verify));
-            checked.map_err(|error| Failure::failed(format!("what {group} has read: {error}")))?;
+            let (membership, mut batches) =
+                client.poll_batches(group, request, Duration::ZERO).await?;
+            while batches.next().await?.is_some() {}
             membership
         }
         false => {

@@ -413,7 +413,7 @@ impl Broker {
         let small = poll.limit.saturating_mul(SMALL_RECORD);
         let mut want = small.clamp(READ_BYTES, FIRST_BYTES).min(bytes);
         while want != 0 {
-            let fetching = self.fetch(topic, partition, at, want);
+            let fetching = self.fetch(topic, partition, at, want.min(PIECE_BYTES));
             let fetched = match self.while_led(topic, partition, fetching).await {
                 // The next poll meets the error first.
                 Err(_) if !read.is_empty() => break,
@@ -560,6 +560,9 @@ const READ_BYTES: usize = 64 * 1024;
 const SMALL_RECORD: usize = 128;
 /// The most that is read before it is known how large the records are.
 const FIRST_BYTES: usize = 256 * 1024;
+
+/// The most that is read in one go: it is checked while the processor's cache still has it.
+const PIECE_BYTES: usize = 1024 * 1024;
 
 /// Partitions that are read at once, each for something.
 fn at_once(max_bytes: usize) -> usize {
