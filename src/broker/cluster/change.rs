@@ -375,6 +375,8 @@ impl Broker {
             Ok(read) => Header::parse(&read.batches).ok()?.leader_epoch,
             // Retention has deleted everything.
             Err(ReadError::Trimmed { .. }) => handle.last_epoch().await.unwrap_or_default(),
+            // It goes on behind what it has lost: others keep what they have of that, and mend it.
+            Err(ReadError::Corrupt { .. }) => handle.last_epoch().await?,
             Err(_) => return None,
         };
         // Who has led since its last record may have committed something else in the place of its end.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
 use pilgrimage::storage::{StdDisk, inspect};
-use pilgrimage::types::{Code, Offset, Partition, TopicName, TopicPatch};
+use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, UncleanElection};
 
 use super::PARTITIONS;
 use super::history::Dice;
@@ -273,4 +273,64 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
         })
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follow() {
+    let mut cluster = Cluster::start().await;
+    let topic: TopicName = "ends".parse().unwrap();
+    let patch = TopicPatch {
+        unclean_election: Some(UncleanElection::Balanced),
+        ..TopicPatch::default()
+    };
+    cluster.create(&topic, patch).await;
+    let leader = cluster.leader(&topic, 0).await;
+    let client = cluster.clients()[leader].clone();
+    let id = client.topic(&topic).await.unwrap().id;
+    let write = async |values: &[&'static str], acks| {
+        let options = ProduceOptions {
+            acks,
+            ..ProduceOptions::default()
+        };
+        for value in values {
+            let message = Publish::new(*value);
+            client.publish(&topic, &message, &options).await.unwrap();
+        }
+    };
+    write(&["a", "b", "c"], Acks::All).await;
+    for follower in (0..NODES).filter(|node| *node != leader) {
+        assert!(cluster.terminate(follower).await.success());
+    }
+    // Beyond the high watermark, which cannot move before a follower has come past them.
+    write(&["d", "e", "lost"], Acks::Leader).await;
+    assert!(cluster.terminate(leader).await.success());
+    for node in 0..NODES {
+        let mut last = None;
+        inspect::scan(&StdDisk, &partition_dir(&cluster, node, &id, 0), |seen| {
+            last = Some((seen.path.to_owned(), seen.position));
+            true
+        })
+        .unwrap();
+        let (path, position) = last.unwrap();
+        let file = File::options().write(true).open(path).unwrap();
+        file.set_len(position + 50).unwrap();
+    }
+
+    cluster.run(&[0, 1, 2]).await;
+    cluster.settled(&topic).await;
+    write(&["f"], Acks::All).await;
+    let values = async |from| {
+        let read = Read {
+            from: Start::Offset(Offset(from)),
+            ..Read::default()
+        };
+        let page = client.read(&topic, Some(Partition(0)), &read).await.ok()?;
+        let values = page.records.iter().flat_map(|record| &record.value);
+        Some(values.map(|value| value.get()).collect::<String>())
+    };
+    wait_until("all that any copy had kept", || async {
+        values(0).await.as_deref() == Some(r#""a""b""c""d""e""#)
+    })
+    .await;
+    assert_eq!(values(6).await.as_deref(), Some(r#""f""#));
 }
