@@ -8,6 +8,8 @@
 use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::disk::OpenMode;
 use super::error::{Attempt, StorageError};
 use super::index::{self, Entry};
@@ -56,6 +58,14 @@ impl PartitionLog {
             }
         };
         let end = cut.tail.offset;
+        // Who had produced what a gap stands for is told only beside the segment behind it, which goes.
+        let next = segments
+            .get(cut.segment + 1)
+            .filter(|next| next.base == end);
+        let producers = match next.and_then(|next| next.header.as_ref()) {
+            Some(header) if header.after_gap => self.shared.producers_file(end)?,
+            _ => Bytes::new(),
+        };
         self.touched = true;
         let kept = std::mem::replace(&mut self.durable, Durable::before_segment(cut.tail.clone()));
         if let Err(error) = self.store_checkpoint(None, Standing::Open, true) {
@@ -67,7 +77,7 @@ impl PartitionLog {
         self.forget_epochs_from(end);
         self.marks.cut(end);
         self.or_poison(|log| log.cut_files(&segments, &cut))?;
-        if let Err(error) = self.begin_empty() {
+        if let Err(error) = self.begin_behind_gap(&producers) {
             // The next append tries again.
             tracing::warn!(%error, "cannot begin a segment behind the cut");
         }

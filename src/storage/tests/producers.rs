@@ -406,6 +406,17 @@ fn a_copy_knows_who_had_produced_what_is_lost() {
     check(&mut log, &history);
     let (mut log, _) = open(&disk.crash(Crash::DropAll), replicated(2_000));
     assert_eq!(*log.producers().unwrap(), history.fold(end));
+
+    // Also when all that came behind the gap is cut off.
+    let disk = disk.crash(Crash::DropAll);
+    let (mut log, _) = open(&disk, replicated(2_000));
+    log.publish(end);
+    let more = vec![some_batch(&mut Rng(1), 100, 900)];
+    append(&mut log, &mut history.clone(), more, 900);
+    assert_eq!(log.truncate(end).unwrap(), end);
+    check(&mut log, &history);
+    let (mut log, _) = open(&disk.crash(Crash::DropAll), replicated(2_000));
+    assert_eq!(*log.producers().unwrap(), history.fold(end));
 }
 
 /// Appends, rolls, deletes and restarts, until the disk stops.
