@@ -369,8 +369,8 @@ impl Bench<'_> {
             .open
             .range(look.offsets.start..to.max(look.offsets.start))
         {
-            // Its last consumer may have come back to it meanwhile.
-            if !self.is_due(entry, now, wall) {
+            // Its last consumer may have come back to it meanwhile, or another partition have taken its key.
+            if !self.is_due(entry, now, wall) || self.agenda.holds_back(entry) {
                 continue;
             }
             if !there.contains(offset) {
@@ -431,7 +431,7 @@ impl Bench<'_> {
             let key = key.map_or(0, |key| key.max(1));
             let later = message.deliver_at.filter(|at| wall < *at);
             let behind = !self.share.is_first_of_key(offset, key) || keys.contains(&key);
-            let waits = later.is_some() || behind;
+            let waits = later.is_some() || behind || self.agenda.is_begun(key);
             if let Some(due) = later.filter(|_| may_pass && memory_for_later <= kept) {
                 step(Step::Expired, next..offset);
                 next = offset + 1;

@@ -19,6 +19,11 @@ pub(super) struct Agenda {
     pub(super) scheduled: BTreeSet<(Timestamp, Slot, u64)>,
     /// Stretches of unseen messages that were passed by, because none of them is due before that.
     pub(super) passed: BTreeSet<(Timestamp, Slot, u64, u64)>,
+    /// The keys of which a message was delivered and is not finished, and where. A key stands in several
+    /// partitions when its topic has grown, or producers name them.
+    pub(super) begun: BTreeSet<(u64, Slot)>,
+    /// Messages that are due, and wait for one of those in another partition: by key, and since when they are due.
+    pub(super) behind: BTreeSet<(u64, Timestamp, Slot, u64)>,
     /// Messages whose last delivery is over: the next tick ends them.
     pub(super) exhausted: BTreeSet<(Slot, u64)>,
     /// Where messages may be delivered again.
@@ -78,6 +83,29 @@ impl Agenda {
     /// Between a snapshot and the end of the fold nobody counts.
     fn forget_one(&mut self) {
         self.messages = self.messages.saturating_sub(1);
+    }
+
+    /// Whether a message of that key was delivered and is not finished.
+    pub(super) fn is_begun(&self, key: u64) -> bool {
+        let first = self.begun.range((key, Slot::default())..).next();
+        first.is_some_and(|(begun, _)| *begun == key)
+    }
+
+    /// Whether another message has to be finished before this one is delivered.
+    pub(super) fn holds_back(&self, entry: &Entry) -> bool {
+        entry.attempt == 0 && self.is_begun(entry.key)
+    }
+
+    /// The message of that key in that partition is finished: those of other partitions are due again.
+    fn finish_key(&mut self, key: u64, slot: Slot) {
+        self.begun.remove(&(key, slot));
+        let from = (key, Timestamp(i64::MIN), Slot::default(), 0);
+        while let Some(waiting @ (of, at, slot, offset)) = self.behind.range(from..).next().copied()
+            && of == key
+        {
+            self.behind.remove(&waiting);
+            self.scheduled.insert((at, slot, offset));
+        }
     }
 }
 
@@ -216,6 +244,9 @@ impl Bench<'_> {
         self.detach(offset, &entry);
         self.agenda.forget_one();
         if entry.key != 0 {
+            if 0 < entry.attempt {
+                self.agenda.finish_key(entry.key, self.slot);
+            }
             let keys = &mut self.share.live.keys;
             keys.remove(&(entry.key, offset));
             let next = keys.range((entry.key, 0)..).next().copied();
@@ -230,6 +261,9 @@ impl Bench<'_> {
 
     /// Notes when the message is due. Does nothing if that is known.
     pub(super) fn attach(&mut self, offset: u64, entry: &Entry) {
+        if entry.key != 0 && 0 < entry.attempt {
+            self.agenda.begun.insert((entry.key, self.slot));
+        }
         let place = (self.due(entry), self.slot, offset);
         match entry.stage {
             Stage::Leased { .. } | Stage::Held => {
@@ -266,6 +300,8 @@ impl Bench<'_> {
             }
             Stage::Kept { at } => {
                 self.agenda.scheduled.remove(&(at, self.slot, offset));
+                let behind = (entry.key, at, self.slot, offset);
+                self.agenda.behind.remove(&behind);
             }
         }
         self.share.live.ready.remove(&offset);
@@ -294,6 +330,11 @@ impl Bench<'_> {
         };
         if self.settings.max_deliveries <= entry.attempt {
             self.agenda.exhausted.insert((self.slot, offset));
+        } else if let Stage::Kept { at } = entry.stage
+            && self.agenda.holds_back(entry)
+        {
+            let behind = (entry.key, at, self.slot, offset);
+            self.agenda.behind.insert(behind);
         } else if self.share.is_first_of_key(offset, entry.key) {
             self.share.live.ready.insert(offset);
         }

@@ -20,7 +20,7 @@ pub struct Settings {
     pub backoff_ms: u32,
     /// Longest pause after a delivery that failed.
     pub backoff_max_ms: u32,
-    /// Whether messages of one key are handed out one after another, in the order of the log.
+    /// Whether messages of one key are handed out one after another, those of one partition in its order.
     /// Fixed once the queue is there.
     pub key_ordered: bool,
     /// Where copies of dead messages go; none = they are dropped and counted.

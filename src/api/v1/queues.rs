@@ -33,7 +33,7 @@ pub struct QueuePatch {
     /// Longest such pause; by default 60 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_backoff: Option<String>,
-    /// Hand out messages with one key one after another, in the order of the log. Fixed once the
+    /// Hand out messages with one key one after another, those of one partition in its order. Fixed once the
     /// queue is there; by default not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_ordered: Option<bool>,

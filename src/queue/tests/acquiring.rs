@@ -170,6 +170,39 @@ fn messages_of_one_key_come_one_after_another() {
 }
 
 #[test]
+fn a_key_that_stands_in_two_partitions_is_with_one_consumer_at_a_time() {
+    let settings = Settings {
+        key_ordered: true,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 2);
+    for (partition, key) in [(0, 1), (1, 1), (1, 2)] {
+        bed.logs[partition].append(Some(key), None);
+    }
+    let places = |leases: &[Lease]| -> Vec<(Partition, u64)> {
+        leases
+            .iter()
+            .map(|at| (at.partition, at.offset.0))
+            .collect()
+    };
+    let first = bed.take(9);
+    assert_eq!(places(&first), [(P0, 0), (P1, 1)]);
+    assert_eq!(bed.taken(9), []);
+
+    // The next coordinator knows it, too, and what was given back keeps its turn.
+    bed.say(first[0].token, release(None)).unwrap();
+    bed.queue = serde_json::from_value(durable(&bed.queue)).unwrap();
+    bed.queue.resume(bed.now, bed.wall);
+    assert_eq!(bed.taken(9), []);
+    bed.pass(1_000);
+    let again = bed.take(9);
+    assert_eq!(places(&again), [(P0, 0)]);
+    bed.say(again[0].token, Action::Accept).unwrap();
+    assert!(bed.queue.has_messages(bed.now, bed.wall));
+    assert_eq!(places(&bed.take(9)), [(P1, 0)]);
+}
+
+#[test]
 fn a_long_run_of_one_key_is_passed_in_a_few_looks() {
     let settings = Settings {
         key_ordered: true,

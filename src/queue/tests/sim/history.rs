@@ -237,6 +237,13 @@ impl History {
         {
             return Err(format!("{lease:?} before {earlier:?}"));
         }
+        let others = self.messages.iter().filter(|(at, _)| **at != place);
+        let mut begun = others.filter(|(_, other)| 0 < other.attempt && open(other.fate));
+        if message.key.is_some()
+            && let Some(other) = begun.find(|(_, other)| other.key == message.key)
+        {
+            return Err(format!("{lease:?} beside {other:?}"));
+        }
         let known = self.messages.entry(place);
         known.and_modify(|message| {
             message.fate = Fate::Promised(at + lock_ms);
