@@ -79,7 +79,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 /// client's system is committed three seconds after it was sent if the connection still stands: what a
 /// client that never comes back had last comes again, to the next member. Who must know what is
 /// committed polls, or commits itself with `commit=manual`: then what it has not committed comes again to whoever
-/// joins next.
+/// joins next, and what others have committed while its member was given up does not.
 #[utoipa::path(get, path = "/v1/groups/{group}/events", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group; made if it does not exist"), EventParams),
     responses(
@@ -323,7 +323,7 @@ struct Events {
     sent: VecDeque<Sent>,
     /// The same of partitions that are to go to others, and the generation in which the member had them.
     parting: Option<(u64, VecDeque<Sent>)>,
-    /// How far the client had been when its member was given up.
+    /// How far the client had been when its member was given up, if the node may have committed more for it.
     again: Vec<Place>,
 }
 
@@ -505,7 +505,9 @@ impl Events {
             Code::UnknownMember | Code::GroupNotFound => {
                 self.poll.member = Poll::join(&[])?.member;
                 self.poll.generation = 0;
-                self.again = self.cursor.places();
+                if self.commits {
+                    self.again = self.cursor.places();
+                }
             }
             Code::StaleMember
             | Code::NotOwner

@@ -22,8 +22,8 @@ impl Events {
         Self(stream)
     }
 
-    /// The ids and the values of the next ones, once there are so many, and all of them are committed.
-    async fn next(&mut self, node: &Node, count: usize) -> Vec<(String, Value)> {
+    /// The ids and the values of the next ones, once there are so many.
+    async fn read(&mut self, count: usize) -> Vec<(String, Value)> {
         let (mut events, mut id) = (Vec::new(), String::new());
         while events.len() < count {
             let mut line = String::new();
@@ -38,6 +38,12 @@ impl Events {
                 events.push((std::mem::take(&mut id), data["value"].clone()));
             }
         }
+        events
+    }
+
+    /// The same, once all of them are committed.
+    async fn next(&mut self, node: &Node, count: usize) -> Vec<(String, Value)> {
+        let events = self.read(count).await;
         let all_read = async { while node.get("/v1/groups/g").await.json()["lag"] != 0 {} };
         tokio::time::timeout(PATIENCE, all_read).await.unwrap();
         events
@@ -69,6 +75,19 @@ async fn who_commits_by_itself_has_finished_only_what_it_has_committed() {
     let commit = node.post("/v1/groups/own/commit", JSON, commit.to_string());
     assert_eq!(commit.await.status, 204);
     assert_eq!(node.get("/v1/groups/own").await.json()["lag"], 1);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_commits_by_itself_and_comes_back_late_does_not_get_what_others_have_finished() {
+    let node = Node::start().await;
+    publish(&node, "t", &["a", "b", "c", "d"]).await;
+    let commit = json!({"commit": [{"topic": "t", "partition": 0, "offset": 3}]});
+    let commit = node.post("/v1/groups/g/commit", JSON, commit.to_string());
+    assert_eq!(commit.await.status, 204);
+    let path = "/v1/groups/g/events?topics=t&commit=manual";
+    let mut late = Events::open_at(&node, path, Some("0000000000000011.1;t/0:1")).await;
+    assert_eq!(late.read(1).await[0].1, "d");
     node.shutdown().await;
 }
 
