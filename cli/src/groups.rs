@@ -96,7 +96,9 @@ pub(crate) async fn run(args: GroupArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     match args.action {
         Action::List => {
-            let GroupList { groups, missing } = client.groups().await?;
+            let GroupList {
+                groups, missing, ..
+            } = client.groups().await?;
             if let Some(missing) = missing {
                 output::remark(&format!("there may be others: {missing}"));
             }

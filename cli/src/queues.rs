@@ -109,7 +109,9 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     match args.action {
         Action::List => {
-            let QueueList { queues, missing } = client.queues().await?;
+            let QueueList {
+                queues, missing, ..
+            } = client.queues().await?;
             if let Some(missing) = missing {
                 output::remark(&format!("there may be others: {missing}"));
             }

@@ -53,8 +53,8 @@ pub use fetch::{Fetched, From};
 pub use groups::{
     Acquire, Consumer, ConsumerError, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT,
     FinishedMessages, FinishedOffsets, GroupDescription, GroupError, GroupRecord, Lags, Listed,
-    ListedGroup, ListedQueue, Message, OffsetReset, PartitionOffset, Place, Poll, Polled, Portion,
-    QueueDescription, QueuePartition, ResetOffsets, SESSION, Skipped, Transacted,
+    ListedGroup, ListedQueue, Message, OffsetReset, Page, PartitionOffset, Place, Poll, Polled,
+    Portion, QueueDescription, QueuePartition, ResetOffsets, SESSION, Skipped, Transacted,
     TransactionRequest, Worker,
 };
 pub use lifecycle::{ClusterOptions, Options};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::Method;
 use reqwest::header::ACCEPT;
+use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, PolledBatches};
 use crate::api::v1::{
@@ -14,7 +15,7 @@ use crate::api::v1::{
     Transacted, TransactionGroup, TransactionRequest,
 };
 use crate::tasks::in_key_order;
-use crate::types::{GoesOn, GroupName, parse_span};
+use crate::types::{GoesOn, GroupName, limits, parse_span};
 
 /// How long a member may be silent that has asked for nothing else.
 const SESSION: Duration = Duration::from_secs(45);
@@ -89,12 +90,31 @@ impl Client {
             .map(drop)
     }
 
-    /// The consumer groups, by name.
+    /// All consumer groups, by name.
     ///
     /// # Errors
     /// Any [`ClientError`].
     pub async fn groups(&self) -> Result<GroupList, ClientError> {
-        self.request(Method::GET, "/v1/groups").json().await
+        let mut all: GroupList = self.page("/v1/groups", None).await?;
+        while let Some(token) = all.next_page_token {
+            let page: GroupList = self.page("/v1/groups", Some(token)).await?;
+            all.groups.extend(page.groups);
+            all.missing = all.missing.or(page.missing);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all)
+    }
+
+    /// The first or a further page of a list, as long as it may be.
+    pub(super) async fn page<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        token: Option<String>,
+    ) -> Result<T, ClientError> {
+        let mut query = vec![("limit", limits::PAGE_MAX.to_string())];
+        query.extend(token.map(|token| ("page_token", token)));
+        let call = self.request(Method::GET, path);
+        call.with(|call| call.query(&query)).json().await
     }
 
     /// Who is in a group, who has what, and how far it is.

@@ -65,12 +65,19 @@ impl Client {
             .await
     }
 
-    /// The queues, by name.
+    /// All queues, by name.
     ///
     /// # Errors
     /// Any [`ClientError`].
     pub async fn queues(&self) -> Result<QueueList, ClientError> {
-        self.request(Method::GET, "/v1/queues").json().await
+        let mut all: QueueList = self.page("/v1/queues", None).await?;
+        while let Some(token) = all.next_page_token {
+            let page: QueueList = self.page("/v1/queues", Some(token)).await?;
+            all.queues.extend(page.queues);
+            all.missing = all.missing.or(page.missing);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all)
     }
 
     /// What a queue does, and where its messages are.

@@ -10,7 +10,7 @@ use utoipa::IntoParams;
 
 use super::App;
 use super::error::ApiError;
-use super::extract::{OptionalJson, Params, PathPartition, Topic, path_param};
+use super::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
 use super::topics::rfc3339;
 use crate::api::v1::{
     Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
@@ -21,9 +21,7 @@ use crate::broker::{
     self, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription, Severity,
 };
 use crate::metadata::Successor;
-use crate::types::{
-    BrokerId, InvalidName, NodeId, Partition, PartitionRecord, TopicPartition, limits,
-};
+use crate::types::{BrokerId, InvalidName, NodeId, Partition, PartitionRecord, TopicPartition};
 
 /// The node of the path.
 pub(super) struct PathNode(BrokerId);
@@ -92,13 +90,7 @@ pub(super) async fn list_held_partitions(
     PathNode(name): PathNode,
     Params(params): Params<HeldParams>,
 ) -> Result<axum::Json<HeldPartitionList>, ApiError> {
-    let limit = params.limit.unwrap_or(limits::PAGE_DEFAULT);
-    if !(1..=limits::PAGE_MAX).contains(&limit) {
-        return Err(ApiError::invalid(format!(
-            "limit must be between 1 and {}",
-            limits::PAGE_MAX
-        )));
-    }
+    let limit = page_limit(params.limit)?;
     let after = params.page_token.as_deref().map(|token| {
         let (topic, partition) = token.rsplit_once('/')?;
         Some(TopicPartition {

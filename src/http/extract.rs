@@ -82,6 +82,15 @@ pub(super) fn within(name: &str, value: usize, max: usize) -> Result<usize, ApiE
     )))
 }
 
+/// How many things a page of a list has.
+///
+/// # Errors
+/// If more are asked for than it may have, or none.
+pub(super) fn page_limit(asked: Option<usize>) -> Result<usize, ApiError> {
+    let limit = asked.unwrap_or(limits::PAGE_DEFAULT);
+    within("limit", limit, limits::PAGE_MAX)
+}
+
 /// How long a read may wait.
 pub(super) fn wait(text: &str) -> Result<Duration, ApiError> {
     duration(

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::App;
 use super::error::ApiError;
-use super::extract::{Group, Json, Params, duration, wait, within};
+use super::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use super::face::Peer;
 use super::render::{Layout, put, put_fields};
 use super::router::{known_peer, may};
@@ -29,7 +29,7 @@ use crate::api::v1::{
 };
 use crate::auth::{Operation, Resource};
 use crate::broker::{
-    From as Begin, Listed, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
+    From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
 };
 use crate::group::{MemberId, Phase, Subscription};
 use crate::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
@@ -360,6 +360,28 @@ fn state(phase: Phase) -> GroupState {
     }
 }
 
+/// Which groups or queues a list shows.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PageParams {
+    /// Most names of this page, 1 to 1000; absent = 100.
+    limit: Option<usize>,
+    /// `next_page_token` of the page before.
+    page_token: Option<String>,
+}
+
+impl PageParams {
+    pub(super) fn page(&self) -> Result<Page, ApiError> {
+        let after = self.page_token.as_deref().map(str::parse).transpose();
+        let wrong = |_| ApiError::invalid("page_token is not one of a list of groups or queues");
+        Ok(Page {
+            after: after.map_err(wrong)?,
+            limit: Some(page_limit(self.limit)?),
+        })
+    }
+}
+
 /// What is listed, and why that may not be all; an error if nothing is known.
 pub(super) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), ApiError> {
     match listed.missing {
@@ -368,12 +390,19 @@ pub(super) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), Ap
     }
 }
 
-/// The consumer groups, by name.
-#[utoipa::path(get, path = "/v1/groups", tag = "Groups", responses((status = 200, body = GroupList)))]
+/// The consumer groups by name, page by page.
+#[utoipa::path(get, path = "/v1/groups", tag = "Groups", params(PageParams), responses(
+    (status = 200, body = GroupList),
+    (status = 400, body = Problem, content_type = "application/problem+json"),
+))]
 pub(super) async fn list_groups(
     State(app): State<Arc<App>>,
+    Params(params): Params<PageParams>,
 ) -> Result<axum::Json<GroupList>, ApiError> {
-    let (groups, missing) = known(app.broker.groups().await)?;
+    let listed = app.broker.groups(&params.page()?).await;
+    let last = listed.all.last().filter(|_| listed.more);
+    let next_page_token = last.map(|last| last.name.to_string());
+    let (groups, missing) = known(listed)?;
     let groups = groups.into_iter().map(|group| GroupSummary {
         group: group.name.to_string(),
         state: state(group.phase),
@@ -383,6 +412,7 @@ pub(super) async fn list_groups(
     Ok(axum::Json(GroupList {
         groups: groups.collect(),
         missing,
+        next_page_token,
     }))
 }
 

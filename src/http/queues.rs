@@ -16,7 +16,7 @@ use utoipa::IntoParams;
 use super::App;
 use super::error::ApiError;
 use super::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
-use super::groups::{Caller, default_topic, known, start};
+use super::groups::{Caller, PageParams, default_topic, known, start};
 use super::offsets::{result, wanted};
 use super::render::{put, put_stored};
 use super::unread::Desk;
@@ -176,12 +176,19 @@ pub(super) async fn get_queue(
     Ok(axum::Json(wire(&queue, &described)))
 }
 
-/// The queues, by name.
-#[utoipa::path(get, path = "/v1/queues", tag = "Queues", responses((status = 200, body = QueueList)))]
+/// The queues by name, page by page.
+#[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
+    (status = 200, body = QueueList),
+    (status = 400, body = Problem, content_type = "application/problem+json"),
+))]
 pub(super) async fn list_queues(
     State(app): State<Arc<App>>,
+    Params(params): Params<PageParams>,
 ) -> Result<axum::Json<QueueList>, ApiError> {
-    let (queues, missing) = known(app.broker.queues().await)?;
+    let listed = app.broker.queues(&params.page()?).await;
+    let last = listed.all.last().filter(|_| listed.more);
+    let next_page_token = last.map(|last| last.name.to_string());
+    let (queues, missing) = known(listed)?;
     let queues = queues.into_iter().map(|queue| QueueSummary {
         queue: queue.name.to_string(),
         counts: counts_of(&queue),
@@ -189,6 +196,7 @@ pub(super) async fn list_queues(
     Ok(axum::Json(QueueList {
         queues: queues.collect(),
         missing,
+        next_page_token,
     }))
 }
 

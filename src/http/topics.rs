@@ -10,13 +10,13 @@ use utoipa::IntoParams;
 use super::App;
 use super::cluster::copy;
 use super::error::ApiError;
-use super::extract::{OptionalJson, Params, PathPartition, Topic};
+use super::extract::{OptionalJson, Params, PathPartition, Topic, page_limit};
 use crate::api::v1::{
     self, PartitionInfo, PartitionList, Problem, TopicList, TopicPatch, TopicSummary, Trimmed,
 };
 use crate::broker::{Broker, PartitionStatus, TopicDescription};
 use crate::partition::State as PartitionState;
-use crate::types::{NodeId, Offset, Timestamp, TopicName, limits};
+use crate::types::{NodeId, Offset, Timestamp, TopicName};
 
 /// A time as RFC 3339 has it.
 pub(super) fn rfc3339(time: Timestamp) -> String {
@@ -56,13 +56,7 @@ pub(super) async fn list_topics(
     State(app): State<Arc<App>>,
     Params(params): Params<ListParams>,
 ) -> Result<axum::Json<TopicList>, ApiError> {
-    let limit = params.limit.unwrap_or(limits::PAGE_DEFAULT);
-    if !(1..=limits::PAGE_MAX).contains(&limit) {
-        return Err(ApiError::invalid(format!(
-            "limit must be between 1 and {}",
-            limits::PAGE_MAX
-        )));
-    }
+    let limit = page_limit(params.limit)?;
     let after = match params.page_token.as_deref() {
         None => None,
         Some(token) => Some(

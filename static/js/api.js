@@ -148,9 +148,22 @@ export async function elect(topic, partition, node, unclean) {
 const groupPath = (name) => `/v1/groups/${encodeURIComponent(name)}`;
 const queuePath = (name) => `/v1/queues/${encodeURIComponent(name)}`;
 
+/** All pages of the list of `groups` or `queues`, as one. */
+async function listed(what, signal) {
+  const all = { [what]: [] };
+  let page_token;
+  do {
+    const page = (await json("GET", `/v1/${what}`, { query: { limit: 1000, page_token }, signal })).body;
+    all[what].push(...page[what]);
+    all.missing ??= page.missing;
+    page_token = page.next_page_token;
+  } while (page_token !== undefined);
+  return all;
+}
+
 /** The consumer groups, by name, and why some may be `missing`. */
 export async function groups(signal) {
-  return (await json("GET", "/v1/groups", { signal })).body;
+  return listed("groups", signal);
 }
 
 /** Who is in a group, who has what, and how far it is. */
@@ -165,7 +178,7 @@ export async function deleteGroup(name, topic) {
 
 /** The queues, by name, and why some may be `missing`. */
 export async function queues(signal) {
-  return (await json("GET", "/v1/queues", { signal })).body;
+  return listed("queues", signal);
 }
 
 /** What a queue does, and where its messages are. */

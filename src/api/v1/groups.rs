@@ -283,6 +283,9 @@ pub struct GroupSummary {
 pub struct GroupList {
     /// The groups.
     pub groups: Vec<GroupSummary>,
+    /// Give this as `page_token` to get the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
     /// Why others may be missing: whoever knows of them does not answer. Absent when these are all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,

@@ -15,36 +15,66 @@ use crate::group::{Description, Phase};
 use crate::queue::Standing;
 use crate::types::{GroupName, Offset, Partition, TopicId, TopicName};
 
+/// A part of a list by name. The default is all of it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Page {
+    /// Only names that come after this one.
+    pub after: Option<GroupName>,
+    /// At most so many.
+    pub limit: Option<usize>,
+}
+
+impl Page {
+    fn has(&self, name: &GroupName) -> bool {
+        self.after.as_ref().is_none_or(|after| after < name)
+    }
+
+    /// One more than the page takes: it tells that there is another page.
+    fn asked(&self) -> usize {
+        self.limit.map_or(usize::MAX, |most| most.saturating_add(1))
+    }
+
+    /// Of what all coordinators have answered, what belongs to it.
+    fn cut<T>(&self, mut listed: Listed<T>) -> Listed<T> {
+        let limit = self.limit.unwrap_or(usize::MAX);
+        listed.more = limit < listed.all.len();
+        listed.all.truncate(limit);
+        listed
+    }
+}
+
 /// What groups the coordinator has.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct ListGroups;
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(in crate::broker) struct ListGroups(Page);
 question!(
     ListGroups,
     "/group/list",
     Vec<(GroupName, Description)>,
-    |_asked, desk| {
-        let groups = desk.groups().filter_map(|(name, held)| match held {
+    |asked, desk| {
+        let groups = desk.groups().filter(|(name, _)| asked.0.has(name));
+        let groups = groups.filter_map(|(name, held)| match held {
             Held::Group(group) => Some((name.clone(), group.describe())),
             Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
         });
-        Ok(groups.collect())
+        Ok(groups.take(asked.0.asked()).collect())
     }
 );
 
 /// What queues the coordinator has.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct ListQueues;
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(in crate::broker) struct ListQueues(Page);
 question!(
     ListQueues,
     "/queue/list",
     Vec<(GroupName, Vec<Standing>)>,
-    |_asked, desk| {
+    |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
-        let queues = desk.groups().filter_map(|(name, held)| match held {
+        let queues = desk.groups().filter(|(name, _)| asked.0.has(name));
+        let queues = queues.filter_map(|(name, held)| match held {
             Held::Queue(queue) => Some((name.clone(), queue.describe(now, wall))),
             Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
         });
-        Ok(queues.collect())
+        Ok(queues.take(asked.0.asked()).collect())
     }
 );
 
@@ -77,6 +107,8 @@ pub struct Listed<T> {
     pub all: Vec<T>,
     /// Why some are not among them; none if these are all.
     pub missing: Option<GroupError>,
+    /// Whether others come after the last one.
+    pub more: bool,
 }
 
 /// By how many records groups are behind, by topic.
@@ -86,11 +118,12 @@ type Bounds = BTreeMap<(TopicId, Partition), (Offset, Offset)>;
 
 impl Broker {
     /// The consumer groups, by name.
-    pub async fn groups(&self) -> Listed<ListedGroup> {
+    pub async fn groups(&self, page: &Page) -> Listed<ListedGroup> {
         let Listed {
             all: groups,
             missing,
-        } = self.consult_all(ListGroups).await;
+            more,
+        } = page.cut(self.consult_all(ListGroups(page.clone())).await);
         let view = self.inner.store.view().borrow().clone();
         let all = groups
             .iter()
@@ -109,12 +142,13 @@ impl Broker {
         Listed {
             all: groups.collect(),
             missing,
+            more,
         }
     }
 
     /// How far the groups are behind that are coordinated here. Each group is, on one node.
     pub async fn lags(&self) -> Lags {
-        let groups = self.consult_each(ListGroups, true).await.all;
+        let groups = self.consult_each(ListGroups::default(), true).await.all;
         let view = self.inner.store.view().borrow().clone();
         let all = groups
             .iter()
@@ -133,14 +167,14 @@ impl Broker {
     }
 
     /// The queues, by name.
-    pub async fn queues(&self) -> Listed<ListedQueue> {
-        let listed = self.consult_all(ListQueues).await;
-        self.with_bounds(listed).await
+    pub async fn queues(&self, page: &Page) -> Listed<ListedQueue> {
+        let listed = self.consult_all(ListQueues(page.clone())).await;
+        self.with_bounds(page.cut(listed)).await
     }
 
     /// Those of them that are coordinated here. Each queue is, on one node.
     pub async fn queues_here(&self) -> Vec<ListedQueue> {
-        let listed = self.consult_each(ListQueues, true).await;
+        let listed = self.consult_each(ListQueues::default(), true).await;
         self.with_bounds(listed).await.all
     }
 
@@ -149,6 +183,7 @@ impl Broker {
         Listed {
             all: queues,
             missing,
+            more,
         }: Listed<(GroupName, Vec<Standing>)>,
     ) -> Listed<ListedQueue> {
         let all = queues.iter().flat_map(|(_, standings)| {
@@ -173,6 +208,7 @@ impl Broker {
         Listed {
             all: queues.collect(),
             missing,
+            more,
         }
     }
 
@@ -191,6 +227,7 @@ impl Broker {
         let mut listed = Listed {
             all: Vec::new(),
             missing: None,
+            more: false,
         };
         let topic = TopicName::try_from(coordinator::TOPIC).ok();
         let Some(topic) = topic.and_then(|name| self.find_topic(&name)) else {

@@ -27,7 +27,7 @@ pub use consumer::{Consumer, ConsumerError, GroupRecord};
 pub use dead_letters::DEAD_LETTER_HEADERS;
 use error::Denial;
 pub use error::GroupError;
-pub use list::{Lags, Listed, ListedGroup, ListedQueue};
+pub use list::{Lags, Listed, ListedGroup, ListedQueue, Page};
 pub use offsets::{GroupDescription, PartitionOffset, Place};
 pub use poll::{Poll, SESSION};
 pub use polled::{Polled, Portion, Skipped};

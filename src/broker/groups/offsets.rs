@@ -226,8 +226,10 @@ impl Broker {
         let Some(id) = self.find_topic(topic).map(|topic| topic.entry.id) else {
             return true;
         };
-        let (groups, queues) =
-            tokio::join!(self.consult_all(ListGroups), self.consult_all(ListQueues));
+        let (groups, queues) = tokio::join!(
+            self.consult_all(ListGroups::default()),
+            self.consult_all(ListQueues::default())
+        );
         let missing = groups.missing.as_ref().or(queues.missing.as_ref());
         if let Some(error) = missing {
             tracing::error!(%topic, %partition, %end, %error, "some groups and queues cannot be set back to where the records end: reset them");

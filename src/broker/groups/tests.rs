@@ -324,7 +324,7 @@ async fn a_group_lags_by_all_that_it_has_not_read_and_cannot_be_ahead_of_a_topic
     let described = broker.describe_group(&group).await.unwrap().partitions;
     let lags: Vec<_> = described.iter().map(PartitionOffset::lag).collect();
     assert_eq!(lags, [Some(1), Some(0), Some(1)]);
-    assert_eq!(broker.groups().await.all[0].lag, 2);
+    assert_eq!(broker.groups(&Page::default()).await.all[0].lag, 2);
     broker.close().await;
 }
 

@@ -193,3 +193,42 @@ async fn the_node_tells_how_it_is() {
         metrics.text()
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_and_queues_are_listed_page_by_page_as_topics_are() {
+    let node = Node::start().await;
+    super::consumers::publish(&node, "t", &["a"]).await;
+    for name in ["e", "a", "d", "b", "c"] {
+        for path in [
+            format!("/v1/groups/{name}/poll"),
+            format!("/v1/queues/{name}{name}/acquire"),
+        ] {
+            super::consumers::post(&node, &path, json!({"topics": ["t"]})).await;
+        }
+    }
+    for (what, expected) in [
+        ("group", json!([["a", "b"], ["c", "d"], ["e"]])),
+        ("queue", json!([["aa", "bb"], ["cc", "dd"], ["ee"]])),
+    ] {
+        let (mut pages, mut after) = (Vec::new(), Some(String::new()));
+        while let Some(token) = after {
+            let page = node
+                .get(&format!("/v1/{what}s?limit=2{token}"))
+                .await
+                .json();
+            let listed = page[format!("{what}s")].as_array().unwrap();
+            pages.push(
+                listed
+                    .iter()
+                    .map(|one| one[what].clone())
+                    .collect::<Vec<_>>(),
+            );
+            let next = page["next_page_token"].as_str();
+            after = next.map(|next| format!("&page_token={next}"));
+        }
+        assert_eq!(json!(pages), expected);
+        let refused = node.get(&format!("/v1/{what}s?limit=0")).await;
+        assert_eq!(refused.problem(), "invalid_request");
+    }
+    node.shutdown().await;
+}
