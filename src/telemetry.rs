@@ -138,6 +138,10 @@ pub const CONTROLLER: &str = "pilgrimage_controller";
 /// Partitions that this node, told by an operator or the topic's settings, let go on without records that
 /// only other copies had.
 pub const UNCLEAN_ELECTIONS: &str = "pilgrimage_unclean_elections_total";
+/// Times that a coordinator of groups has compared what it has in memory with its log.
+pub const COORDINATOR_AUDITS: &str = "pilgrimage_coordinator_audits_total";
+/// Times that a copy stopped because its leader wanted committed records cut off (PROTOCOL T3).
+pub const INVARIANT_VIOLATIONS: &str = "pilgrimage_invariant_violations_total";
 /// Times that what a coordinator of groups had in memory was not what its log said; it reads the log again.
 pub const COORDINATORS_ASTRAY: &str = "pilgrimage_coordinators_astray_total";
 /// Records that a group has not finished in a topic; told by the node that coordinates it.

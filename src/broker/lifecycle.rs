@@ -380,6 +380,7 @@ impl Broker {
         // There from the beginning: what grows from nothing to one shows no growth.
         metrics::counter!(crate::telemetry::UNCLEAN_ELECTIONS).increment(0);
         metrics::counter!(crate::telemetry::COORDINATORS_ASTRAY).increment(0);
+        metrics::counter!(crate::telemetry::INVARIANT_VIOLATIONS).increment(0);
         Ok(broker)
     }
 

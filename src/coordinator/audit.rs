@@ -12,14 +12,17 @@ use crate::partition::PartitionHandle;
 use crate::types::Offset;
 
 /// A new coordinator has taken over what a table said: that is looked at soon.
-const FIRST: Duration = match cfg!(test) {
-    true => Duration::from_millis(50),
-    false => Duration::from_secs(10),
-};
-const EVERY: Duration = match cfg!(test) {
-    true => Duration::from_millis(50),
-    false => Duration::from_secs(600),
-};
+const FIRST: Duration = pause(Duration::from_secs(10));
+const EVERY: Duration = pause(Duration::from_secs(600));
+
+/// Builds for tests look all the time: their coordinators do not live long.
+const fn pause(at_work: Duration) -> Duration {
+    match (cfg!(test), cfg!(debug_assertions)) {
+        (true, _) => Duration::from_millis(50),
+        (false, true) => Duration::from_secs(1),
+        (false, false) => at_work,
+    }
+}
 
 /// The log folded from its beginning, and up to where.
 pub(super) type Folded = (Fold, Offset);
@@ -65,4 +68,42 @@ async fn fold(log: PartitionHandle) -> Option<Folded> {
         (fold, at) = taken.await.ok()?.ok()?;
     }
     Some((fold, at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::{Held, Subject};
+    use crate::group::{Group, Offsets};
+    use crate::types::{Partition, TopicId};
+
+    /// Groups by name, each with its committed offset and where the log says all of it.
+    fn fold(groups: &[(&str, u64, u64)]) -> Fold {
+        let mut fold = Fold::default();
+        for (name, offset, at) in groups {
+            let mut group = Group::default();
+            let offsets = [(Partition(0), Offset(*offset))].into();
+            let offsets = Offsets::from([(TopicId(uuid::Uuid::nil()), offsets)]);
+            group.commit_alone(&offsets, 0).unwrap();
+            let subject = Subject::Group(name.parse().unwrap());
+            fold.put(subject.clone(), Held::Group(Box::new(group)));
+            fold.stands(&subject, Offset(*at));
+        }
+        fold
+    }
+
+    #[test]
+    fn memory_that_has_more_less_or_something_else_than_the_log_is_found_out() {
+        let log = fold(&[("a", 5, 0), ("b", 7, 1)]);
+        for (memory, wrong) in [
+            (&[("a", 5, 0), ("b", 7, 1)][..], None),
+            (&[("a", 5, 0), ("b", 8, 1)], Some("b")),
+            (&[("a", 5, 2), ("b", 7, 1)], Some("a")),
+            (&[("b", 7, 1)], Some("a")),
+            (&[("a", 5, 0), ("b", 7, 1), ("c", 1, 2)], Some("c")),
+        ] {
+            let wrong = wrong.map(|name| Subject::Group(name.parse().unwrap()));
+            assert_eq!(fold(memory).differs(&log), wrong.as_ref(), "{memory:?}");
+        }
+    }
 }

@@ -476,6 +476,8 @@ impl Owner {
             }
         }
         log.resume(self.now(), self.clock.now());
+        let compares = at == end && end != Offset::ZERO;
+        metrics::counter!(crate::telemetry::COORDINATOR_AUDITS).increment(compares.into());
         let Some(subject) = fold.differs(&log).filter(|_| at == end) else {
             return true;
         };

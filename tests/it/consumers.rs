@@ -11,13 +11,14 @@ use pilgrimage::api::v1::{
     ProduceRequest, QueuePatch, ResetRequest, TransactionGroup, TransactionRequest,
 };
 use pilgrimage::client::{Client, ClientError, ClientOptions, ProduceOptions};
+use pilgrimage::telemetry::{COORDINATOR_AUDITS, COORDINATORS_ASTRAY};
 use pilgrimage::types::{GroupName, TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use crate::crash::{PARTITIONS, read_all};
-use crate::support::{Node, wait_until};
+use crate::support::{Node, wait_for, wait_until};
 use crate::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 
 pub(crate) const RECORDS: usize = 600;
@@ -54,6 +55,24 @@ pub(crate) async fn fill(client: &Client, topic: &TopicName, first: usize) {
     };
     let options = ProduceOptions::default();
     client.produce(topic, &request, &options).await.unwrap();
+}
+
+/// Waits until what coordinators have in memory by now was compared with what their logs add up to (G2).
+pub(crate) async fn audited(nodes: &[Client]) {
+    let sum = async |name: &str| {
+        let mut sum = 0;
+        for node in nodes {
+            let metrics = wait_for("metrics", || async { node.metrics().await.ok() }).await;
+            let value = metrics.lines().find_map(|line| line.strip_prefix(name));
+            sum += value.map_or(0, |value| value.trim().parse::<u64>().unwrap());
+        }
+        sum
+    };
+    let before = sum(COORDINATOR_AUDITS).await;
+    // An optimised node looks every ten minutes.
+    let looked = || async { !cfg!(debug_assertions) || before < sum(COORDINATOR_AUDITS).await };
+    wait_until("a look at the coordinator's log", looked).await;
+    assert_eq!(sum(COORDINATORS_ASTRAY).await, 0);
 }
 
 /// Nodes may be gone, or say why not now. Answers that cannot be understood are mistakes.
@@ -164,6 +183,8 @@ impl Pipeline {
             came_out, went_in,
             "each record once, in its partition's order"
         );
+        let nodes = self.nodes.borrow().clone();
+        audited(&nodes).await;
     }
 }
 

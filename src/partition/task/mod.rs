@@ -266,6 +266,7 @@ impl Task {
                 match next {
                     Some(Next::Run(job)) => Some(job),
                     Some(Next::Stop(refused)) => {
+                        metrics::counter!(crate::telemetry::INVARIANT_VIOLATIONS).increment(1);
                         self.offline(&refused.to_string());
                         None
                     }

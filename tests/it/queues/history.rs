@@ -5,6 +5,8 @@ use std::time::Instant;
 
 use pilgrimage::types::Outcome;
 
+use super::{LOCK, MAX_DELIVERIES};
+
 /// What one consumer saw of a queue.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Seen {
@@ -23,6 +25,8 @@ pub(crate) enum Seen {
         outcome: Outcome,
         at: Instant,
     },
+    /// It gave that delivery of the message back; whether that was heard may be unknown.
+    Released { value: String, attempt: u32 },
     /// It gave the message up for good; whether that was heard may be unknown.
     Rejected(String),
 }
@@ -45,6 +49,8 @@ struct Message {
     /// Somebody who says that it is done was not answered.
     may_be_done: bool,
     rejected: bool,
+    /// The deliveries that were given back.
+    released: Vec<u32>,
     letters: Vec<u32>,
 }
 
@@ -52,6 +58,8 @@ struct Message {
 ///
 /// In the end each message is done, or dead and in one letter. What is done is not delivered to who asks
 /// later. Each delivery has the next number, and no number is left out but by an answer that was lost.
+/// Nobody gets what another one has locked (invariant 34), and what nobody rejects dies of its last delivery,
+/// not before and not later (36).
 pub(crate) fn broken_promises(seen: &[Seen], sent: usize, letters: &[Letter]) -> Vec<String> {
     let known = (0..sent).map(|n| (n.to_string(), Message::default()));
     let mut messages: BTreeMap<String, Message> = known.collect();
@@ -70,7 +78,7 @@ pub(crate) fn broken_promises(seen: &[Seen], sent: usize, letters: &[Letter]) ->
                 continue;
             }
             Seen::Delivered { value, .. } | Seen::Accepted { value, .. } => value,
-            Seen::Rejected(value) => value,
+            Seen::Released { value, .. } | Seen::Rejected(value) => value,
         };
         let Some(message) = messages.get_mut(value) else {
             broken.push(format!("nobody sent {value}"));
@@ -87,6 +95,7 @@ pub(crate) fn broken_promises(seen: &[Seen], sent: usize, letters: &[Letter]) ->
                 Outcome::Unknown => message.may_be_done = true,
                 Outcome::Refused => {}
             },
+            Seen::Released { attempt, .. } => message.released.push(*attempt),
             Seen::Rejected(_) => message.rejected = true,
             Seen::Unanswered(_) => {}
         }
@@ -126,6 +135,8 @@ impl Message {
                 wrong.push(format!("was delivered twice as number {one}"));
             } else if to < from {
                 wrong.push(format!("was delivered as number {two}, and then as {one}"));
+            } else if to < from + LOCK && !self.released.contains(&one) {
+                wrong.push(format!("was delivered while number {one} was locked"));
             }
         }
         let lost = |until: &Instant| unanswered.iter().filter(|from| *from < until).count();
@@ -136,7 +147,13 @@ impl Message {
         }
         let delivered = self.deliveries.len();
         let last = self.deliveries.last().map_or(0, |(attempt, ..)| *attempt);
+        if MAX_DELIVERIES < last {
+            wrong.push(format!("was delivered too often: {last} times"));
+        }
         for told in &self.letters {
+            if !self.rejected && *told != MAX_DELIVERIES {
+                wrong.push(format!("died by itself after {told} deliveries"));
+            }
             if *told < last || delivered + unanswered.len() < *told as usize {
                 wrong.push(format!(
                     "was delivered {delivered} times, and its letter tells of {told}"
@@ -168,8 +185,15 @@ mod tests {
                 outcome,
                 at,
             };
+            let mut from = start;
+            let mut pause = Duration::ZERO;
             for attempt in 1.. {
-                let from = start + Duration::from_millis(10 * u64::from(attempt));
+                if MAX_DELIVERIES < attempt {
+                    let (value, attempts) = (value.clone(), MAX_DELIVERIES);
+                    letters.push(Letter { value, attempts });
+                    break;
+                }
+                from += std::mem::replace(&mut pause, LOCK) + Duration::from_millis(10);
                 let [to, at] = [3, 6].map(|ms| from + Duration::from_millis(ms));
                 if dice.roll(5) == 0 {
                     seen.push(Seen::Unanswered(from));
@@ -182,7 +206,11 @@ mod tests {
                     from,
                     to,
                 });
-                match dice.roll(6) {
+                match dice.roll(8) {
+                    6 | 7 => {
+                        seen.push(Seen::Released { value, attempt });
+                        pause = Duration::ZERO;
+                    }
                     0 => seen.push(accepted(Outcome::Unknown, at)),
                     1 => seen.push(accepted(Outcome::Refused, at + Duration::from_secs(1))),
                     2 => {
@@ -253,8 +281,28 @@ mod tests {
             letters.push(letters.first()?.clone());
             Some(())
         }),
-        ("rejected and did not die", |_, _, letters| {
-            letters.pop().map(drop)
+        ("rejected and did not die", |seen, _, letters| {
+            let is_rejected =
+                |letter: &Letter| seen.contains(&Seen::Rejected(letter.value.clone()));
+            letters.remove(letters.iter().position(is_rejected)?);
+            Some(())
+        }),
+        ("died by itself after", |seen, _, letters| {
+            let early = letters.iter().find(|at| at.attempts < MAX_DELIVERIES)?;
+            seen.retain(|seen| *seen != Seen::Rejected(early.value.clone()));
+            Some(())
+        }),
+        ("too often", |seen, _, _| {
+            seen.push(delivered("0".into(), MAX_DELIVERIES + 1, Instant::now()));
+            Some(())
+        }),
+        ("was locked", |seen, _, _| {
+            let is_followed = |one: &Seen, next: &Seen| matches!((one, next), (Seen::Released { value, .. }, Seen::Delivered { value: of, .. }) if of == value);
+            seen.remove(
+                seen.windows(2)
+                    .position(|two| is_followed(&two[0], &two[1]))?,
+            );
+            Some(())
         }),
         ("nobody sent", |_, sent, _| {
             *sent -= 1;
@@ -278,7 +326,7 @@ mod tests {
                 _ => None,
             });
             let (value, from, to) = second?;
-            let before = *from - Duration::from_secs(1);
+            let before = *from - 2 * LOCK;
             (*from, *to) = (before, before);
             let is_first = |seen: &Seen| matches!(seen, Seen::Delivered { value: of, attempt: 1, .. } if *of == value);
             seen.iter().any(is_first).then_some(())

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Dice;
-use crate::consumers::{Nodes, RECORDS, clients, fill, may_pass, node};
+use crate::consumers::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
 use crate::crash::PARTITIONS;
 use crate::support::{Node, wait_until};
 use crate::trio::rounds;
@@ -101,6 +101,8 @@ impl Consumer {
                     let reason = "a round number".into();
                     request.reject.push(Reject { token, reason });
                 } else if n % 10 == 5 {
+                    let attempt = message.attempt;
+                    self.seen.push(Seen::Released { value, attempt });
                     let delay = Some("0ms".into());
                     request.release.push(Release { token, delay });
                 } else if n.is_multiple_of(7) && message.attempt == 1 {
@@ -282,6 +284,8 @@ impl Work {
         assert_eq!(broken, [""; 0], "the first of {first}");
         let counts = client.queue(&self.queue).await.unwrap().counts;
         assert_eq!(counts.dead as usize, letters.len());
+        let nodes = self.nodes.borrow().clone();
+        audited(&nodes).await;
     }
 }
 

@@ -374,6 +374,7 @@ impl Run {
         let count = broken.len();
         broken.truncate(20);
         assert_eq!(broken, [""; 0], "the first of {count}");
+        crate::consumers::audited(self.cluster.clients()).await;
     }
 }
 
