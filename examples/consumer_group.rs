@@ -63,9 +63,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     bob.request().limit = Some(20);
     // Bob joins, gets something to do, and is never heard of again.
     bob.request().session_timeout = Some("1s".into());
-    ada.each(8, wait, bill).await?;
-    bob.poll(wait).await?;
+    let taken = bob.poll(wait).await?.len();
+    println!("a member took {taken} orders and died");
 
+    // Ada gets the partitions when his session ends, with all that he had not finished.
     while client.group(&group).await?.lag != 0 {
         ada.each(8, wait, bill).await?;
     }

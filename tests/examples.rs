@@ -168,6 +168,7 @@ fn members_of_a_group_share_the_work_and_take_over_what_others_leave() {
     proves(
         "consumer_group",
         &[
+            "a member took 20 orders and died",
             "200 orders of 10 customers are billed",
             "each customer's in their order: true",
         ],
