@@ -226,8 +226,8 @@ impl Judge<'_> {
                 let start = format!("start {} again", alternatives(&nodes));
                 let hint = match give_up {
                     None if holders.count() == 1 => format!(
-                        "{start}; if its disk is lost, its records are: pilgrimage node replace {}, and then \
-                         let the new copy lead",
+                        "{start}; if its disk is lost, so are its records, and a new copy may lead after: \
+                         pilgrimage node replace {}",
                         nodes.first().map_or("", |name| name.as_str())
                     ),
                     None => start,
