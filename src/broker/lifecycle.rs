@@ -345,6 +345,7 @@ impl Broker {
         }
         // Before it looks for anybody: all nodes may have other addresses than when they last met.
         tasks.spawn("whereabouts", whereabouts::run(weak.clone()));
+        tasks.spawn("unheard", whereabouts::seek(weak.clone()));
         let broker = Self {
             inner: inner.clone(),
         };

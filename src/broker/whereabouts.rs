@@ -56,6 +56,34 @@ pub(super) async fn start_gossip(
         .map_err(|error| failed(partition::chain(&error)))
 }
 
+/// Greets the nodes that the metadata knows and gossip does not hear of, one in each round. Gossip keeps nothing
+/// over a restart: nodes that all begin without seeds would never meet in it again.
+pub(super) async fn seek(broker: Weak<Inner>) {
+    let Some((gossip, peering, stop)) = broker.upgrade().and_then(|inner| {
+        let gossip = inner.gossip.clone()?;
+        Some((gossip, inner.peering.clone(), inner.tasks.stopping()))
+    }) else {
+        return;
+    };
+    let (live, own) = (gossip.live(), gossip.address());
+    let seeking = async {
+        for turn in 0_usize.. {
+            let view = peering.view.borrow().clone();
+            let nodes = view.nodes().map(|node| node.id);
+            let unheard: Vec<_> = nodes.filter(|id| !live.borrow().contains_key(id)).collect();
+            if let Some(node) = unheard.get(turn % unheard.len().max(1))
+                && let Some(address) = peering.address(*node)
+                && let Ok(found) = tokio::net::lookup_host(&*address).await
+            {
+                let mut reachable = found.filter(|found| found.is_ipv4() || own.is_ipv6());
+                reachable.next().into_iter().for_each(|at| gossip.greet(at));
+            }
+            tokio::time::sleep(GOSSIP_INTERVAL).await;
+        }
+    };
+    stop.run_until_cancelled(seeking).await;
+}
+
 /// Keeps it in mind.
 pub(super) async fn run(broker: Weak<Inner>) {
     let heard = broker.upgrade().and_then(|inner| {

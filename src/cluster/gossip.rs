@@ -15,7 +15,7 @@ use chitchat::{
     FailureDetectorConfig, NodeState, Serializable, spawn_chitchat,
 };
 use tokio::net::UdpSocket;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
@@ -112,6 +112,7 @@ pub enum GossipError {
 pub struct Gossip {
     address: SocketAddr,
     live: watch::Receiver<Live>,
+    greetings: mpsc::Sender<SocketAddr>,
     refused: Refused,
 }
 
@@ -166,11 +167,13 @@ impl Gossip {
             .await
             .map_err(|error| GossipError::Start(error.to_string()))?;
         let (publish, live) = watch::channel(Live::new());
-        let task = follow(handle, publish, tasks.stopping());
+        let (greetings, greeted) = mpsc::channel(1);
+        let task = follow(handle, publish, greeted, tasks.stopping());
         tasks.spawn("gossip", task);
         Ok(Self {
             address,
             live,
+            greetings,
             refused,
         })
     }
@@ -185,14 +188,25 @@ impl Gossip {
         self.live.clone()
     }
 
+    /// Gossips once with whoever is at that address, as with a seed. It may be lost, and the first one to a
+    /// process only learns its session.
+    pub fn greet(&self, address: SocketAddr) {
+        let _ = self.greetings.try_send(address);
+    }
+
     /// What was refused.
     pub fn refused(&self) -> &Refused {
         &self.refused
     }
 }
 
-/// Publishes who is heard of, until `stop`.
-async fn follow(handle: ChitchatHandle, publish: watch::Sender<Live>, stop: CancellationToken) {
+/// Publishes who is heard of, and sends greetings, until `stop`.
+async fn follow(
+    handle: ChitchatHandle,
+    publish: watch::Sender<Live>,
+    mut greeted: mpsc::Receiver<SocketAddr>,
+    stop: CancellationToken,
+) {
     let mut nodes = handle
         .with_chitchat(|chitchat| chitchat.live_nodes_watcher())
         .await;
@@ -205,6 +219,10 @@ async fn follow(handle: ChitchatHandle, publish: watch::Sender<Live>, stop: Canc
                 tracing::error!(?outcome, "gossip has ended by itself");
                 publish.send_replace(Live::new());
                 return;
+            }
+            Some(address) = greeted.recv() => {
+                // It fails only when gossip has ended, which is heard of above.
+                let _ = handle.gossip(address);
             }
             changed = nodes.changed() => {
                 if changed.is_err() {

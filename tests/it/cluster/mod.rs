@@ -33,7 +33,7 @@ use pilgrimage::types::{Partition, TopicName, TopicPatch};
 
 pub(crate) use crate::crash::PARTITIONS;
 use crate::crash::read_all;
-use crate::support::{Node, command};
+use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
 use nodes::Cluster;
 pub(crate) use nodes::TURN;
@@ -60,6 +60,23 @@ async fn what_is_written_through_one_node_is_read_through_every_other_at_once() 
         let log = read_all(reader, &topic).await;
         let values: Vec<_> = log.into_values().collect();
         assert_eq!(values, [["0"], ["1"], ["2"]]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_all_start_again_without_being_told_whom_to_join_gossip_again() {
+    let mut cluster = Cluster::start().await;
+    cluster.kill(&[0, 1, 2]);
+    cluster.joins = false;
+    cluster.run(&[0, 1, 2]).await;
+    for client in cluster.clients() {
+        wait_until("every node to hear of every other", || async {
+            let nodes = client.cluster().await.map_or(Vec::new(), |seen| seen.nodes);
+            let reports = nodes.iter().flat_map(|node| &node.report);
+            reports.map(|report| report.hears.len()).eq([3, 3, 3])
+        })
+        .await;
+        assert_eq!(client.readyz().await.unwrap().problems, [""; 0]);
     }
 }
 

@@ -45,6 +45,8 @@ impl Seat {
 
 pub(super) struct Cluster {
     pub(super) seats: Vec<Seat>,
+    /// Whether nodes that start are told where the others are.
+    pub(super) joins: bool,
     nodes: Vec<Option<Node>>,
     /// For what is expected to work.
     clients: Vec<Client>,
@@ -90,6 +92,7 @@ impl Cluster {
             hasty: seats.iter().map(hasty).collect(),
             nodes: seats.iter().map(|_| None).collect(),
             seats,
+            joins: true,
             dir,
             _turn: turn,
         };
@@ -137,7 +140,7 @@ impl Cluster {
             .envs(seat.environment.iter().map(|(name, value)| (name, value)))
             .stderr(said.unwrap());
         // Whoever comes first finds nobody to join.
-        if node != 0 || seat.storage.join("metadata.db").exists() {
+        if self.joins && (node != 0 || seat.storage.join("metadata.db").exists()) {
             let others = (0..NODES).filter(|other| *other != node);
             let others: Vec<String> = others.map(|other| self.seats[other].peer()).collect();
             let secret = self.seats[0].storage.join("cluster.key");
