@@ -60,9 +60,12 @@ impl Connectivity {
         heard.all(|heard| heard.unreachable.is_empty() && heard.slow.is_none())
     }
 
+    /// Whether `from` cannot reach a node that lives. One that has said nothing since is the detector's to judge:
+    /// everybody is about to miss it, and who does first is no worse a leader for that.
     fn says_cut(&self, from: NodeId, to: NodeId, now: Millis) -> bool {
+        let lives = |since: &&Millis| self.heard.get(&to).is_some_and(|to| **since < to.at);
         self.heard.get(&from).is_some_and(|heard| {
-            let since = heard.unreachable.get(&to);
+            let since = heard.unreachable.get(&to).filter(lives);
             now.saturating_sub(heard.at) <= FRESH
                 && since.is_some_and(|since| HOLD <= now.saturating_sub(*since))
         })
@@ -213,6 +216,14 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_that_has_fallen_silent_costs_nobody_the_lead_who_misses_it_first() {
+        let mut told = told(&[(A, &[C], false), (B, &[], false)]);
+        told.heard(C, Report::default(), 900);
+        assert_eq!(better(&mut told, 2), None);
+        assert!(!told.is_shunned(A, 1_700));
+    }
+
+    #[test]
     fn one_lost_message_or_an_old_report_moves_nothing() {
         let mut once = Connectivity::default();
         let unreachable = BTreeSet::from([B, C]);
@@ -222,6 +233,9 @@ mod tests {
             full: false,
         };
         once.heard(A, report.clone(), 1_000);
+        for other in [B, C] {
+            once.heard(other, Report::default(), 4_000);
+        }
         assert_eq!(once.better(&record(), 2, |_| true, 1_400), None);
         once.heard(A, report.clone(), 1_500);
         once.heard(A, Report::default(), 1_600);
