@@ -370,7 +370,7 @@ impl Bench<'_> {
             .range(look.offsets.start..to.max(look.offsets.start))
         {
             // Its last consumer may have come back to it meanwhile, or another partition have taken its key.
-            if !self.is_due(entry, now, wall) || self.agenda.holds_back(entry) {
+            if !self.is_due(entry, now, wall) || self.agenda.holds_back(self.slot, entry) {
                 continue;
             }
             if !there.contains(offset) {

@@ -19,11 +19,12 @@ pub(super) struct Agenda {
     pub(super) scheduled: BTreeSet<(Timestamp, Slot, u64)>,
     /// Stretches of unseen messages that were passed by, because none of them is due before that.
     pub(super) passed: BTreeSet<(Timestamp, Slot, u64, u64)>,
-    /// The keys of which a message was delivered and is not finished, and where. A key stands in several
-    /// partitions when its topic has grown, or producers name them.
+    /// The keys of which a message was delivered and is not finished, or is to be next, and where. A key stands in
+    /// several partitions when its topic has grown, or producers name them.
     pub(super) begun: BTreeSet<(u64, Slot)>,
-    /// Messages that are due, and wait for one of those in another partition: by key, and since when they are due.
-    pub(super) behind: BTreeSet<(u64, Timestamp, Slot, u64)>,
+    /// Messages that are due, and wait for one of those in another partition: by key and partition, with their time
+    /// and offset. Invariant: their keys are begun.
+    pub(super) behind: BTreeMap<(u64, Slot), (Timestamp, u64)>,
     /// Messages whose last delivery is over: the next tick ends them.
     pub(super) exhausted: BTreeSet<(Slot, u64)>,
     /// Where messages may be delivered again.
@@ -85,26 +86,30 @@ impl Agenda {
         self.messages = self.messages.saturating_sub(1);
     }
 
-    /// Whether a message of that key was delivered and is not finished.
+    /// Whether it is some partition's turn with that key.
     pub(super) fn is_begun(&self, key: u64) -> bool {
         let first = self.begun.range((key, Slot::default())..).next();
         first.is_some_and(|(begun, _)| *begun == key)
     }
 
-    /// Whether another message has to be finished before this one is delivered.
-    pub(super) fn holds_back(&self, entry: &Entry) -> bool {
-        entry.attempt == 0 && self.is_begun(entry.key)
+    /// Whether a message of another partition has to be finished before this one is delivered.
+    pub(super) fn holds_back(&self, slot: Slot, entry: &Entry) -> bool {
+        entry.attempt == 0 && self.is_begun(entry.key) && !self.begun.contains(&(entry.key, slot))
     }
 
-    /// The message of that key in that partition is finished: those of other partitions are due again.
-    fn finish_key(&mut self, key: u64, slot: Slot) {
-        self.begun.remove(&(key, slot));
-        let from = (key, Timestamp(i64::MIN), Slot::default(), 0);
-        while let Some(waiting @ (of, at, slot, offset)) = self.behind.range(from..).next().copied()
-            && of == key
-        {
-            self.behind.remove(&waiting);
-            self.scheduled.insert((at, slot, offset));
+    /// The partition's turn with that key is over. The next one that waits has it: one that is never empty must
+    /// not keep it.
+    fn pass_key_on(&mut self, key: u64, slot: Slot) {
+        if !self.begun.remove(&(key, slot)) || self.is_begun(key) {
+            return;
+        }
+        let later = self.behind.range((key, slot)..);
+        let earlier = self.behind.range((key, Slot::default())..(key, slot));
+        let mut waiting = later.take_while(|(of, _)| of.0 == key).chain(earlier);
+        if let Some((&(_, next), &(at, offset))) = waiting.next() {
+            self.behind.remove(&(key, next));
+            self.begun.insert((key, next));
+            self.scheduled.insert((at, next, offset));
         }
     }
 }
@@ -244,8 +249,8 @@ impl Bench<'_> {
         self.detach(offset, &entry);
         self.agenda.forget_one();
         if entry.key != 0 {
-            if 0 < entry.attempt {
-                self.agenda.finish_key(entry.key, self.slot);
+            if self.share.is_first_of_key(offset, entry.key) {
+                self.agenda.pass_key_on(entry.key, self.slot);
             }
             let keys = &mut self.share.live.keys;
             keys.remove(&(entry.key, offset));
@@ -300,8 +305,9 @@ impl Bench<'_> {
             }
             Stage::Kept { at } => {
                 self.agenda.scheduled.remove(&(at, self.slot, offset));
-                let behind = (entry.key, at, self.slot, offset);
-                self.agenda.behind.remove(&behind);
+                if self.share.is_first_of_key(offset, entry.key) {
+                    self.agenda.behind.remove(&(entry.key, self.slot));
+                }
             }
         }
         self.share.live.ready.remove(&offset);
@@ -331,10 +337,10 @@ impl Bench<'_> {
         if self.settings.max_deliveries <= entry.attempt {
             self.agenda.exhausted.insert((self.slot, offset));
         } else if let Stage::Kept { at } = entry.stage
-            && self.agenda.holds_back(entry)
+            && self.agenda.holds_back(self.slot, entry)
         {
-            let behind = (entry.key, at, self.slot, offset);
-            self.agenda.behind.insert(behind);
+            let place = (entry.key, self.slot);
+            self.agenda.behind.insert(place, (at, offset));
         } else if self.share.is_first_of_key(offset, entry.key) {
             self.share.live.ready.insert(offset);
         }

@@ -203,6 +203,25 @@ fn a_key_that_stands_in_two_partitions_is_with_one_consumer_at_a_time() {
 }
 
 #[test]
+fn partitions_take_turns_with_a_key_however_much_one_of_them_has_of_it() {
+    let settings = Settings {
+        key_ordered: true,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 3);
+    for partition in [0, 0, 0, 0, 1, 2, 2] {
+        bed.logs[partition].append(Some(1), None);
+    }
+    let mut order = Vec::new();
+    while let [lease] = bed.take(9)[..] {
+        order.push(lease.partition.0);
+        assert_eq!(bed.taken(9), []);
+        bed.say(lease.token, Action::Accept).unwrap();
+    }
+    assert_eq!(order, [0, 1, 2, 0, 2, 0, 0]);
+}
+
+#[test]
 fn a_long_run_of_one_key_is_passed_in_a_few_looks() {
     let settings = Settings {
         key_ordered: true,
