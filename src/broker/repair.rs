@@ -133,17 +133,19 @@ impl Broker {
 
     /// What a follower that has come to `at` goes on without. Only what no copy has: it will count as a whole
     /// one, and others may be given up for it. And only what is committed, or it would be acknowledged so;
-    /// unless nobody else may lead and go on without it: then nothing would ever be committed again (H2).
+    /// unless too few complete copies are left to commit anything again without that follower (H2).
     pub(super) async fn gap_at(&self, partition: &PartitionHandle, at: Offset) -> Option<Gap> {
         let damaged = self.damaged();
         let range = open_range(&damaged, partition.name(), at)?;
         let end = range.offsets.end;
         // Who was not waited for may be back.
         let is_lost = range.state == DamageState::Lost && are_given_up(&self.inner, &range.unheard);
-        let (key, view) = (PartitionKey::of(partition), self.inner.store.view());
-        let record = view.borrow().partition(key.topic, key.partition).cloned()?;
-        let is_alone = record.isr.union(&record.elr).eq([&self.inner.node]);
-        if !is_lost || (partition.reader().high_watermark() < end && !is_alone) {
+        let key = PartitionKey::of(partition);
+        let view = self.inner.store.view().borrow().clone();
+        let record = view.partition(key.topic, key.partition)?;
+        let min = record.min_insync(view.topic_by_id(key.topic)?.settings.min_insync_replicas);
+        let is_needed = record.elr.is_empty() && record.isr.len() < min as usize;
+        if !is_lost || (partition.reader().high_watermark() < end && !is_needed) {
             return None;
         }
         let epoch = partition.epoch_before(end).await?;

@@ -284,6 +284,12 @@ async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follo
         ..TopicPatch::default()
     };
     cluster.create(&topic, patch).await;
+    let all = TopicPatch {
+        min_insync_replicas: Some(3),
+        ..TopicPatch::default()
+    };
+    let altered = cluster.clients()[0].alter_topic(&topic, &all).await;
+    assert_eq!(altered.unwrap().min_insync_replicas, 3);
     let leader = cluster.leader(&topic, 0).await;
     let client = cluster.clients()[leader].clone();
     let id = client.topic(&topic).await.unwrap().id;
@@ -301,7 +307,7 @@ async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follo
     for follower in (0..NODES).filter(|node| *node != leader) {
         assert!(cluster.terminate(follower).await.success());
     }
-    // Beyond the high watermark, which cannot move before a follower has come past them.
+    // Beyond the high watermark, which cannot move before both followers have come past them.
     write(&["d", "e", "lost"], Acks::Leader).await;
     assert!(cluster.terminate(leader).await.success());
     for node in 0..NODES {
