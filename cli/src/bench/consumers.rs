@@ -487,7 +487,7 @@ impl Run {
     /// What the node's memory grows by.
     async fn memory(&self) -> Result<Vec<Figure>, Failure> {
         const GROUPS: usize = 2_000;
-        const FURTHER: usize = 5;
+        const FURTHER: usize = 50;
         let topic = self.topic("memory", 1).await?;
         self.fill(&topic, 20_000).await?;
         let memory = async || Ok::<_, Failure>(self.client.node().await?.memory as f64);
@@ -495,6 +495,8 @@ impl Run {
         let join = PollRequest {
             topics: vec![topic.to_string()],
             limit: Some(1),
+            // The first are still there when the last have joined.
+            session_timeout: Some("5m".into()),
             ..PollRequest::default()
         };
         let join = &join;
