@@ -82,6 +82,14 @@ pub struct Broker {
     inner: Arc<Inner>,
 }
 
+impl Broker {
+    fn of(inner: &Arc<Inner>) -> Self {
+        Self {
+            inner: inner.clone(),
+        }
+    }
+}
+
 impl std::fmt::Debug for Broker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(

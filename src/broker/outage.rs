@@ -66,9 +66,11 @@ pub(super) async fn see_who_is_there(inner: &Arc<Inner>, asked: &Registration) {
                 Probe::Unproven | Probe::Http | Probe::Silent => {}
             }
         }
+        // No copy is open yet that could say how far it goes.
         let fence = Command::FenceNode {
             id: node.id,
             incarnation: node.incarnation,
+            heirs: Vec::new(),
         };
         if let Err(error) = inner.store.apply(fence).await {
             tracing::warn!(node = %node.name, error = partition::chain(&error), "fencing");

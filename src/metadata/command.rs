@@ -91,7 +91,7 @@ pub enum Command {
     RegisterProducer,
     /// A process of a node has started (PROTOCOL N2): fences the one before it, and gives this
     /// one an incarnation, so that nothing sent by an earlier process can pass for its own.
-    #[serde(rename = "register_node/1")]
+    #[serde(rename = "register_node/2", alias = "register_node/1")]
     RegisterNode(Registration),
     /// A registered node, or one that was fenced by mistake, knows everything up to its
     /// registration and goes to work (N6). Partitions without a leader that it may lead are led
@@ -105,12 +105,15 @@ pub enum Command {
     },
     /// A node is taken for dead (N5): it leaves every in-sync set, and what it leads is led by
     /// others.
-    #[serde(rename = "fence_node/1")]
+    #[serde(rename = "fence_node/2", alias = "fence_node/1")]
     FenceNode {
         /// The node.
         id: NodeId,
         /// The registration that is meant: a newer process is not fenced.
         incarnation: Incarnation,
+        /// Who shall lead what it leads.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        heirs: Heirs,
     },
     /// The cluster begins anew with what is left of it: nobody is at work. Whoever was in sync has every
     /// committed record, and may lead again; fenced one after another, the first would count as late.
@@ -235,6 +238,10 @@ fn nowhere() -> (LeaderEpoch, Offset) {
     (LeaderEpoch(u32::MAX), Offset(u64::MAX))
 }
 
+/// Who shall lead these partitions of a node that is fenced, because it has most of them (E1). Where none is named,
+/// or one that is not in sync by now, the order of preference decides.
+pub type Heirs = Vec<(TopicId, Partition, NodeId)>;
+
 /// Who registers, and what it has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
@@ -257,6 +264,9 @@ pub struct Registration {
     pub clean: bool,
     /// What recovery found missing.
     pub loss: Loss,
+    /// Who shall lead what the process before it still leads: it may be back before it was missed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub heirs: Heirs,
     /// When the process started.
     pub at: Timestamp,
 }

@@ -25,7 +25,7 @@ mod view;
 mod wal;
 
 pub use ballast::make_room_to_start;
-pub use command::{Applied, Command, Loss, Registration, Rejected};
+pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use database::{Identity, OpenError};
 pub use members::{MembershipError, RaftStatus};
 pub use propose::BarrierError;

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use super::{AppendError, MaintainError};
 use crate::producer::Original;
 use crate::record::{Header, PartOf};
-use crate::replication::{AlterAnswer, Fetch, FetchAnswer, PartitionView};
+use crate::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
 use crate::storage::{LogOptions, LogReader, Mended, ReadError, Recompressed, ReplicaBatches};
 use crate::types::{
     Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
@@ -173,6 +173,7 @@ pub(super) enum Message {
         answer: AlterAnswer,
     },
     Replicas(oneshot::Sender<Vec<ReplicaProgress>>),
+    CopiedSoFar(oneshot::Sender<Option<LogPosition>>),
     EpochBefore(Offset, oneshot::Sender<Option<LeaderEpoch>>),
     /// Readers see more, though nothing was committed.
     Shown,
@@ -297,6 +298,13 @@ impl PartitionHandle {
         let (reply, answer) = oneshot::channel();
         self.tell(Message::Replicas(reply));
         answer.await.unwrap_or_default()
+    }
+
+    /// Where this copy stands; none unless it follows.
+    pub async fn copied_so_far(&self) -> Option<LogPosition> {
+        let (reply, answer) = oneshot::channel();
+        self.tell(Message::CopiedSoFar(reply));
+        answer.await.ok()?
     }
 
     /// The epoch of the last record that the log has had, also if that is deleted.

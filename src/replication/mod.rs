@@ -13,6 +13,7 @@ pub mod control;
 mod epochs;
 mod fetch;
 mod follower;
+mod heir;
 mod leader;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -21,4 +22,5 @@ pub use control::{AlterAnswer, AlterPartition, Standing};
 pub use epochs::EpochCache;
 pub use fetch::{Fetch, FetchAnswer, LogPosition};
 pub use follower::{Follower, Step, TruncationRefused};
+pub use heir::heir;
 pub use leader::{Effect, Leader, PartitionView, Timing};

@@ -18,6 +18,7 @@ mod consumers;
 mod crash;
 mod disk_full;
 mod faces;
+mod followers;
 mod idempotence;
 mod local_cluster;
 mod long_bodies;

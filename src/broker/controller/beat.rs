@@ -64,10 +64,7 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>) {
             continue;
         };
         let answer = if controller == inner.node {
-            Broker {
-                inner: inner.clone(),
-            }
-            .heard(&beat)
+            Broker::of(&inner).heard(&beat)
         } else {
             let asked = inner.peering.ask(controller, &beat, &[]);
             let patience = inner.options.cluster.round_trip.get() * 5 / 2;

@@ -7,13 +7,14 @@ mod balance;
 pub(super) mod beat;
 mod connectivity;
 mod detector;
+mod fence;
 mod forget;
 pub(super) mod succession;
 mod unled;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -145,9 +146,7 @@ pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
             }
         }
         for (topic, partition) in reign.unled.due(&view, now) {
-            let broker = Broker {
-                inner: inner.clone(),
-            };
+            let broker = Broker::of(&inner);
             begin(&tasks, "elect-by-policy", async move {
                 if let Err(error) = broker.elect_by_policy(&topic, partition).await {
                     tracing::warn!(%topic, %partition, %error, "no leader is chosen");
@@ -164,7 +163,7 @@ pub(super) async fn propose(broker: Weak<Inner>, mut proposals: mpsc::Receiver<P
         return;
     };
     let stop = tasks.stopping();
-    let turns = std::sync::Arc::new(tokio::sync::Semaphore::new(PROPOSALS));
+    let turns = Arc::new(tokio::sync::Semaphore::new(PROPOSALS));
     loop {
         let proposal = tokio::select! {
             () = stop.cancelled() => return,
@@ -235,9 +234,9 @@ struct Reign {
     /// Nodes that have said that there is room on their disks.
     roomy: BTreeSet<NodeId>,
     /// One proposal at a time for each node, and one move at a time.
-    proposals: std::sync::Arc<tokio::sync::Semaphore>,
+    proposals: Arc<tokio::sync::Semaphore>,
     /// One change of the voters at a time.
-    voting: std::sync::Arc<tokio::sync::Semaphore>,
+    voting: Arc<tokio::sync::Semaphore>,
     voters_at: u64,
     forgetting: Forgetting,
     unled: Unled,
@@ -260,8 +259,8 @@ impl Reign {
             lost: BTreeMap::new(),
             heard_of: BTreeSet::new(),
             roomy: BTreeSet::new(),
-            proposals: std::sync::Arc::new(tokio::sync::Semaphore::new(PROPOSALS)),
-            voting: std::sync::Arc::new(tokio::sync::Semaphore::new(1)),
+            proposals: Arc::new(tokio::sync::Semaphore::new(PROPOSALS)),
+            voting: Arc::new(tokio::sync::Semaphore::new(1)),
             voters_at: 0,
             forgetting: Forgetting::default(),
             unled: Unled::default(),
@@ -297,7 +296,13 @@ impl Reign {
         }
     }
 
-    fn carry_out(&mut self, act: Act, inner: &Inner, tasks: &crate::tasks::Tasks, view: &View) {
+    fn carry_out(
+        &mut self,
+        act: Act,
+        inner: &Arc<Inner>,
+        tasks: &crate::tasks::Tasks,
+        view: &View,
+    ) {
         match act {
             Act::Probe(node) => {
                 let Some(address) = inner.peering.address(node) else {
@@ -322,7 +327,9 @@ impl Reign {
                 let name = view.node(id).map(|node| node.name.to_string());
                 tracing::warn!(node = %id, name, "a node is taken for dead");
                 metrics::counter!(crate::telemetry::NODES_FENCED).increment(1);
-                self.propose(Command::FenceNode { id, incarnation }, &inner.store, tasks);
+                let broker = Broker::of(inner);
+                let command = async move { broker.fencing(id, incarnation).await };
+                self.propose_once_known(command, &inner.store, tasks);
             }
             Act::Activate(id, incarnation) => {
                 self.propose(
@@ -469,13 +476,23 @@ impl Reign {
 
     /// Proposes without waiting: what is lost is decided anew at the next look.
     fn propose(&self, command: Command, store: &Store, tasks: &crate::tasks::Tasks) {
+        self.propose_once_known(std::future::ready(command), store, tasks);
+    }
+
+    /// The same for a command for which others have to be asked first.
+    fn propose_once_known(
+        &self,
+        command: impl Future<Output = Command> + Send + 'static,
+        store: &Store,
+        tasks: &crate::tasks::Tasks,
+    ) {
         let Ok(turn) = self.proposals.clone().try_acquire_owned() else {
             return;
         };
         let store = store.clone();
         begin(tasks, "propose", async move {
             let _turn = turn;
-            if let Err(error) = store.apply(command).await {
+            if let Err(error) = store.apply(command.await).await {
                 tracing::debug!(
                     error = partition::chain(&error),
                     "the controller's proposal"

@@ -17,8 +17,8 @@ use super::frames::{body, frame};
 use super::watch::tell;
 use super::wire::{
     Append, Appends, Ask, AskExtent, Bounds, Compare, Complete, Describe, End, Fetch, FetchedAt,
-    Greet, Heartbeat, Join, Lacking, Latest, NotLeader, PartitionKey, Progress, RAFT, REPLICATE,
-    Report, Resolve, Trim, WATCH, Watch,
+    FollowerEnds, Greet, Heartbeat, Join, Lacking, Latest, NotLeader, PartitionKey, Progress, RAFT,
+    REPLICATE, Report, Resolve, Trim, WATCH, Watch,
 };
 use crate::broker::lifecycle::Inner;
 use crate::broker::topics::Topic;
@@ -117,6 +117,12 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         AskExtent::PATH => {
             on(bytes, |ask: AskExtent, _| async move {
                 bare(broker.extent(ask).await)
+            })
+            .await
+        }
+        FollowerEnds::PATH => {
+            on(bytes, |ask: FollowerEnds, _| async move {
+                bare(broker.follower_ends(ask.leader).await)
             })
             .await
         }

@@ -204,6 +204,18 @@ pub(in crate::broker) struct AskExtent {
 }
 ask!(AskExtent, "/partition/extent", Control, Option<Extent>);
 
+/// How far the node's copies go of the partitions that `leader` leads.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct FollowerEnds {
+    pub(in crate::broker) leader: NodeId,
+}
+ask!(
+    FollowerEnds,
+    "/partition/follower-ends",
+    Control,
+    Vec<(PartitionKey, Offset)>
+);
+
 /// Delete the records below `before`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::broker) struct Trim {

@@ -110,7 +110,11 @@ impl State {
             Command::ActivateNode { id, incarnation } => {
                 self.activate_node(*id, *incarnation, changes)
             }
-            Command::FenceNode { id, incarnation } => self.fence_node(*id, *incarnation, changes),
+            Command::FenceNode {
+                id,
+                incarnation,
+                heirs,
+            } => self.fence_node(*id, *incarnation, heirs, changes),
             Command::FenceAll => Ok(self.fence_all(changes)),
             Command::DrainNode { id } => self.drain_node(*id, changes),
             Command::UndrainNode { id } => self.undrain_node(*id, changes),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Change, State};
-use crate::metadata::command::{Applied, Registration, Rejected};
+use crate::metadata::command::{Applied, Heirs, Registration, Rejected};
 use crate::metadata::view::{NodeEntry, NodeStatus, Successor};
 use crate::types::{Incarnation, NodeId, limits};
 
@@ -61,7 +61,7 @@ impl State {
             last_clean: asked.clean,
         });
         self.put_node(node.clone(), changes);
-        self.fence_partitions(id, changes);
+        self.fence_partitions(id, &asked.heirs, changes);
         self.drop_eligibility(asked, changes);
         self.adopt(id, changes);
         Ok(Applied::NodeRegistered(node))
@@ -101,6 +101,7 @@ impl State {
         &mut self,
         id: NodeId,
         incarnation: Incarnation,
+        heirs: &Heirs,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
         let node = self.registered(id, incarnation)?;
@@ -108,7 +109,7 @@ impl State {
             return Ok(Applied::NodeChanged(node));
         }
         let node = self.set_status(&node, NodeStatus::Fenced, changes);
-        self.fence_partitions(id, changes);
+        self.fence_partitions(id, heirs, changes);
         Ok(Applied::NodeChanged(node))
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, Load, State};
-use crate::metadata::command::{Applied, Registration, Rejected};
+use crate::metadata::command::{Applied, Heirs, Registration, Rejected};
 use crate::metadata::view::{Key, NodeEntry, NodeStatus, TopicEntry};
 use crate::placement::{self, NodeLoad};
 use crate::replication::control::{self, AlterAnswer, AlterPartition, Standing};
@@ -154,10 +154,22 @@ impl State {
     }
 
     /// A node was fenced (N5).
-    pub(super) fn fence_partitions(&mut self, id: NodeId, changes: &mut Vec<Change>) {
+    pub(super) fn fence_partitions(
+        &mut self,
+        id: NodeId,
+        heirs: &Heirs,
+        changes: &mut Vec<Change>,
+    ) {
         let nodes = self.known_nodes();
-        self.edit_partitions(id, changes, |_, topic, record| {
+        let heirs = heirs.iter().filter(|(_, _, heir)| nodes.is_active(*heir));
+        let heirs: BTreeMap<Key, NodeId> = heirs
+            .map(|(topic, partition, heir)| ((*topic, *partition), *heir))
+            .collect();
+        self.edit_partitions(id, changes, |key, topic, record| {
             let min = record.min_insync(topic.settings.min_insync_replicas);
+            if let Some(heir) = heirs.get(&key).filter(|_| record.leader == Some(id)) {
+                let _ = control::move_leader(record, *heir);
+            }
             let _ = control::fence(record, id, min, |other| nodes.is_active(other));
             nodes.elect(record, min);
             let _ = control::finish_reassign(record, min, |other| nodes.is_live(other));

@@ -63,8 +63,16 @@ impl Cluster {
     }
 
     fn fence(&mut self, n: u32) {
+        self.fence_for(n, Vec::new());
+    }
+
+    fn fence_for(&mut self, n: u32, heirs: crate::metadata::Heirs) {
         let (id, incarnation) = (NodeId(n), self.incarnation(n));
-        self.done(Command::FenceNode { id, incarnation });
+        self.done(Command::FenceNode {
+            id,
+            incarnation,
+            heirs,
+        });
     }
 
     fn unfence(&mut self, n: u32) {
@@ -171,6 +179,7 @@ fn every_process_of_a_node_gets_an_incarnation_of_its_own_n2() {
     let stale = Command::FenceNode {
         id: NodeId(1),
         incarnation: Incarnation(1),
+        heirs: Vec::new(),
     };
     let current = second;
     assert_eq!(

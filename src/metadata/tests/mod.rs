@@ -93,6 +93,7 @@ fn registration(n: u32, process: u128) -> Registration {
         rack: None,
         clean: true,
         loss: Loss::None,
+        heirs: Vec::new(),
         at: Timestamp(1),
     }
 }

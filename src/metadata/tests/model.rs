@@ -51,6 +51,7 @@ fn command(state: &State, step: usize, (kind, x, y): Dice) -> Command {
         (5, _) => Command::FenceNode {
             id: node,
             incarnation,
+            heirs: Vec::new(),
         },
         (6, _) => Command::DrainNode { id: node },
         (7, _) => Command::UndrainNode { id: node },

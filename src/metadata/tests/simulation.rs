@@ -89,9 +89,13 @@ impl Machine {
         let topic = TOPIC;
         let incarnation = |node: NodeId| self.0.view.node(node).unwrap().incarnation;
         Some(match act.clone() {
-            Act::Fence(id) => Command::FenceNode {
+            Act::Fence(id, heirs) => Command::FenceNode {
                 id,
                 incarnation: incarnation(id),
+                heirs: (0..)
+                    .zip(heirs)
+                    .filter_map(|(at, heir)| Some((topic, Partition(at), heir?)))
+                    .collect(),
             },
             Act::Unfence(id) => Command::ActivateNode {
                 id,

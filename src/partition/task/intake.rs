@@ -98,6 +98,13 @@ impl Task {
                 };
                 let _ = reply.send(progress);
             }
+            Message::CopiedSoFar(reply) => {
+                let log = match &self.role {
+                    Role::Follow(follow) => Some(follow.core.log()),
+                    Role::None | Role::Lead(_) => None,
+                };
+                let _ = reply.send(log);
+            }
             Message::EpochBefore(at, reply) => drop(reply.send(self.epochs.epoch_before(at))),
             Message::Shown => self.announce(),
             Message::Close { reply } => self.ending = Some(End::Close(reply)),

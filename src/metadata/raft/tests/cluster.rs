@@ -296,6 +296,7 @@ async fn prepare(store: &Store) {
         rack: None,
         clean: true,
         loss: Loss::None,
+        heirs: Vec::new(),
         at: Timestamp(1),
     };
     store

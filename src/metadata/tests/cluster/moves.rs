@@ -235,3 +235,27 @@ fn answers_travel_to_the_node_that_asked() {
         assert_eq!(read, answer);
     }
 }
+
+#[test]
+fn the_named_heir_leads_if_it_is_in_sync_also_when_the_leader_is_back_before_it_was_missed_e1() {
+    for (is_back, is_in_sync) in [(false, true), (true, true), (false, false), (true, false)] {
+        let mut cluster = Cluster::of(3);
+        cluster.topic(1, 3, 1);
+        let [leader, next, last] = [0, 1, 2].map(|n| cluster.record(1).replicas[n].node.0);
+        if !is_in_sync {
+            cluster.alter(1, cluster.wish(1, &[leader, next]));
+        }
+        let heirs = vec![(id(1), Partition(0), NodeId(last))];
+        if is_back {
+            let again = registration(leader, 77);
+            cluster.start_as(Registration { heirs, ..again });
+        } else {
+            cluster.fence_for(leader, heirs);
+        }
+        let expected = match is_in_sync {
+            true => (Some(last), 2, set(&[next, last]), set(&[])),
+            false => (Some(next), 2, set(&[next]), set(&[])),
+        };
+        assert_eq!(gist(&cluster.record(1)), expected);
+    }
+}

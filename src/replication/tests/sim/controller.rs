@@ -10,7 +10,8 @@ use crate::types::*;
 /// What the controller wants to happen.
 #[derive(Debug, Clone)]
 pub(crate) enum Act {
-    Fence(NodeId),
+    /// With the heir of each partition, if one was found.
+    Fence(NodeId, Vec<Option<NodeId>>),
     Unfence(NodeId),
     Register {
         node: NodeId,
@@ -159,9 +160,22 @@ impl Controller {
     }
 
     /// N5.
-    pub(super) fn fence(&mut self, node: NodeId, history: &mut History) {
-        if self.act(&Act::Fence(node), history).is_some() {
+    pub(super) fn fence(
+        &mut self,
+        node: NodeId,
+        heirs: Vec<Option<NodeId>>,
+        history: &mut History,
+    ) {
+        if self
+            .act(&Act::Fence(node, heirs.clone()), history)
+            .is_some()
+        {
             return;
+        }
+        for (record, heir) in self.now.records.iter_mut().zip(heirs) {
+            if let Some(heir) = heir.filter(|_| record.leader == Some(node)) {
+                let _ = control::move_leader(record, heir);
+            }
         }
         self.now.nodes[index(node)].unfenced = false;
         self.each(|record, min, unfenced| control::fence(record, node, min, unfenced));

@@ -67,9 +67,23 @@ impl World {
             }
             let since = *self.silent[at].get_or_insert(self.now);
             if unfenced && since + 100 <= self.now && self.rng.percent(50) {
-                self.controller.fence(id, &mut self.history);
+                self.fence(id);
             }
         }
+    }
+
+    /// N5, E1.
+    fn fence(&mut self, id: NodeId) {
+        let records = self.controller.now.records.iter().enumerate();
+        let heirs = records.map(|(partition, record)| {
+            crate::replication::heir(record, |node| {
+                let mut nodes = self.nodes.iter();
+                let node = nodes.find(|known| known.id == node && known.answers(self.now))?;
+                Some(Offset(node.copies[partition].log.durable as u64))
+            })
+        });
+        let heirs = heirs.collect();
+        self.controller.fence(id, heirs, &mut self.history);
     }
 
     pub(super) fn trouble(&mut self) {
@@ -88,7 +102,7 @@ impl World {
             }
             40..55 => {
                 self.history.seen.false_alarms += 1;
-                self.controller.fence(id, &mut self.history);
+                self.fence(id);
             }
             55..75 => self.part(node),
             75..88 => {
