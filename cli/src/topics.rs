@@ -1,4 +1,4 @@
-//! Topics: `topic create|list|describe|alter|delete|trim`.
+//! Topics: `topic create|list|describe|alter|delete|trim|recover`.
 
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ use crate::output::{self, Output, bytes, millis};
 use crate::target::Target;
 use crate::{input, node};
 
-/// Create, list, describe, alter, delete and trim topics.
+/// Create, list, describe, alter, delete, trim and recover topics.
 #[derive(Debug, Args)]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
@@ -68,6 +68,14 @@ enum Action {
         /// First offset that stays.
         #[arg(long, value_name = "OFFSET")]
         before: u64,
+    },
+    /// Go on with partitions whose complete copies are all lost (data_lost), without what only those had.
+    Recover {
+        /// The topic.
+        name: TopicName,
+        /// Those records are lost for good, also should a copy turn up again.
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
     },
 }
 
@@ -272,6 +280,19 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                     "{name}/{partition} now begins at offset {}",
                     trimmed.log_start
                 )
+            })
+        }
+        Action::Recover { name, .. } => {
+            let recovered = client.recover_topic(&name).await?;
+            output.one(&recovered, || {
+                let lines = recovered.partitions.iter().map(|at| {
+                    format!(
+                        "{name}/{} goes on at offset {}, led by {}",
+                        at.partition, at.log_end, at.leader
+                    )
+                });
+                let lines = lines.reduce(|all, line| all + "\n" + &line);
+                lines.unwrap_or_else(|| format!("no partition of {name} is lost"))
             })
         }
     }

@@ -44,7 +44,8 @@ pub use crate::types::Acks;
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use cluster::{
     Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, MetadataReport,
-    NodeDescription, NodeReport, PartitionCounts, PartitionProgress, ReplicaMove, Severity,
+    NodeDescription, NodeReport, PartitionCounts, PartitionProgress, Recovered, ReplicaMove,
+    Severity,
 };
 pub use embedded::Subscription;
 pub use error::{FetchError, OpenError, ProduceError, TopicError, UnknownPartition};

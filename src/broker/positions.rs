@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use super::lifecycle::Inner;
-use super::route::RouteError;
 use super::topics::Topic;
 use super::{Broker, FetchError};
 use crate::metadata::{Applied, Command};
@@ -228,7 +227,7 @@ async fn next(broker: &Broker, request: &Request) -> Result<Option<(Consumed, Co
     }
     let Some((partition, record)) = oldest else {
         return match unled {
-            Some(partition) => Err(FetchError::from(RouteError::NoLeader { partition }).into()),
+            Some(partition) => Err(FetchError::from(broker.unled(partition)).into()),
             None => Ok(None),
         };
     };

@@ -33,6 +33,15 @@ pub enum RouteError {
         /// The partition.
         partition: TopicPartition,
     },
+    /// Nobody leads it, and no copy is left that may (PROTOCOL S6).
+    #[error(
+        "every complete copy of {partition} is lost. To go on without what only they had: \
+         pilgrimage topic recover {} --accept-data-loss", .partition.topic
+    )]
+    DataLost {
+        /// The partition.
+        partition: TopicPartition,
+    },
     /// The leader's node cannot be reached; nothing was sent to it.
     #[error("node {node}, which leads {partition}, cannot be reached: {reason}")]
     Unreachable {
@@ -68,6 +77,7 @@ impl RouteError {
         match self {
             Self::Partition(_) => Code::PartitionNotFound,
             Self::NoLeader { .. } | Self::EndUnknown { .. } => Code::NoLeader,
+            Self::DataLost { .. } => Code::DataLost,
             Self::Unreachable { .. } => Code::NodeUnreachable,
             Self::ConnectionLost { .. } => Code::ConnectionLost,
         }
@@ -138,6 +148,10 @@ impl Broker {
                     hosted => roles = hosted.as_ref().map(PartitionHandle::roles),
                 },
                 Some(leader) => return Ok(Site::There(leader)),
+                None if view.has_lost(topic.entry.id, &place.record) => {
+                    let partition = topic.name_of(partition);
+                    return Err(RouteError::DataLost { partition });
+                }
                 None => {}
             }
             let role_changed = async {
@@ -164,7 +178,7 @@ impl Broker {
     /// do not wait until somebody does again.
     ///
     /// # Errors
-    /// Those of `work`, and [`RouteError::NoLeader`].
+    /// Those of `work`, [`RouteError::NoLeader`] and [`RouteError::DataLost`].
     pub(super) async fn while_led<T>(
         &self,
         topic: &TopicName,
@@ -185,12 +199,23 @@ impl Broker {
         tokio::select! {
             biased;
             done = work => done,
-            () = abandoned => Err(FetchError::Route(RouteError::NoLeader {
-                partition: TopicPartition {
-                    topic: topic.clone(),
-                    partition,
-                },
-            })),
+            () = abandoned => Err(FetchError::Route(self.unled(TopicPartition {
+                topic: topic.clone(),
+                partition,
+            }))),
+        }
+    }
+
+    /// What it means that a partition has no leader.
+    pub(super) fn unled(&self, partition: TopicPartition) -> RouteError {
+        let view = self.inner.store.view().borrow().clone();
+        let is_lost = view.topic(&partition.topic).is_some_and(|topic| {
+            let record = view.partition(topic.id, partition.partition);
+            record.is_some_and(|record| view.has_lost(topic.id, record))
+        });
+        match is_lost {
+            true => RouteError::DataLost { partition },
+            false => RouteError::NoLeader { partition },
         }
     }
 

@@ -3,7 +3,9 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{Cluster, ClusterNode, Elect, HeldPartitionList, NodeList, Reassign, Replace};
+use crate::api::v1::{
+    Cluster, ClusterNode, Elect, HeldPartitionList, NodeList, Reassign, Recover, Recovered, Replace,
+};
 use crate::types::{BrokerId, Partition, TopicName};
 
 impl Client {
@@ -130,5 +132,18 @@ impl Client {
         let call = self.request(Method::PUT, &path);
         let call = call.with(|request| request.json(&elect));
         call.answer().await.map(drop)
+    }
+
+    /// Lets the partitions of a topic go on that are answered `data_lost`. What only their lost copies had is lost
+    /// for good.
+    ///
+    /// # Errors
+    /// `conflict` while a node may come back that has records of them; any [`ClientError`].
+    pub async fn recover_topic(&self, topic: &TopicName) -> Result<Recovered, ClientError> {
+        let recover = Recover {
+            accept_data_loss: true,
+        };
+        let call = self.request(Method::POST, &format!("/v1/topics/{topic}/recover"));
+        call.with(|request| request.json(&recover)).json().await
     }
 }

@@ -15,7 +15,7 @@ use super::topics::rfc3339;
 use crate::api::v1::{
     Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
     HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport, PartitionCounts, Problem,
-    Reassign, Replace, ReplicaMove,
+    Reassign, Recover, Recovered, RecoveredPartition, Replace, ReplicaMove,
 };
 use crate::broker::{
     self, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription, Severity,
@@ -446,4 +446,38 @@ pub(super) async fn elect(
         .elect(&topic, partition, &node, wanted.unclean)
         .await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Lets the partitions of a topic go on that are answered `data_lost`, without what only their lost copies had.
+///
+/// Each is led by the copy that lacks least, or by an empty one, in an epoch that is listed in its
+/// `unclean_epochs`. Readers are told (`log_truncated`); groups and queues go back to where the records end.
+#[utoipa::path(post, path = "/v1/topics/{topic}/recover", tag = "Cluster",
+    params(("topic" = String, Path, description = "Name of the topic")),
+    request_body = Recover,
+    responses(
+        (status = 200, body = Recovered),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "A node that has records of it may come back", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn recover_topic(
+    State(app): State<Arc<App>>,
+    Topic(topic): Topic,
+    OptionalJson(wanted): OptionalJson<Option<Recover>>,
+) -> Result<axum::Json<Recovered>, ApiError> {
+    if !wanted.is_some_and(|wanted| wanted.accept_data_loss) {
+        return Err(ApiError::invalid(
+            r#"this gives up records for good: say {"accept_data_loss": true}"#,
+        ));
+    }
+    let recovered = app.broker.recover_topic(&topic).await?.into_iter();
+    let partitions = recovered.map(|recovered| RecoveredPartition {
+        partition: recovered.partition.0,
+        leader: app.broker.name_of(recovered.leader),
+        log_end: recovered.end.0,
+    });
+    Ok(axum::Json(Recovered {
+        partitions: partitions.collect(),
+    }))
 }

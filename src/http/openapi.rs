@@ -92,6 +92,7 @@ fn routes() -> ApiRouter {
         .on(on(Admin, On::Topic), routes!(cluster::reassign))
         .on(on(Admin, On::Topic), routes!(cluster::cancel_reassign))
         .on(on(Admin, On::Topic), routes!(cluster::elect))
+        .on(on(Admin, On::Topic), routes!(cluster::recover_topic))
         .on(on(Describe, On::Node), routes!(node::get_node))
         .on(on(Describe, On::Node), routes!(node::metrics))
         .on(on(Read, On::Public), routes!(node::healthz))

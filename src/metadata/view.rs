@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::chunked::ChunkedMap;
 use crate::types::{
     BrokerId, Incarnation, NodeId, Partition, PartitionRecord, Timestamp, TopicId, TopicName,
-    TopicSettings,
+    TopicSettings, UncleanElection,
 };
 
 /// A topic.
@@ -250,6 +250,30 @@ impl View {
         self.nodes()
             .filter(|node| node.name == *name)
             .max_by_key(|node| node.incarnation)
+    }
+
+    /// Whether nobody counts on the node's disk any more: it is not at work, and has come back with another disk
+    /// (N1), or an operator has had it replaced (N8).
+    pub fn is_given_up(&self, id: NodeId) -> bool {
+        self.node(id).is_none_or(|node| {
+            let is_newer = |other: &Arc<NodeEntry>| {
+                other.name == node.name && node.incarnation < other.incarnation
+            };
+            node.status == NodeStatus::Fenced
+                && (node.successor.is_some() || self.nodes().any(is_newer))
+        })
+    }
+
+    /// Whether a partition will have no leader until an operator accepts that records are lost (S6): no copy is
+    /// left that surely has all of them.
+    pub fn has_lost(&self, topic: TopicId, record: &PartitionRecord) -> bool {
+        let mut complete = record.isr.union(&record.elr).peekable();
+        // The copies are there, and the topic lets the cluster choose among them (E3).
+        let is_seen_to = complete.peek().is_none()
+            && self
+                .topic_by_id(topic)
+                .is_some_and(|topic| topic.settings.unclean_election != UncleanElection::Manual);
+        record.leader.is_none() && !is_seen_to && complete.all(|node| self.is_given_up(*node))
     }
 
     /// Whether `other` has the very same topics, live and deleted: true at once when no command

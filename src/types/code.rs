@@ -142,6 +142,9 @@ codes! {
     Internal = ("internal", 500, true, Unknown),
     /// No replica of the partition that may lead it is alive.
     NoLeader = ("no_leader", 503, true, Refused),
+    /// Every copy of the partition that surely had all of its records is lost. It stays so until an operator
+    /// accepts that: `pilgrimage topic recover TOPIC --accept-data-loss`.
+    DataLost = ("data_lost", 503, false, Refused),
     /// Leadership moved before the acknowledgement; the new leader may or may not have the records.
     LeadershipLost = ("leadership_lost", 503, true, Unknown),
     /// The node that leads the partition cannot be reached; nothing was sent to it.

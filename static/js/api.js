@@ -140,6 +140,11 @@ export async function cancelReassign(topic, partition) {
   await json("DELETE", `${partitionPath(topic, partition)}/replicas`);
 }
 
+/** Lets the partitions of a topic go on whose complete copies are lost, without what only those had. */
+export async function recover(topic) {
+  return (await json("POST", `${topicPath(topic)}/recover`, { body: JSON.stringify({ accept_data_loss: true }) })).body;
+}
+
 /** Makes a node lead a partition; `unclean`: although it may lack acknowledged records. */
 export async function elect(topic, partition, node, unclean) {
   await json("PUT", `${partitionPath(topic, partition)}/leader`, { body: JSON.stringify({ node, unclean }) });

@@ -87,18 +87,23 @@ function uncleanDialog(topic, partition, nodes, done) {
   const able = partition.copies.map((copy) => copy.node).filter((id) => live.includes(id));
   const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
   const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const confirmation = field("Type the topic's name to confirm", typed);
   formDialog({
     title: `Give up records of ${name}?`,
     intro: "No node that surely has every record is there. A copy that lacks some can lead, and what only the others have is lost for good. Start the missing nodes instead if you can.",
-    content: able.length === 0 ? notice("plain", "None of its copies is on a node at work.")
-      : [field("Goes on with the copy on", choice), field("Type the topic's name to confirm", typed)],
+    content: able.length === 0 ? [notice("plain", "None of its copies is on a node at work. If their disks are lost, it begins anew and empty, as do all other such partitions of the topic."), confirmation]
+      : [field("Goes on with the copy on", choice), confirmation],
     action: "Give up what it lacks",
     kind: "danger",
     async submit() {
-      if (able.length === 0) throw new FormError("Start a node that has a copy.", choice);
       if (typed.value.trim() !== topic) throw new FormError(`Type “${topic}” to give up records.`, typed);
-      await api.elect(topic, partition.partition, choice.value, true);
-      toast(`Node ${choice.value} leads ${name}.`);
+      if (able.length === 0) {
+        const { partitions } = await api.recover(topic);
+        toast(`Partitions of ${topic} that go on: ${partitions.map((one) => one.partition).join(", ") || "none"}.`);
+      } else {
+        await api.elect(topic, partition.partition, choice.value, true);
+        toast(`Node ${choice.value} leads ${name}.`);
+      }
       done();
     },
   });

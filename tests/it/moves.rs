@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use pilgrimage::client::{Client, Idempotency, ProduceOptions, Publish, Read, Start};
 use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Code, Offset, Partition, TopicName, TopicPatch};
+use serde_json::{Value, json};
 
+use crate::any_node::curl;
 use crate::console_cluster::Nodes;
 use crate::support::{Node, wait_for, wait_until};
 
@@ -20,17 +22,20 @@ async fn move_to(cluster: &Nodes, topic: &TopicName, node: &str) {
     .await;
 }
 
-/// A node, and a topic on it of one partition with one copy.
-async fn alone() -> (Nodes, TopicName) {
-    let (cluster, topic) = (Nodes::of(&["one"]).await, "orders".parse().unwrap());
-    let patch = TopicPatch {
+fn one_copy() -> TopicPatch {
+    TopicPatch {
         partitions: Some(1),
         replication_factor: Some(1),
         min_insync_replicas: Some(1),
         ..TopicPatch::default()
-    };
+    }
+}
+
+/// A node, and a topic on it of one partition with one copy.
+async fn alone() -> (Nodes, TopicName) {
+    let (cluster, topic) = (Nodes::of(&["one"]).await, "orders".parse().unwrap());
     let client = cluster.nodes[0].client();
-    client.create_topic(&topic, &patch).await.unwrap();
+    client.create_topic(&topic, &one_copy()).await.unwrap();
     (cluster, topic)
 }
 
@@ -128,4 +133,70 @@ async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left
     cluster.in_sync("orders", 3).await;
     cluster.told(&["cluster", "lead", "orders", "0", "four"]);
     assert_eq!(left(&client, &topic, 4).await, "a-cd");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accepts_the_loss() {
+    for comes_back_empty in [true, false] {
+        let mut cluster = Nodes::start().await;
+        let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
+        client.create_topic(&topic, &one_copy()).await.unwrap();
+        move_to(&cluster, &topic, "three").await;
+        publish_each(&client, &topic, "ab").await;
+        let read = client.read(&topic, None, &Read::default()).await.unwrap();
+        assert_eq!(client.recover_topic(&topic).await.unwrap().partitions, []);
+        let leader = async || {
+            client
+                .partitions(&topic)
+                .await
+                .unwrap()
+                .partitions
+                .remove(0)
+        };
+
+        drop(cluster.nodes.pop());
+        wait_until("it to be missed", || async {
+            leader().await.leader.is_none()
+        })
+        .await;
+        let early = client.recover_topic(&topic).await.unwrap_err();
+        assert_eq!(early.code(), Some(Code::Conflict), "{early}");
+        match comes_back_empty {
+            true => cluster.add("three", "another disk").await,
+            false => drop(cluster.told(&["node", "replace", "three"])),
+        }
+        let url = format!("{}/v1/topics/orders", cluster.nodes[0].url());
+        let told = |path: &str, more: &[&str]| {
+            let answer = curl(&[more, &[&format!("{url}/{path}")]].concat());
+            let answer: Value = serde_json::from_str(&answer).unwrap();
+            json!([answer["status"], answer["code"], answer["retryable"]])
+        };
+        let lost = json!([503, "data_lost", false]);
+        wait_until("the loss to be known", || async {
+            told("records", &[]) == lost
+        })
+        .await;
+        assert_eq!(told("publish", &["--data", "c"]), lost);
+        assert_eq!(
+            told("recover", &["--request", "POST"])[1],
+            "invalid_request"
+        );
+        let findings = client.cluster().await.unwrap().findings;
+        let hint = findings[0].hint.as_deref().unwrap();
+        assert!(
+            hint.ends_with("pilgrimage topic recover orders --accept-data-loss"),
+            "{hint}"
+        );
+
+        let said = cluster.told(&["topic", "recover", "orders", "--accept-data-loss"]);
+        assert!(
+            said.starts_with("orders/0 goes on at offset 0, led by "),
+            "{said}"
+        );
+        publish_each(&client, &topic, "xyz").await;
+        assert_eq!(left(&client, &topic, 3).await, "xyz");
+        assert_eq!(leader().await.unclean_epochs.len(), 1);
+        let goes_on = format!("records?from={}", read.next);
+        assert_eq!(told(&goes_on, &[])[1], "log_truncated");
+    }
 }

@@ -302,3 +302,29 @@ pub struct Elect {
     #[serde(default)]
     pub unclean: bool,
 }
+
+/// The word that records may be given up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Recover {
+    /// Must be true: what only the lost copies had is lost for good, also should one of them turn up again.
+    pub accept_data_loss: bool,
+}
+
+/// The partitions of a topic that go on after a loss.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Recovered {
+    /// By their numbers; none if nothing was lost.
+    pub partitions: Vec<RecoveredPartition>,
+}
+
+/// One of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecoveredPartition {
+    /// Its index.
+    pub partition: u32,
+    /// The node that leads it.
+    pub leader: String,
+    /// Where the records end that are left: the next one gets this offset.
+    pub log_end: u64,
+}

@@ -192,7 +192,7 @@ impl Broker {
 
     /// The copy that ends at `end` is the partition from now on, if that still is as it was when this was
     /// decided.
-    async fn elect_unclean(
+    pub(super) async fn elect_unclean(
         &self,
         topic: &TopicName,
         partition: Partition,
@@ -272,7 +272,7 @@ impl Broker {
     }
 
     /// Changes the metadata as somebody has asked for it.
-    async fn order(&self, command: Command) -> Result<Applied, ClusterError> {
+    pub(super) async fn order(&self, command: Command) -> Result<Applied, ClusterError> {
         let changed = self.change(command).await;
         changed.map_err(|error| self.in_names(error))
     }
@@ -312,7 +312,7 @@ impl Broker {
         }
     }
 
-    fn known_partition(
+    pub(super) fn known_partition(
         &self,
         topic: &TopicName,
         partition: Partition,
@@ -324,7 +324,7 @@ impl Broker {
     }
 
     /// How far the copies go, of those that say so: a log that is not open may have anything.
-    async fn extents(
+    pub(super) async fn extents(
         &self,
         topic: TopicId,
         partition: Partition,
@@ -392,18 +392,25 @@ impl Broker {
         })
     }
 
+    pub(super) async fn topic_to_change(
+        &self,
+        topic: &TopicName,
+    ) -> Result<Arc<Topic>, ClusterError> {
+        let found = self.existing_topic(topic).await;
+        found.map_err(|error| match error {
+            TopicError::NotFound(name) => ClusterError::TopicNotFound(name),
+            TopicError::Apply(error) => ClusterError::Apply(error),
+            _ => ClusterError::Apply(ApplyError::Closed(crate::metadata::Closed)),
+        })
+    }
+
     async fn change_partition(
         &self,
         topic: &TopicName,
         partition: Partition,
         command: impl Fn(TopicId, Partition, &PartitionRecord) -> Command,
     ) -> Result<Arc<PartitionRecord>, ClusterError> {
-        let found = self.existing_topic(topic).await;
-        let found = found.map_err(|error| match error {
-            TopicError::NotFound(name) => ClusterError::TopicNotFound(name),
-            TopicError::Apply(error) => ClusterError::Apply(error),
-            _ => ClusterError::Apply(ApplyError::Closed(crate::metadata::Closed)),
-        })?;
+        let found = self.topic_to_change(topic).await?;
         let record = |topic: &Topic| topic.place(partition).map(|place| place.record.clone());
         let command = command(found.entry.id, partition, &*record(&found)?);
         match self.order(command).await? {

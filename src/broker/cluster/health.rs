@@ -49,6 +49,8 @@ pub(super) struct Ailing {
     pub(super) replication_factor: u32,
     /// The cluster sees to that number.
     pub(super) auto_replication: bool,
+    /// No complete copy is left (S6).
+    pub(super) is_lost: bool,
 }
 
 /// What is wrong, the worst first. `ailing` are the partitions that are not as they should be, that
@@ -217,6 +219,19 @@ impl Judge<'_> {
                     format!("to go on with what a copy has, give up what it lacks: {command}")
                 });
                 (text, hint)
+            } else if first.is_lost {
+                let nodes = self.names(complete.iter().copied());
+                let text = format!(
+                    "{names} {have} no leader: every complete copy is lost with the {} of {} {}",
+                    verb(nodes.len(), "disk", "disks"),
+                    verb(nodes.len(), "node", "nodes"),
+                    list(&nodes)
+                );
+                let hint = format!(
+                    "to go on without what only that had: pilgrimage topic recover {} --accept-data-loss",
+                    first.partition.topic
+                );
+                (text, Some(hint))
             } else {
                 let nodes = self.names(complete.iter().copied());
                 let only = match nodes.len() {
@@ -226,7 +241,7 @@ impl Judge<'_> {
                 let start = format!("start {} again", alternatives(&nodes));
                 let hint = match give_up {
                     None if holders.count() == 1 => format!(
-                        "{start}; if its disk is lost, so are its records, and a new copy may lead after: \
+                        "{start}; if its disk is lost, so are its records; then say so: \
                          pilgrimage node replace {}",
                         nodes.first().map_or("", |name| name.as_str())
                     ),

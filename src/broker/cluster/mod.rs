@@ -2,6 +2,7 @@
 
 mod change;
 mod health;
+mod recover;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use crate::telemetry;
 use crate::types::{BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition};
 use health::Ailing;
 pub use health::{Finding, Severity};
+pub use recover::Recovered;
 pub use report::{MetadataReport, NodeReport, PartitionProgress};
 
 /// The cluster, as the node knows it that was asked.
@@ -511,6 +513,7 @@ fn survey(view: &View, lost: &BTreeSet<NodeId>) -> (PartitionCounts, Vec<Ailing>
             min_insync,
             replication_factor: settings.replication_factor,
             auto_replication: settings.auto_replication,
+            is_lost: view.has_lost(entry.id, record),
         });
     }
     (counts, ailing, moving)

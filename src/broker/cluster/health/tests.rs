@@ -99,6 +99,7 @@ fn partition(
         generation: 1,
     };
     Ailing {
+        is_lost: false,
         partition: TopicPartition {
             topic: "orders".parse().unwrap(),
             partition: Partition(number),

@@ -1,0 +1,176 @@
+//! Going on with a topic whose complete copies are lost (PROTOCOL S6).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
+
+use super::ClusterError;
+use crate::broker::Broker;
+use crate::metadata::{Command, NodeEntry, NodeStatus, Successor, View};
+use crate::replication::control;
+use crate::types::{Code, NodeId, Offset, Partition, PartitionRecord, TopicName, UncleanElection};
+
+/// A partition that goes on after a loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Recovered {
+    /// Which.
+    pub partition: Partition,
+    /// Who leads it.
+    pub leader: NodeId,
+    /// Where the records end that are left: the next one gets this offset.
+    pub end: Offset,
+}
+
+/// Partitions that are recovered at once.
+const AT_ONCE: usize = 16;
+/// How long it may take until a new copy is there.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How soon that is looked at again.
+const AGAIN: Duration = Duration::from_millis(50);
+
+impl Broker {
+    /// Gives up what only the lost copies of a topic's partitions had: each goes on, in an epoch that is remembered
+    /// as unclean, with the copy that lacks least, or with an empty one. Partitions with a complete copy that may
+    /// come back are left alone. Repeating it is safe: it goes on with those that are still lost.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] if partitions have no leader and none is lost, or if a node is away that has some
+    /// of the records; see [`ClusterError`].
+    pub async fn recover_topic(&self, topic: &TopicName) -> Result<Vec<Recovered>, ClusterError> {
+        let id = self.topic_to_change(topic).await?.entry.id;
+        let view = self.inner.store.view().borrow().clone();
+        let (mut lost, mut waiting) = (Vec::new(), None);
+        for (partition, record) in view.partitions_of(id) {
+            if view.has_lost(id, record) {
+                lost.push(partition);
+            } else if record.leader.is_none() {
+                let mut complete = record.isr.union(&record.elr);
+                let awaited = complete.find(|node| !view.is_given_up(**node));
+                waiting = waiting.or(awaited.map(|node| (partition, *node)));
+            }
+        }
+        if let Some((partition, node)) = waiting.filter(|_| lost.is_empty()) {
+            return Err(self.awaited(topic, partition, node, "all"));
+        }
+        let recovered =
+            stream::iter(lost).map(|partition| self.recover_partition(topic, partition));
+        let recovered: Vec<_> = recovered.buffered(AT_ONCE).try_collect().await?;
+        Ok(recovered.into_iter().flatten().collect())
+    }
+
+    /// None if it turns out not to be lost, or not any more.
+    async fn recover_partition(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Result<Option<Recovered>, ClusterError> {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let (found, record) = self.known_partition(topic, partition)?;
+            let (id, view) = (found.entry.id, self.inner.store.view().borrow().clone());
+            if !view.has_lost(id, &record) {
+                return Ok(None);
+            }
+            let is_live = |id: NodeId| view.node(id).is_some_and(|node| node.status.is_live());
+            let left = record.replicas.iter().map(|replica| replica.node);
+            // One that is away and was still being made has next to nothing.
+            let left = left.filter(|node| is_live(*node) || !record.adding.contains(node));
+            let left: Vec<NodeId> = left.filter(|node| !view.is_given_up(*node)).collect();
+            if let Some(away) = left.iter().find(|node| !is_live(**node)) {
+                return Err(self.awaited(topic, partition, *away, "some"));
+            }
+            let stepped = if left.is_empty() {
+                let anew = self.order(Command::Reassign {
+                    topic: id,
+                    partition,
+                    replicas: new_places(&view, partition, &record),
+                    pinned: false,
+                    partition_epoch: record.partition_epoch,
+                });
+                anew.await.map(|_| None)
+            } else {
+                self.go_on_with(topic, partition, &left).await
+            };
+            match stepped {
+                Ok(Some(recovered)) => return Ok(Some(recovered)),
+                // The controller may be moving the same copies just now.
+                Err(error) if error.code() != Code::Conflict || until <= Instant::now() => {
+                    return Err(error);
+                }
+                Ok(None) if until <= Instant::now() => {
+                    let text = format!(
+                        "the copies of {topic}/{partition} do not say how far they go; try again"
+                    );
+                    return Err(ClusterError::Refused(text, Code::NodeUnreachable));
+                }
+                Ok(None) | Err(_) => tokio::time::sleep(AGAIN).await,
+            }
+        }
+    }
+
+    /// Lets the copy lead that lacks least; none until all that are `left` have said how far they go.
+    async fn go_on_with(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        left: &[NodeId],
+    ) -> Result<Option<Recovered>, ClusterError> {
+        let (found, record) = self.known_partition(topic, partition)?;
+        let extents = self.extents(found.entry.id, partition, &record).await;
+        let leader = control::unclean_candidate(&record, UncleanElection::Aggressive, &extents);
+        let leader = leader.filter(|_| left.iter().all(|node| extents.contains_key(node)));
+        let Some((leader, end)) = leader.and_then(|id| Some((id, *extents.get(&id)?))) else {
+            return Ok(None);
+        };
+        // First, so that nobody passes over what comes in the place of the records that are lost.
+        self.set_back(topic, partition, end.shared).await;
+        self.elect_unclean(topic, partition, leader, end, record.partition_epoch)
+            .await?;
+        Ok(Some(Recovered {
+            partition,
+            leader,
+            end: end.end,
+        }))
+    }
+
+    fn awaited(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        node: NodeId,
+        has: &str,
+    ) -> ClusterError {
+        let node = self.name_of(node);
+        let text = format!(
+            "node {node} has {has} records of {topic}/{partition}, and may come back: start it again. If its disk \
+             is lost, say so first: pilgrimage node replace {node}"
+        );
+        ClusterError::Refused(text, Code::Conflict)
+    }
+}
+
+/// Where a partition begins anew of which no copy is left: on the nodes that have taken the place of the lost ones,
+/// else on any, in turn.
+fn new_places(view: &View, partition: Partition, record: &PartitionRecord) -> Vec<NodeId> {
+    let open = view
+        .nodes()
+        .filter(|node| node.status == NodeStatus::Active && !node.draining);
+    let mut open: Vec<&Arc<NodeEntry>> = open.collect();
+    let turn = partition.0 as usize % open.len().max(1);
+    open.rotate_left(turn);
+    let lost = || {
+        record
+            .replicas
+            .iter()
+            .filter_map(|lost| view.node(lost.node))
+    };
+    open.sort_by_key(|node| {
+        !lost()
+            .any(|lost| lost.name == node.name || lost.successor == Some(Successor::Node(node.id)))
+    });
+    let copies = record.replicas.len() - record.adding.len();
+    let places = open.into_iter().take(copies.max(1));
+    places.map(|node| node.id).collect()
+}
