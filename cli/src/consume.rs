@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use pilgrimage::api::v1::PollRequest;
 use pilgrimage::client::{Batches, Client, Next, Read, ReadBatches, Start};
 use pilgrimage::record::{Batch, Format, RecordRef};
-use pilgrimage::types::{BrokerId, Offset, Partition, TopicName};
+use pilgrimage::types::{BrokerId, Offset, Partition, ReadReplica, TopicName};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
@@ -62,6 +62,10 @@ pub(crate) struct ConsumeArgs {
     /// Only this partition.
     #[arg(long, short, conflicts_with = "id")]
     partition: Option<u32>,
+    /// Which copy is read: the leader's, or that of the node which is asked, if it has one in sync. That spares a hop,
+    /// and may lack the newest records for a moment.
+    #[arg(long, conflicts_with_all = ["id", "group"], value_parser = ["leader", "local"])]
+    replica: Option<String>,
     /// Goes on with what arrives, until it is interrupted. Begins at the end unless --from says otherwise.
     #[arg(long, short, conflicts_with = "id")]
     follow: bool,
@@ -134,12 +138,24 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
     } else {
         Start::Earliest
     });
+    let exact = matches!(format, RecordFormat::Raw | RecordFormat::Hex);
+    let replica = match args.replica.as_deref() {
+        Some("local") if exact => {
+            return Err(Failure::usage(
+                "--format raw and hex read from leaders: --replica local does not go with them",
+            ));
+        }
+        Some("local") => ReadReplica::Local,
+        _ => ReadReplica::Leader,
+    };
     let reader = Reader {
         client: target.client()?,
         topic,
         partition: args.partition.map(Partition),
         read: Read {
             from: start,
+            replica,
+            min_offset: None,
             limit: None,
             max_bytes: None,
             wait: Duration::ZERO,
@@ -151,7 +167,6 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
     };
     let mut printer = Printer::new(format, args.limit);
     if printer.left() != 0 {
-        let exact = matches!(format, RecordFormat::Raw | RecordFormat::Hex);
         let work = async {
             if exact {
                 reader.exact(&mut printer).await

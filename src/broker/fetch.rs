@@ -186,7 +186,11 @@ impl Broker {
     }
 
     /// Refuses to go on where a reader is whose records are not in the log any more (PROTOCOL R6).
-    fn check_kept(&self, handle: &PartitionHandle, at: FetchPosition) -> Result<(), FetchError> {
+    pub(super) fn check_kept(
+        &self,
+        handle: &PartitionHandle,
+        at: FetchPosition,
+    ) -> Result<(), FetchError> {
         let name = handle.name();
         let view = self.inner.store.view();
         let view = view.borrow();
@@ -304,7 +308,12 @@ impl Broker {
                 return Ok(Err(self.unread(handle, from, error)));
             }
         };
-        let next = end_of(&batches).unwrap_or(position);
+        Ok(Ok(self.fetched(batches, position, end)))
+    }
+
+    /// What was read at `position` of a copy that shows everything below `end`; counted as given out.
+    pub(super) fn fetched(&self, batches: Bytes, position: FetchPosition, end: Offset) -> Fetched {
+        let (from, next) = (position.offset, end_of(&batches).unwrap_or(position));
         self.inner
             .stats
             .records_out
@@ -313,11 +322,11 @@ impl Broker {
             .stats
             .bytes_out
             .fetch_add(batches.len() as u64, Ordering::Relaxed);
-        Ok(Ok(Fetched {
+        Fetched {
             batches,
             next,
             high_watermark: end.max(next.offset),
-        }))
+        }
     }
 
     /// What a failed read is to who asked for it: records that no copy has are not waited for.

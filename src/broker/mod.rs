@@ -32,6 +32,7 @@ mod replicate;
 mod retention;
 mod route;
 mod scrub;
+mod source;
 mod spread;
 mod status;
 #[cfg(test)]
@@ -67,6 +68,7 @@ pub use producers::{Once, Produce};
 pub use repair::{DamageState, DamagedRange};
 pub use route::RouteError;
 pub use scrub::Scrub;
+pub use source::Source;
 pub use status::Status;
 pub use topics::{PartitionStatus, TopicDescription};
 

@@ -4,17 +4,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap};
-use reqwest::{Method, RequestBuilder};
+use reqwest::{Method, RequestBuilder, StatusCode};
 
-use super::{Client, ClientError, Start};
+use super::{Client, ClientError, Next, Start};
 use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, RecordPage};
-use crate::types::{Offset, Partition, Timestamp, TopicName};
+use crate::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
 
 /// What to read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Read {
     /// Where to begin.
     pub from: Start,
+    /// Which copy is read. A page that the node's own copy has not come to yet is asked of the leader.
+    pub replica: ReadReplica,
+    /// Only a copy is read that has come so far: no node then shows less than another has shown.
+    pub min_offset: Option<Next>,
     /// Most records of a page.
     pub limit: Option<usize>,
     /// Most bytes of a page; one record comes whole whatever its size.
@@ -32,6 +36,12 @@ pub struct Read {
 impl Read {
     pub(super) fn apply(&self, request: RequestBuilder, from: &Start) -> RequestBuilder {
         let mut query = vec![("from", from.to_string())];
+        if self.replica == ReadReplica::Local {
+            query.push(("replica", "local".to_owned()));
+        }
+        if let Some(seen) = &self.min_offset {
+            query.push(("min_offset", seen.to_string()));
+        }
         if let Some(limit) = self.limit {
             query.push(("limit", limit.to_string()));
         }
@@ -93,14 +103,26 @@ impl Client {
         partition: Option<Partition>,
         read: &Read,
     ) -> Result<RecordPage, ClientError> {
-        self.request(Method::GET, &path(topic, partition))
-            .with(|request| {
-                read.apply(request, &read.from)
-                    .header(ACCEPT, "application/json")
-            })
-            .waiting(read.wait)
-            .json()
-            .await
+        let call = |read: &Read| {
+            self.request(Method::GET, &path(topic, partition))
+                .with(|request| {
+                    read.apply(request, &read.from)
+                        .header(ACCEPT, "application/json")
+                })
+                .waiting(read.wait)
+        };
+        let asked = call(read);
+        let what = asked.what.clone();
+        let (status, body) = asked.answer().await?;
+        if status != StatusCode::NO_CONTENT {
+            return super::parse(&what, status, &body);
+        }
+        let of_leader = Read {
+            replica: ReadReplica::Leader,
+            wait: Duration::ZERO,
+            ..read.clone()
+        };
+        call(&of_leader).json().await
     }
 
     /// One record's value, byte for byte.

@@ -19,8 +19,8 @@ use super::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use super::face::Peer;
 use super::render::{Layout, put, put_fields};
 use super::router::{known_peer, may};
-use super::scan::From;
 use super::sockets::Ends;
+use super::start::From;
 use super::unread::Desk;
 use crate::api::v1::{
     self, AssignedTopic, BATCHES, CommitRequest, GroupList, GroupMember, GroupOffset,

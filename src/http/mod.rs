@@ -36,6 +36,7 @@ mod router;
 mod scan;
 pub mod serve;
 mod sockets;
+mod start;
 mod stream;
 mod topics;
 mod transactions;

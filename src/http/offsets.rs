@@ -10,7 +10,7 @@ use super::App;
 use super::error::ApiError;
 use super::extract::{Group, Json, cut};
 use super::groups::offset_of;
-use super::scan::From;
+use super::start::From;
 use crate::api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
 use crate::broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
 use crate::record::Fingerprint;

@@ -18,16 +18,17 @@ use super::body::flowing;
 use super::cloudevents;
 use super::error::ApiError;
 use super::extract::{PathOffset, PathPartition, Topic};
-use super::read::{Wanted, put_marks};
-use super::scan::{Bounds, Filter, From, Scan, Sink, Step};
+use super::read::{Wanted, put_marks, too_early};
+use super::scan::{Bounds, Filter, Scan, Sink, Step};
+use super::start::{From, Start};
 use super::unread::{Desk, Room};
 use crate::api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_PREFIX,
     HEADER_TIMESTAMP, Problem,
 };
-use crate::broker::Broker;
+use crate::broker::Source;
 use crate::record::{Format, Header, RecordRef, StoredRecord};
-use crate::types::{Code, FetchPosition, Offset, Partition, TopicName, limits};
+use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
 
 /// Takes the first record that comes.
 #[derive(Default)]
@@ -74,7 +75,11 @@ pub(super) async fn get_record(
     if end <= offset && start <= offset {
         return Err(not_found());
     }
-    let from = From::At(offset.into());
+    let start = Start {
+        from: From::At(offset.into()),
+        replica: ReadReplica::Leader,
+        min_offset: None,
+    };
     let bounds = Bounds {
         records: 1,
         bytes: 1,
@@ -83,7 +88,7 @@ pub(super) async fn get_record(
         app.broker.clone(),
         topic.clone(),
         Some(partition),
-        &from,
+        &start,
         Filter::default(),
         bounds,
     )
@@ -124,7 +129,7 @@ pub(super) async fn one_record(
         app.broker.clone(),
         topic.clone(),
         partition,
-        &wanted.from,
+        &wanted.start,
         wanted.filter,
         bounds,
     )
@@ -156,6 +161,9 @@ pub(super) async fn one_record(
         };
         if !more {
             scan.check_end()?;
+            if scan.is_early() {
+                return Ok(too_early(&scan.next(), scan.high_watermark()));
+            }
             return Err(ApiError::new(
                 Code::RecordNotFound,
                 format!("topic {topic} has no such record yet"),
@@ -239,9 +247,7 @@ const CHUNK: usize = 1024 * 1024;
 
 /// Batches on their way from the log to a client.
 struct Batches {
-    broker: Broker,
-    topic: TopicName,
-    partition: Partition,
+    source: Source,
     at: FetchPosition,
     high_watermark: Offset,
     bytes_left: usize,
@@ -265,10 +271,7 @@ impl Batches {
         self.progress.borrow_and_update();
         let want = self.bytes_left.min(CHUNK);
         let room = self.desk.take(want).await?;
-        let fetching = self
-            .broker
-            .fetch(&self.topic, self.partition, self.at, want);
-        let fetched = match fetching.await {
+        let fetched = match self.source.fetch(self.at, want).await {
             Err(error) if self.follow && error.leaves_end_open() => return Ok(Bytes::new()),
             fetched => fetched?,
         };
@@ -334,21 +337,18 @@ pub(super) async fn batches(
     desk: Desk,
 ) -> Result<Response, ApiError> {
     let progress = app.broker.progress(&topic).await?;
-    if let From::Each(each) = &wanted.from
+    if let From::Each(each) = &wanted.start.from
         && !matches!(each[..], [(named, _)] if named == partition)
     {
         return Err(ApiError::invalid(
             "from must name an offset of the partition that is read",
         ));
     }
-    let (at, _) = wanted.from.resolve(&app.broker, &topic, partition).await?;
-    let (_, high_watermark) = app.broker.bounds(&topic, partition).await?;
+    let cursor = wanted.start.cursor(&app.broker, &topic, partition).await?;
     let mut batches = Batches {
-        broker: app.broker.clone(),
-        topic,
-        partition,
-        at,
-        high_watermark,
+        source: cursor.source,
+        at: cursor.at,
+        high_watermark: cursor.high_watermark,
         bytes_left: if wanted.follow {
             usize::MAX
         } else {
@@ -366,6 +366,9 @@ pub(super) async fn batches(
         first = batches.next().await?;
         while first.is_empty() && batches.wait(Some(until)).await {
             first = batches.next().await?;
+        }
+        if first.is_empty() && batches.high_watermark < batches.at.offset {
+            return Ok(too_early(&batches.at.to_string(), batches.high_watermark.0));
         }
     }
     let whole =

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
@@ -21,12 +22,13 @@ use super::error::ApiError;
 use super::extract::{Params, PathPartition, Topic, wait, within};
 use super::forms::Renderer;
 use super::raw;
-use super::scan::{Bounds, Filter, From, Scan, Step};
+use super::scan::{Bounds, Filter, Scan, Step};
+use super::start::Start;
 use super::unread::{Desk, Room};
 use crate::api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE,
 };
-use crate::types::{Code, Partition, TopicName, limits};
+use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
 
 /// Where to begin, how much to read, how long to wait, what to let through.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -36,6 +38,13 @@ pub(super) struct ReadParams {
     /// `earliest` (the default), `latest`, an offset, `timestamp:MILLISECONDS` (or RFC 3339), or
     /// what an earlier answer gave as `next`.
     pub(super) from: Option<String>,
+    /// Which copy is read: the leader's, or that of this node if it has one in sync.
+    #[serde(default)]
+    #[param(inline, required = false)]
+    pub(super) replica: ReadReplica,
+    /// Read only from a copy that has come so far: an offset, or what an earlier answer gave as `next`. With it no
+    /// node shows less than another has shown.
+    pub(super) min_offset: Option<String>,
     /// Most records, 1 to 100,000; absent = 100, or unbounded with `follow`.
     pub(super) limit: Option<usize>,
     /// Most bytes to read, up to 64 MiB; absent = 1 MiB, and 64 MiB with a filter, which counts
@@ -55,7 +64,7 @@ pub(super) struct ReadParams {
 
 /// What to read, checked.
 pub(super) struct Wanted {
-    pub(super) from: From,
+    pub(super) start: Start,
     pub(super) limit: Option<usize>,
     pub(super) max_bytes: usize,
     pub(super) wait: Duration,
@@ -84,7 +93,11 @@ impl Wanted {
             None => params.from.as_deref(),
         };
         Ok(Self {
-            from: From::parse(from.unwrap_or("earliest"))?,
+            start: Start::parse(
+                from.unwrap_or("earliest"),
+                params.replica,
+                params.min_offset.as_deref(),
+            )?,
             limit,
             max_bytes: within("max_bytes", max_bytes, limits::READ_BYTES_MAX)?,
             wait: params
@@ -174,6 +187,7 @@ fn media_range(range: &str) -> (String, f32) {
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
             (Vec<u8> = "application/octet-stream"),
         )),
+        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 406, body = Problem, content_type = "application/problem+json"),
@@ -205,6 +219,7 @@ pub(super) async fn read_topic(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
             (Vec<u8> = "application/octet-stream"), (Vec<u8> = "application/vnd.pilgrimage.batches"),
         )),
+        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again"),
         (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -284,7 +299,7 @@ async fn rendered(
         app.broker.clone(),
         topic,
         partition,
-        &wanted.from,
+        &wanted.start,
         wanted.filter,
         bounds,
     )
@@ -312,6 +327,9 @@ async fn rendered(
     } else {
         flow.chunk(WHOLE).await?
     };
+    if flow.ended && flow.scan.is_early() {
+        return Ok(too_early(&flow.scan.next(), flow.scan.high_watermark()));
+    }
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     headers.insert(
@@ -341,6 +359,15 @@ pub(super) fn put_marks(headers: &mut HeaderMap, next: &str, high_watermark: u64
         headers.insert(HEADER_NEXT, next);
     }
     headers.insert(HEADER_HIGH_WATERMARK, high_watermark.into());
+}
+
+/// A follower cannot tell an offset that it has not heard of from one that there is not (PROTOCOL R4).
+pub(super) fn too_early(next: &str, high_watermark: u64) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response.headers_mut().insert(header::RETRY_AFTER, 1.into());
+    put_marks(response.headers_mut(), next, high_watermark);
+    response
 }
 
 fn stream(flow: Flow, first: Option<Bytes>) -> Body {

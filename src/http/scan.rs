@@ -5,97 +5,13 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::error::ApiError;
-use super::extract::{cut, plain_number};
 use super::pointer;
-use crate::broker::{Broker, FetchError, From as Begin};
+use super::start::{Cursor, From, Start};
+use crate::broker::{Broker, FetchError};
 use crate::record::{Batch, Format, RecordRef};
-use crate::types::{Code, FetchPosition, Offset, Partition, Timestamp, TopicName, TopicPartition};
-
-/// Where a read begins, as clients write it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum From {
-    /// The same in every partition.
-    Every(Begin),
-    /// At this offset in every partition.
-    At(FetchPosition),
-    /// At an offset of its own in each; partitions that are not named begin at their beginning.
-    Each(Vec<(Partition, FetchPosition)>),
-}
-
-impl From {
-    /// `earliest`, `latest`, `OFFSET`, `timestamp:T` or `PARTITION:OFFSET,...`.
-    pub(super) fn parse(text: &str) -> Result<Self, ApiError> {
-        let refused = || {
-            ApiError::invalid(format!(
-                "from {:?} is none of earliest, latest, OFFSET, timestamp:MILLISECONDS (or RFC 3339) and PARTITION:OFFSET,...",
-                cut(text)
-            ))
-        };
-        match text {
-            "earliest" => return Ok(Self::Every(Begin::Earliest)),
-            "latest" => return Ok(Self::Every(Begin::Latest)),
-            _ => {}
-        }
-        if let Some(time) = text.strip_prefix("timestamp:") {
-            let millis = plain_number::<i64>(time).or_else(|| {
-                time.parse::<jiff::Timestamp>()
-                    .ok()
-                    .map(|time| time.as_millisecond())
-            });
-            return millis
-                .map(|t| Self::Every(Begin::Timestamp(Timestamp(t))))
-                .ok_or_else(refused);
-        }
-        if let Some(at) = FetchPosition::parse(text) {
-            return Ok(Self::At(at));
-        }
-        let mut each: Vec<(Partition, FetchPosition)> = Vec::new();
-        for part in text.split(',') {
-            let (partition, at) = part.split_once(':').ok_or_else(refused)?;
-            let partition = Partition(plain_number(partition).ok_or_else(refused)?);
-            if each.iter().any(|(other, _)| *other == partition) {
-                return Err(refused());
-            }
-            each.push((partition, FetchPosition::parse(at).ok_or_else(refused)?));
-        }
-        Ok(Self::Each(each))
-    }
-
-    /// Where that is in a partition now, and whether it is its beginning.
-    pub(super) async fn resolve(
-        &self,
-        broker: &Broker,
-        topic: &TopicName,
-        partition: Partition,
-    ) -> Result<(FetchPosition, bool), FetchError> {
-        let at = match self {
-            Self::Every(_) => None,
-            Self::At(at) => Some(*at),
-            Self::Each(each) => {
-                let mut each = each.iter();
-                each.find(|(named, _)| *named == partition)
-                    .map(|(_, at)| *at)
-            }
-        };
-        if let Some(at) = at {
-            broker.check_position(topic, partition, at).await?;
-            return Ok((at, false));
-        }
-        let begin = match self {
-            Self::Every(begin) => *begin,
-            _ => Begin::Earliest,
-        };
-        let mut at = FetchPosition::from(broker.resolve(topic, partition, begin).await?);
-        // The reader may keep it for long: by the reign of the record before it is told when that one is gone.
-        if begin != Begin::Earliest
-            && let Some(before) = at.offset.0.checked_sub(1)
-            && let Ok(read) = broker.fetch(topic, partition, Offset(before), 1).await
-        {
-            at.epoch = read.next.epoch;
-        }
-        Ok((at, begin == Begin::Earliest))
-    }
-}
+use crate::types::{
+    Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
+};
 
 /// Most headers and JSON values that a filter asks for.
 const CONDITIONS: usize = 16;
@@ -195,15 +111,6 @@ pub(super) trait Sink {
     fn held(&self) -> usize;
 }
 
-#[derive(Debug, Clone)]
-struct Cursor {
-    partition: Partition,
-    at: FetchPosition,
-    high_watermark: Offset,
-    /// Began at the beginning and has read nothing: goes along when that moves on.
-    floating: bool,
-}
-
 /// How much one step of a scan found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
@@ -229,6 +136,9 @@ pub(super) struct Scan {
     cursors: Vec<Cursor>,
     turn: usize,
     all_partitions: bool,
+    replica: ReadReplica,
+    /// No step has found anything yet.
+    stands: bool,
     filter: Filter,
     left: Bounds,
     progress: watch::Receiver<u64>,
@@ -247,10 +157,11 @@ impl Scan {
         broker: Broker,
         topic: TopicName,
         partition: Option<Partition>,
-        from: &From,
+        start: &Start,
         filter: Filter,
         left: Bounds,
     ) -> Result<Self, ApiError> {
+        let from = &start.from;
         // Subscribed before the first look, so that nothing that comes in between is missed.
         let progress = broker.progress(&topic).await?;
         let count = broker.partition_count(&topic)?;
@@ -272,14 +183,7 @@ impl Scan {
         }
         let mut cursors = Vec::with_capacity(partitions.len());
         for partition in partitions.map(Partition) {
-            let (at, floating) = from.resolve(&broker, &topic, partition).await?;
-            let (_, high_watermark) = broker.bounds(&topic, partition).await?;
-            cursors.push(Cursor {
-                partition,
-                at,
-                high_watermark,
-                floating,
-            });
+            cursors.push(start.cursor(&broker, &topic, partition).await?);
         }
         let all_partitions = partition.is_none();
         // Who reads on page by page gets to all partitions, however much there is in the first.
@@ -295,6 +199,8 @@ impl Scan {
             cursors,
             turn: turn as usize,
             all_partitions,
+            replica: start.replica,
+            stands: true,
             filter,
             left,
             progress,
@@ -320,6 +226,7 @@ impl Scan {
             self.turn = turn + 1;
             let batches = self.fetch(turn).await?;
             if !batches.is_empty() {
+                self.stands = false;
                 self.take(turn, batches, sink)?;
                 return Ok(Step::Went);
             }
@@ -335,6 +242,12 @@ impl Scan {
         self.open_end
             .take()
             .map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Whether nothing was found, and a follower has not come as far as the reader (PROTOCOL R4).
+    pub(super) fn is_early(&self) -> bool {
+        let is_ahead = |cursor: &Cursor| cursor.high_watermark < cursor.at.offset;
+        self.replica == ReadReplica::Local && self.stands && self.cursors.iter().any(is_ahead)
     }
 
     /// Waits until there may be more; false when the topic is gone.
@@ -365,7 +278,9 @@ impl Scan {
             let count = self.broker.partition_count(&self.topic)?;
             for partition in self.cursors.len() as u32..count {
                 self.cursors.push(Cursor {
-                    partition: Partition(partition),
+                    source: self
+                        .broker
+                        .source(&self.topic, Partition(partition), self.replica),
                     at: FetchPosition::default(),
                     high_watermark: Offset::ZERO,
                     floating: true,
@@ -384,16 +299,11 @@ impl Scan {
 
     async fn fetch(&mut self, turn: usize) -> Result<Bytes, ApiError> {
         let want = self.step_bytes();
-        let Cursor {
-            partition,
-            at,
-            floating,
-            ..
-        } = self.cursors[turn];
-        let fetched = match self.broker.fetch(&self.topic, partition, at, want).await {
-            Err(FetchError::Trimmed { start, .. }) if floating => {
-                self.cursors[turn].at = start.into();
-                self.broker.fetch(&self.topic, partition, start, want).await
+        let cursor = &mut self.cursors[turn];
+        let fetched = match cursor.source.fetch(cursor.at, want).await {
+            Err(FetchError::Trimmed { start, .. }) if cursor.floating => {
+                cursor.at = start.into();
+                cursor.source.fetch(cursor.at, want).await
             }
             fetched => fetched,
         };
@@ -419,8 +329,8 @@ impl Scan {
         // Few bytes may unpack to many: what is not taken now is read again with the next step.
         let mut taken = 0;
         while !batches.is_empty() && self.left.records != 0 && taken < STEP_BYTES {
-            let Cursor { partition, at, .. } = self.cursors[turn];
-            let (topic, offset) = (&self.topic, at.offset);
+            let partition = self.cursors[turn].source.partition();
+            let (topic, offset) = (&self.topic, self.cursors[turn].at.offset);
             let corrupt = move |_| FetchError::Corrupt {
                 partition: TopicPartition {
                     topic: topic.clone(),
@@ -452,7 +362,7 @@ impl Scan {
                 if self.filter.lets_through(&record) {
                     self.left.records -= 1;
                     let next = || position_of(&self.cursors, self.all_partitions);
-                    sink.put(self.cursors[turn].partition, &record, &next);
+                    sink.put(partition, &record, &next);
                 }
             }
             if !whole {
@@ -478,7 +388,7 @@ fn position_of(cursors: &[Cursor], all_partitions: bool) -> String {
     for cursor in cursors.iter().filter(told) {
         let comma = if text.is_empty() { "" } else { "," };
         // Writing into a text does not fail.
-        let _ = write!(text, "{comma}{}:{}", cursor.partition, cursor.at);
+        let _ = write!(text, "{comma}{}:{}", cursor.source.partition(), cursor.at);
     }
     if text.is_empty() {
         "earliest".into()
@@ -491,52 +401,7 @@ fn position_of(cursors: &[Cursor], all_partitions: bool) -> String {
 mod tests {
     use super::*;
     use crate::record::{BatchBuilder, Codec, Producer, Record};
-    use crate::types::LeaderEpoch;
-
-    #[test]
-    fn positions_are_read_as_clients_write_them() {
-        let read = |offset, epoch| FetchPosition {
-            offset: Offset(offset),
-            epoch: Some(LeaderEpoch(epoch)),
-        };
-        let at = |offset| Ok(From::At(Offset(offset).into()));
-        let time = |ms| Ok(From::Every(Begin::Timestamp(Timestamp(ms))));
-        let each = |pairs: &[(u32, u64)]| {
-            Ok(From::Each(
-                pairs
-                    .iter()
-                    .map(|(p, o)| (Partition(*p), Offset(*o).into()))
-                    .collect(),
-            ))
-        };
-        for (text, wanted) in [
-            ("earliest", Ok(From::Every(Begin::Earliest))),
-            ("latest", Ok(From::Every(Begin::Latest))),
-            ("0", at(0)),
-            ("18446744073709551615", at(u64::MAX)),
-            ("timestamp:17", time(17)),
-            ("timestamp:1970-01-01T00:00:01Z", time(1000)),
-            ("0:17,1:4", each(&[(0, 17), (1, 4)])),
-            ("17@3", Ok(From::At(read(17, 3)))),
-            ("1:4@2", Ok(From::Each(vec![(Partition(1), read(4, 2))]))),
-            ("17@", Err(())),
-            ("17@+3", Err(())),
-            ("17@3@4", Err(())),
-            ("", Err(())),
-            ("-1", Err(())),
-            ("+1", Err(())),
-            ("1e3", Err(())),
-            ("18446744073709551616", Err(())),
-            ("timestamp:-1", Err(())),
-            ("timestamp:9223372036854775808", Err(())),
-            ("0:1,0:2", Err(())),
-            ("0:1,", Err(())),
-            ("4294967296:1", Err(())),
-            ("Latest", Err(())),
-        ] {
-            assert_eq!(From::parse(text).map_err(|_| ()), wanted, "{text:?}");
-        }
-    }
+    use crate::types::Timestamp;
 
     fn passes(filter: &Filter, record: &Record) -> bool {
         let mut builder = BatchBuilder::default();

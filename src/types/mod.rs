@@ -20,7 +20,7 @@ pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
 };
 pub use settings::{
-    Acks, COPIES, Compression, Durability, InvalidSettings, TimestampType, TopicPatch,
+    Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,
     TopicSettings, UncleanElection, majority_above_two,
 };
 pub use span::parse_span;

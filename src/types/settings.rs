@@ -29,6 +29,18 @@ pub enum Durability {
     Replicated,
 }
 
+/// Which copy of a partition a reader reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ReadReplica {
+    /// The leader's, wherever that is.
+    #[default]
+    Leader,
+    /// That of the node which is asked, if it has one in sync (KIP-392); else the leader's. It shows only what is
+    /// committed, and may show that later than the leader.
+    Local,
+}
+
 /// What a producer waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]

@@ -1,10 +1,11 @@
 //! What followers are good for besides their copy: they take the lead, and they are read.
 
-use pilgrimage::api::v1::PartitionInfo;
-use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
-use pilgrimage::types::{Acks, TopicName};
+use pilgrimage::api::v1::{BATCHES, NDJSON, PartitionInfo};
+use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
+use pilgrimage::types::{Acks, Code, Offset, ReadReplica, TopicName};
 use rustix::process::Signal;
 
+use crate::any_node::curl;
 use crate::console_cluster::Nodes;
 use crate::support::{Node, wait_for, wait_until};
 
@@ -69,4 +70,116 @@ async fn e1_the_follower_that_has_most_takes_the_lead_and_nothing_that_it_has_is
         })
     });
     assert_eq!(values.await, "abc");
+}
+
+const LOCAL: &str = "/v1/topics/orders/partitions/0/records?replica=local";
+
+/// The values that a read finds, one behind the other, and where it would go on.
+async fn page(node: &Node, read: &Read) -> Result<(String, String), Option<Code>> {
+    let page = node.client().read(&orders(), None, read).await;
+    let page = page.map_err(|error| error.code())?;
+    let values = page.records.into_iter().filter_map(|record| record.value);
+    Ok((
+        values.map(|value| value.get().replace('"', "")).collect(),
+        page.next,
+    ))
+}
+
+fn local() -> Read {
+    Read {
+        replica: ReadReplica::Local,
+        ..Read::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r4_a_follower_shows_what_is_committed_without_its_leader_and_calls_no_offset_out_of_range()
+{
+    let cluster = in_order().await;
+    let [leader, next, last] = &cluster.nodes[..] else {
+        panic!("three nodes");
+    };
+    cluster.told(&["topic", "alter", "orders", "--min-insync-replicas", "3"]);
+    publish(leader, "a", Acks::All).await;
+    let mut follow = next.client().follow(&orders(), None, local());
+    assert_eq!(follow.next().await.unwrap().offset, 0);
+    publish(leader, "b", Acks::All).await;
+    assert_eq!(follow.next().await.unwrap().offset, 1);
+    let beyond = Read {
+        from: Start::Offset(Offset(9)),
+        ..local()
+    };
+    assert_eq!(
+        page(next, &beyond).await,
+        Err(Some(Code::OffsetOutOfRange)),
+        "the leader's word"
+    );
+
+    let client = leader.client();
+    let name = partition(&client).await.replicas.remove(1);
+    // Nothing is committed any more, and no other leader chosen: the follower is on its own.
+    last.signal(Signal::STOP);
+    publish(leader, "c", Acks::Leader).await;
+    wait_until("the follower to have it", || async {
+        let mut copies = partition(&client).await.copies.into_iter();
+        copies.any(|copy| copy.node == name && copy.lag == Some(0))
+    })
+    .await;
+    leader.signal(Signal::STOP);
+    assert_eq!(page(next, &local()).await.unwrap().0, "ab");
+    for kind in [
+        "application/json",
+        NDJSON,
+        BATCHES,
+        "application/octet-stream",
+    ] {
+        let (url, accept) = (
+            format!("{}{LOCAL}&from=9&limit=1", next.url()),
+            format!("accept: {kind}"),
+        );
+        let told = "%{http_code} %header{retry-after} %header{pilgrimage-next}";
+        assert_eq!(
+            curl(&["--header", &accept, "--write-out", told, &url]),
+            "204 1 9",
+            "{kind}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r5_with_min_offset_no_node_shows_less_than_another_has_shown() {
+    let cluster = in_order().await;
+    let [leader, next, _] = &cluster.nodes[..] else {
+        panic!("three nodes");
+    };
+    let mut all = String::new();
+    for value in ('a'..='z').map(String::from) {
+        // It wakes without the record, and nobody has it committed yet.
+        next.signal(Signal::STOP);
+        publish(leader, &value, Acks::Leader).await;
+        next.signal(Signal::CONT);
+        all += &value;
+        let own = Read {
+            min_offset: Some(all.len().to_string().parse().unwrap()),
+            ..local()
+        };
+        let (shown, seen) = page(next, &own).await.unwrap();
+        assert_eq!(shown, all);
+        for node in &cluster.nodes {
+            let again = Read {
+                min_offset: Some(seen.parse().unwrap()),
+                ..local()
+            };
+            assert_eq!(page(node, &again).await, Ok((all.clone(), seen.clone())));
+        }
+    }
+    let never = Read {
+        min_offset: Some("99".parse().unwrap()),
+        ..local()
+    };
+    assert_eq!(page(next, &never).await, Err(Some(Code::OffsetOutOfRange)));
+    let refused = curl(&[&format!("{}{LOCAL}&min_offset=latest", next.url())]);
+    assert!(refused.contains("\"invalid_request\""), "{refused}");
+    let printed = cluster.told(&["consume", "--topic", "orders", "--replica", "local"]);
+    assert_eq!(printed.lines().count(), all.len());
 }

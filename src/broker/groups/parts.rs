@@ -55,7 +55,7 @@ fn is_closed(part: &PartOf, coordinator: Partition, incomplete: &BTreeSet<u128>)
 }
 
 impl Broker {
-    /// The end of what readers see of a partition that is led here. A reader at `from` who would see
+    /// The end of what readers see of this node's copy of a partition. A reader at `from` who would see
     /// nothing because of a part of a transaction waits a moment for the rest.
     ///
     /// # Errors

@@ -1,0 +1,168 @@
+//! Reading a partition from its leader, or from the copy at hand (PROTOCOL R4, R5; KIP-392).
+//!
+//! A follower shows what lies below its own high watermark. That is committed, and may be less than there is: so
+//! it never says where the partition ends, or that an offset lies beyond it. Whatever it cannot show of what it
+//! should have, because that is deleted or damaged, the leader is asked for.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::{Broker, FetchError, Fetched, From};
+use crate::partition::PartitionHandle;
+use crate::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
+
+/// A partition, and which of its copies is read. Made by [`Broker::source`].
+#[derive(Debug, Clone)]
+pub struct Source {
+    broker: Broker,
+    topic: TopicName,
+    partition: Partition,
+    replica: ReadReplica,
+}
+
+/// How long a follower is waited for that is behind a reader: it hears of a commit a moment after its leader.
+const FOLLOWER: Duration = Duration::from_millis(250);
+/// How long a leader is: what it alone has acknowledged is committed a moment later.
+const LEADER: Duration = Duration::from_secs(1);
+
+impl Broker {
+    /// A partition to read. Whether there is one is found out by reading.
+    pub fn source(&self, topic: &TopicName, partition: Partition, replica: ReadReplica) -> Source {
+        Source {
+            broker: self.clone(),
+            topic: topic.clone(),
+            partition,
+            replica,
+        }
+    }
+}
+
+impl Source {
+    /// The partition.
+    pub fn partition(&self) -> Partition {
+        self.partition
+    }
+
+    /// This node's copy, if that is to be read, follows, and is in sync as far as this node has heard.
+    fn follower(&self) -> Option<PartitionHandle> {
+        if self.replica == ReadReplica::Leader {
+            return None;
+        }
+        let topic = self.broker.find_topic(&self.topic)?;
+        let place = topic.place(self.partition).ok()?;
+        let (record, own) = (&place.record, self.broker.inner.node);
+        let follows = record.isr.contains(&own) && record.leader.is_some_and(|id| id != own);
+        place.hosted.clone().filter(|_| follows)
+    }
+
+    /// Sees to it that what is read from now on is no older than `seen`, up to where the reader has had the
+    /// partition from any copy (R5). A follower that does not get there in a moment is passed over for the leader.
+    ///
+    /// # Errors
+    /// [`FetchError::OutOfRange`] if the partition does not go so far; see [`FetchError`].
+    pub async fn reach(&mut self, seen: FetchPosition) -> Result<(), FetchError> {
+        let mut progress = self.broker.progress(&self.topic).await?;
+        if let Some(copy) = self.follower() {
+            self.broker.check_kept(&copy, seen)?;
+            let is_there = |_: &u64| seen.offset <= copy.reader().high_watermark();
+            let waited = tokio::time::timeout(FOLLOWER, progress.wait_for(is_there)).await;
+            if matches!(waited, Ok(Ok(_))) {
+                return Ok(());
+            }
+        }
+        self.replica = ReadReplica::Leader;
+        let until = Instant::now() + LEADER;
+        loop {
+            progress.mark_unchanged();
+            match self.check_position(seen).await {
+                Ok(()) | Err(FetchError::Trimmed { .. }) => return Ok(()),
+                Err(behind @ FetchError::OutOfRange { .. }) => {
+                    let waited = tokio::time::timeout_at(until, progress.changed()).await;
+                    if !matches!(waited, Ok(Ok(()))) || until <= Instant::now() {
+                        return Err(behind);
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// As [`Broker::resolve`]. Only the beginning is a follower's to say (R2).
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn resolve(&self, from: From) -> Result<Offset, FetchError> {
+        match (self.follower(), from) {
+            (Some(copy), From::Earliest) => Ok(copy.reader().log_start()),
+            _ => self.broker.resolve(&self.topic, self.partition, from).await,
+        }
+    }
+
+    /// As [`Broker::check_position`]; for a follower no offset is too high.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn check_position(&self, at: FetchPosition) -> Result<(), FetchError> {
+        match self.follower() {
+            Some(copy) if copy.reader().log_start() <= at.offset => {
+                self.broker.check_kept(&copy, at)
+            }
+            _ => {
+                self.broker
+                    .check_position(&self.topic, self.partition, at)
+                    .await
+            }
+        }
+    }
+
+    /// The end of what the copy shows.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn high_watermark(&self) -> Result<Offset, FetchError> {
+        match self.follower() {
+            Some(copy) => Ok(copy.reader().last_stable_offset()),
+            None => Ok(self.broker.bounds(&self.topic, self.partition).await?.1),
+        }
+    }
+
+    /// As [`Broker::fetch`]. A follower that has not come as far as `from` gives no batches, and a high watermark
+    /// below it (R4).
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn fetch(
+        &self,
+        from: FetchPosition,
+        max_bytes: usize,
+    ) -> Result<Fetched, FetchError> {
+        let broker = &self.broker;
+        if let Some(copy) = self.follower() {
+            broker.check_kept(&copy, from)?;
+            let committed = copy.reader().high_watermark();
+            let end = match committed < from.offset {
+                true => committed,
+                false => broker
+                    .stable_end(&copy, from.offset)
+                    .await?
+                    .max(from.offset),
+            };
+            if end <= from.offset {
+                return Ok(Fetched {
+                    batches: Bytes::new(),
+                    next: from,
+                    high_watermark: end,
+                });
+            }
+            match copy.read(from.offset, max_bytes).await {
+                Ok(batches) => return Ok(broker.fetched(batches, from, end)),
+                Err(error) => broker.read_failed(&copy, from.offset, &error),
+            }
+        }
+        broker
+            .fetch(&self.topic, self.partition, from, max_bytes)
+            .await
+    }
+}
