@@ -223,6 +223,10 @@ pub enum ProduceError {
         "with an idempotency key the body is one batch; send the others with keys of their own"
     )]
     KeySpansBatches,
+    /// Records under an idempotency key were spread over fewer partitions than there are at their end: a repetition
+    /// would not meet them.
+    #[error("topic {0} has grown while the records came in; send them once more")]
+    Grown(TopicName),
     /// The disk is nearly full.
     #[error(
         "the disk has only {free} bytes free; free some space, delete topics or lower retention"
@@ -276,6 +280,7 @@ impl ProduceError {
             | Self::InvalidProducer
             | Self::SequenceSpansPartitions
             | Self::KeySpansBatches => Code::InvalidRequest,
+            Self::Grown(_) => Code::OutOfOrder,
             Self::DiskFull { .. } => Code::InsufficientStorage,
             Self::Append(error) => match error {
                 AppendError::Overloaded { .. } => Code::Overloaded,

@@ -15,9 +15,11 @@ mod fetch;
 mod groups;
 mod host;
 mod lifecycle;
+mod list;
 mod load;
 mod membership;
 mod outage;
+mod parts;
 mod pass;
 mod past;
 mod peer;
@@ -60,6 +62,7 @@ pub use groups::{
     TransactionRequest, Worker,
 };
 pub use lifecycle::{ClusterOptions, Options};
+pub use list::RecordList;
 pub use load::{Load, Process};
 pub use pass::{Elsewhere, Passed, PassedAnswer, PassedRequest};
 pub use positions::ConsumeError;

@@ -11,14 +11,16 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::peer::AskError;
 use super::peer::answer::refuse;
 use super::peer::frames::{Messages, behind, frame};
-use super::peer::{AskError, Peering};
 use super::route::Site;
+use super::topics::Topic;
 use super::{Broker, ProduceError, RouteError};
 use crate::cluster::{Body, Lane, body_of, decode};
 use crate::metadata::NodeStatus;
@@ -54,12 +56,12 @@ pub struct PassedRequest {
     pub headers: Vec<(String, Vec<u8>)>,
 }
 
-/// The same on its way.
+/// The head of a request on its way.
 #[derive(Serialize, Deserialize)]
-struct Sent {
+struct Sent<R> {
     /// How much of the metadata the sender knows: what it speaks of may be new.
     applied: u64,
-    request: PassedRequest,
+    request: R,
 }
 
 /// What it is answered with.
@@ -96,6 +98,13 @@ impl Default for Passing {
             room: Arc::new(Semaphore::new(AT_ONCE)),
             front: ArcSwapOption::empty(),
         }
+    }
+}
+
+impl Passing {
+    /// Leave to pass one more request on, if not too many are.
+    pub(super) fn turn(&self) -> Option<OwnedSemaphorePermit> {
+        self.room.clone().try_acquire_owned().ok()
     }
 }
 
@@ -140,23 +149,31 @@ impl Broker {
             None => None,
         };
         let partition = partition.or_else(by_key)?;
-        let room = self.inner.passing.room.clone().try_acquire_owned().ok()?;
+        let room = self.inner.passing.turn()?;
+        let node = self.leader_at_hand(&topic, partition).await?;
+        let view = self.inner.store.view().borrow().clone();
+        let answers_clients = !view.node(node)?.http.is_empty();
+        answers_clients.then(|| Elsewhere {
+            node,
+            partition: topic.name_of(partition),
+            _room: room,
+        })
+    }
+
+    /// The node that leads the partition, if that is another one, once there is a connection to it.
+    pub(super) async fn leader_at_hand(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+    ) -> Option<NodeId> {
         let until = Instant::now() + LEADER;
         while Instant::now() < until {
-            let Ok(Site::There(node)) = self.site(&topic, partition).await else {
+            let Ok(Site::There(node)) = self.site(topic, partition).await else {
                 return None;
             };
-            let view = self.inner.store.view().borrow().clone();
-            if view.node(node)?.http.is_empty() {
-                return None;
-            }
             let peer = self.inner.peering.peer(node)?;
             if peer.connect(Lane::Bulk, CONNECT).await.is_ok() {
-                return Some(Elsewhere {
-                    node,
-                    partition: topic.name_of(partition),
-                    _room: room,
-                });
+                return Some(node);
             }
             tokio::time::sleep(AGAIN).await;
         }
@@ -173,26 +190,52 @@ impl Broker {
         request: PassedRequest,
         body: Body,
     ) -> Result<(PassedAnswer, Bytes), ProduceError> {
-        let asked = tokio::select! {
+        let asked = self.flow_to(there.node, PATH, request, body).await;
+        let unanswered = |error| self.unanswered(there.partition, there.node, error);
+        Ok(asked.map_err(unanswered)?)
+    }
+
+    /// Sends a request whose body flows, for the node to [`hear_out`], and gives its answer.
+    pub(super) async fn flow_to<A: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        path: &str,
+        request: impl Serialize,
+        body: Body,
+    ) -> Result<(A, Bytes), AskError> {
+        let unknown = || AskError::NotSent("its address is not known".into());
+        let peer = self.inner.peering.peer(node).ok_or_else(unknown)?;
+        let applied = self.inner.peering.view.borrow().applied;
+        let head = frame(&Sent { applied, request }, &[]);
+        let head = head.map_err(|error| AskError::NotSent(error.to_string()))?;
+        let answer = tokio::select! {
             biased;
-            asked = self.inner.peering.pass_on(there.node, request, body) => asked,
-            () = self.given_up(there.node) => Err(AskError::Lost("it was taken for dead".into())),
+            answer = peer.call(Lane::Bulk, path, behind(head, body), PATIENCE) => answer?,
+            () = self.given_up(node) => return Err(AskError::Lost("it was taken for dead".into())),
         };
-        let (partition, node) = (there.partition, self.name_of(there.node));
-        asked.map_err(|error| {
-            ProduceError::Route(match error {
-                AskError::NotSent(reason) => RouteError::Unreachable {
-                    partition,
-                    node,
-                    reason,
-                },
-                AskError::Lost(reason) => RouteError::ConnectionLost {
-                    partition,
-                    node,
-                    reason,
-                },
-            })
-        })
+        decode(answer).map_err(|error| AskError::Lost(error.to_string()))
+    }
+
+    /// What it means for a partition that its leader's node has not answered.
+    pub(super) fn unanswered(
+        &self,
+        partition: TopicPartition,
+        node: NodeId,
+        error: AskError,
+    ) -> RouteError {
+        let node = self.name_of(node);
+        match error {
+            AskError::NotSent(reason) => RouteError::Unreachable {
+                partition,
+                node,
+                reason,
+            },
+            AskError::Lost(reason) => RouteError::ConnectionLost {
+                partition,
+                node,
+                reason,
+            },
+        }
     }
 
     /// Ends when the cluster does not count on the node any more: it may hang long before its connection is
@@ -210,27 +253,11 @@ impl Broker {
     }
 }
 
-impl Peering {
-    async fn pass_on(
-        &self,
-        node: NodeId,
-        request: PassedRequest,
-        body: Body,
-    ) -> Result<(PassedAnswer, Bytes), AskError> {
-        let unknown = || AskError::NotSent("its address is not known".into());
-        let peer = self.peer(node).ok_or_else(unknown)?;
-        let applied = self.view.borrow().applied;
-        let head = frame(&Sent { applied, request }, &[]);
-        let head = head.map_err(|error| AskError::NotSent(error.to_string()))?;
-        let body = behind(head, body);
-        let answer = peer.call(Lane::Bulk, PATH, body, PATIENCE).await?;
-        decode(answer).map_err(|error| AskError::Lost(error.to_string()))
-    }
-}
-
-/// Takes a request that another node passes on, and answers it.
-pub(super) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
-    let mut messages = Messages::new(incoming);
+/// The head of a request whose body flows, once this node knows what its sender knows.
+pub(super) async fn hear_out<R: DeserializeOwned>(
+    broker: &Broker,
+    messages: &mut Messages<Incoming>,
+) -> Result<R, String> {
     let read = messages.next().await.map_err(|error| error.to_string())?;
     let (Sent { applied, request }, _) = read.ok_or("no request")?;
     let views = broker.inner.store.view();
@@ -243,6 +270,13 @@ pub(super) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response
     // If it takes longer, the request is judged by what is known here.
     let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
     broker.settle().await;
+    Ok(request)
+}
+
+/// Takes a request that another node passes on, and answers it.
+pub(super) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
+    let mut messages = Messages::new(incoming);
+    let request = hear_out(broker, &mut messages).await?;
     let (reply, answered) = oneshot::channel();
     let passed = Passed {
         request,

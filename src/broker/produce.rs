@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 
 use super::peer::wire::{Append, NotLeader};
 use super::route::{RouteError, Site};
@@ -28,6 +29,26 @@ pub struct Placed {
     pub offset: Offset,
     /// Time of the record.
     pub timestamp: Timestamp,
+}
+
+impl Placed {
+    /// Of the record that has `before` others in front of it in a batch; it brought the time `own`, and came at `now`.
+    pub(super) fn of(
+        topic: &Topic,
+        partition: Partition,
+        batch: &Appended,
+        before: usize,
+        (own, now): (Option<Timestamp>, Timestamp),
+    ) -> Self {
+        Self {
+            partition,
+            offset: Offset(batch.base_offset.0 + before as u64),
+            timestamp: match topic.entry.settings.timestamp_type {
+                TimestampType::Append => batch.append_time,
+                TimestampType::Create => own.or(batch.replayed).unwrap_or(now),
+            },
+        }
+    }
 }
 
 /// Where records went.
@@ -74,7 +95,8 @@ impl Broker {
     ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
         how.once.check()?;
-        how.once.check_records(&records)?;
+        how.once
+            .check_named(records.iter().map(|(named, _)| *named))?;
         self.check_space_anywhere()?;
         if self.known_topic(topic).await?.is_none() {
             self.check_for_new_topic(topic, &records)?;
@@ -103,7 +125,6 @@ impl Broker {
         if expected.is_some() && 1 < built.len() {
             return Err(ProduceError::ExpectedSpansPartitions);
         }
-        let append_time = topic.entry.settings.timestamp_type == TimestampType::Append;
         let mut placed = vec![None; records.len()];
         let mut replayed = true;
         let (requests, indexes): (Vec<_>, Vec<_>) = built
@@ -121,13 +142,8 @@ impl Broker {
             };
             replayed &= batch.replayed.is_some();
             for (delta, index) in indexes.into_iter().enumerate() {
-                let arrived = batch.replayed.unwrap_or(now);
-                let own = records[index].1.timestamp.unwrap_or(arrived);
-                placed[index] = Some(Placed {
-                    partition,
-                    offset: Offset(batch.base_offset.0 + delta as u64),
-                    timestamp: if append_time { batch.append_time } else { own },
-                });
+                let time = (records[index].1.timestamp, now);
+                placed[index] = Some(Placed::of(&topic, partition, batch, delta, time));
             }
         }
         let places: Vec<Placed> = placed.into_iter().flatten().collect();
@@ -328,7 +344,7 @@ pub(super) fn owned(batch: Batch) -> BytesMut {
         .unwrap_or_else(|shared| BytesMut::from(shared.as_ref()))
 }
 
-type PartitionAppended = (Partition, Vec<Appended>);
+pub(super) type PartitionAppended = (Partition, Vec<Appended>);
 
 impl Broker {
     async fn append_all(
@@ -436,7 +452,7 @@ impl Broker {
 }
 
 /// Why one partition did not take its records, or may not have.
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub(super) enum AppendFailed {
     #[error(transparent)]
     Append(#[from] AppendError),
@@ -464,7 +480,7 @@ impl From<AppendFailed> for ProduceError {
 
 /// One answer for several partitions. It says "refused" only if no partition took anything, nor
 /// may have taken anything.
-fn outcome(
+pub(super) fn outcome(
     done: Vec<(Partition, Result<Vec<Appended>, AppendFailed>)>,
 ) -> Result<Vec<PartitionAppended>, ProduceError> {
     let some_appended = done.iter().any(|(_, result)| result.is_ok());

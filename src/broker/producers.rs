@@ -89,17 +89,15 @@ impl Once {
         }
     }
 
-    /// Checks that where the records go does not depend on what others do meanwhile.
-    pub(super) fn check_records(
+    /// Checks that where records go that name these partitions does not depend on what others do meanwhile.
+    pub(super) fn check_named(
         &self,
-        records: &[(Option<Partition>, Record)],
+        mut named: impl Iterator<Item = Option<Partition>> + Clone,
     ) -> Result<(), ProduceError> {
-        let first = records.first().and_then(|(partition, _)| *partition);
-        let is_elsewhere = |(partition, _): &(Option<Partition>, Record)| {
-            partition.is_none() || *partition != first
-        };
+        let first = named.clone().next().flatten();
+        let is_elsewhere = |partition: Option<Partition>| partition.is_none() || partition != first;
         match self {
-            Self::Sequence(_) if records.iter().any(is_elsewhere) => {
+            Self::Sequence(_) if named.any(is_elsewhere) => {
                 Err(ProduceError::SequenceSpansPartitions)
             }
             _ => Ok(()),
@@ -113,18 +111,28 @@ impl Once {
         now: Timestamp,
         spread: Spread,
     ) -> Marking {
-        let mut marking = Marking {
-            extension: Extension::default(),
-            producer: Producer::default(),
-            keyless: None,
-            partitions: spread.partitions,
-        };
         let fingerprint = || {
             let mut sum = Fingerprint::default();
             for (partition, record) in records {
                 sum.add(partition.map(|partition| partition.0), record);
             }
             sum.finish()
+        };
+        self.marking_by(fingerprint, now, spread)
+    }
+
+    /// The same of a request with this fingerprint.
+    pub(super) fn marking_by(
+        &self,
+        fingerprint: impl FnOnce() -> [u8; 16],
+        now: Timestamp,
+        spread: Spread,
+    ) -> Marking {
+        let mut marking = Marking {
+            extension: Extension::default(),
+            producer: Producer::default(),
+            keyless: None,
+            partitions: spread.partitions,
         };
         match self {
             Self::No => {}

@@ -129,6 +129,6 @@ impl Broker {
 }
 
 /// When keys were sent that are known at `now`.
-fn known_since(now: Timestamp) -> Timestamp {
+pub(super) fn known_since(now: Timestamp) -> Timestamp {
     Timestamp(now.0.saturating_sub(EXPIRE_KEYS_MS))
 }

@@ -79,15 +79,39 @@ struct Pending {
 /// A batch for a partition, and which of the request's records it has, in order.
 pub(super) type Built = (Partition, Batch, Vec<usize>);
 
+/// How the batches are packed that a node makes for the topic.
+pub(super) fn codec_of(topic: &Topic) -> Codec {
+    match topic.entry.settings.compression {
+        Compression::Zstd => Codec::Zstd,
+        Compression::Producer => Codec::None,
+    }
+}
+
+/// Checks the record that stands at `index` of a request, and gives its partition; none if that may be any.
+pub(super) fn checked_place(
+    topic: &Topic,
+    index: usize,
+    (named, record): &(Option<Partition>, Record),
+    now: Timestamp,
+    marking: &Marking,
+) -> Result<Option<u32>, ProduceError> {
+    let settings = &topic.entry.settings;
+    record
+        .check(settings.max_record_bytes)
+        .and_then(|()| record.check_due(now, settings.retention_ms))
+        .map_err(|source| ProduceError::Record { index, source })?;
+    Ok(match named {
+        Some(partition) => Some(topic.check_partition(*partition)?.0),
+        None => place(record, marking.keyless.as_deref(), marking.partitions),
+    })
+}
+
 fn build(
     topic: &Topic,
     pending: Vec<Pending>,
     marking: &Marking,
 ) -> Result<Vec<Built>, ProduceError> {
-    let codec = match topic.entry.settings.compression {
-        Compression::Zstd => Codec::Zstd,
-        Compression::Producer => Codec::None,
-    };
+    let codec = codec_of(topic);
     let mut built = Vec::with_capacity(pending.len());
     for group in pending {
         let partition = topic.check_partition(Partition(group.partition))?;
@@ -119,26 +143,17 @@ fn distribute(
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Vec<Pending>, ProduceError> {
-    let settings = &topic.entry.settings;
     let mut keyless = None;
     let mut pending: Vec<Pending> = Vec::new();
-    for (index, (partition, record)) in records.iter().enumerate() {
-        record
-            .check(settings.max_record_bytes)
-            .and_then(|()| record.check_due(now, settings.retention_ms))
-            .map_err(|source| ProduceError::Record { index, source })?;
-        let partition = match partition {
-            Some(partition) => topic.check_partition(*partition)?.0,
-            None => {
-                let keyed = place(record, marking.keyless.as_deref(), marking.partitions);
-                keyed.unwrap_or_else(|| {
-                    *keyless.get_or_insert_with(|| {
-                        let bytes = records.iter().map(|(_, record)| record.size() + 64).sum();
-                        topic.sticky.choose(bytes, marking.partitions)
-                    })
+    for (index, addressed) in records.iter().enumerate() {
+        let (_, record) = addressed;
+        let partition =
+            checked_place(topic, index, addressed, now, marking)?.unwrap_or_else(|| {
+                *keyless.get_or_insert_with(|| {
+                    let bytes = records.iter().map(|(_, record)| record.size() + 64).sum();
+                    topic.sticky.choose(bytes, marking.partitions)
                 })
-            }
-        };
+            });
         let found = pending
             .iter()
             .position(|group| group.partition == partition);

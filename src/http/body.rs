@@ -340,7 +340,7 @@ pub(super) async fn is_longer(
     Ok((is_longer, Body::new(whole)))
 }
 
-fn too_large(limit: usize) -> ApiError {
+pub(super) fn too_large(limit: usize) -> ApiError {
     ApiError::new(
         Code::TooLarge,
         format!("the request body is larger than {limit} bytes"),

@@ -12,10 +12,10 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use serde_json::value::RawValue;
 
 use super::error::ApiError;
-use super::json::{Listed, not_json};
+use super::json::{Listed, not_json, too_many};
 use crate::api::v1::parse::{slice_of, value_of};
 use crate::record::{Format, Record, check_json};
-use crate::types::Code;
+use crate::types::{Code, limits};
 
 /// What an attribute may not hold as a header: CloudEvents over HTTP, 3.1.3.2.
 const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
@@ -41,12 +41,19 @@ pub(super) fn event_of(body: &Bytes) -> Result<Record, ApiError> {
 /// The records of a body that is a list of events.
 pub(super) fn events_of(body: &Bytes) -> Result<Vec<Record>, ApiError> {
     let events: Listed<'_> = serde_json::from_slice(body).map_err(|error| not_json(&error))?;
-    let records = events.0.into_iter().enumerate().map(|(index, raw)| {
-        let event: Event<'_> = serde_json::from_str(raw.get()).map_err(|error| not_json(&error))?;
-        record_of(body, &event)
-            .map_err(|why| ApiError::new(Code::InvalidBody, format!("event {index}: {why}")))
-    });
+    let events = events.0.into_iter().enumerate();
+    let records = events.map(|(index, raw)| event_at(index, &slice_of(body, raw.get())));
     records.collect()
+}
+
+/// The record of the event that stands at `index` of such a list; `text` is all of it and nothing else.
+pub(super) fn event_at(index: usize, text: &Bytes) -> Result<Record, ApiError> {
+    if index == limits::JSON_RECORDS {
+        return Err(ApiError::new(Code::InvalidBody, too_many()));
+    }
+    let event: Event<'_> = serde_json::from_slice(text).map_err(|error| not_json(&error))?;
+    record_of(text, &event)
+        .map_err(|why| ApiError::new(Code::InvalidBody, format!("event {index}: {why}")))
 }
 
 fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {

@@ -28,6 +28,26 @@ pub(super) fn records_of(body: &Bytes) -> Result<Asked, ApiError> {
     Ok(records)
 }
 
+/// Takes the record that stands at `index` of such a body; `text` is all of it and nothing else.
+pub(super) fn record_at(index: usize, text: &Bytes) -> Result<Addressed, ApiError> {
+    let refused = |why: String| {
+        ApiError::new(
+            Code::InvalidBody,
+            format!("the body is not what it should be: {why}"),
+        )
+    };
+    if index == limits::JSON_RECORDS {
+        return Err(refused(too_many_for_json()));
+    }
+    let wire = serde_json::from_slice::<WireRecord<'_>>(text).map_err(|error| plain(&error));
+    let record = wire.and_then(|wire| wire.into_record(text));
+    record.map_err(|why| refused(format!("record {index}: {why}")))
+}
+
+fn too_many_for_json() -> String {
+    format!("{}; send more as application/x-ndjson", too_many())
+}
+
 pub(super) fn not_json(error: &serde_json::Error) -> ApiError {
     ApiError::new(
         Code::InvalidBody,
@@ -62,7 +82,7 @@ impl<'de> Visitor<'de> for Request<'_> {
                     return Err(de::Error::duplicate_field("records"));
                 }
                 "records" => {
-                    records = Some(map.next_value_seed(RecordList { body: self.body })?);
+                    records = Some(map.next_value_seed(Records { body: self.body })?);
                 }
                 "producer" if producer.is_some() => {
                     return Err(de::Error::duplicate_field("producer"));
@@ -110,18 +130,18 @@ pub(super) fn too_many() -> String {
     format!("a request may have {} records", limits::JSON_RECORDS)
 }
 
-struct RecordList<'b> {
+struct Records<'b> {
     body: &'b Bytes,
 }
 
-impl<'de> DeserializeSeed<'de> for RecordList<'_> {
+impl<'de> DeserializeSeed<'de> for Records<'_> {
     type Value = Vec<Addressed>;
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
         from.deserialize_seq(self)
     }
 }
 
-impl<'de> Visitor<'de> for RecordList<'_> {
+impl<'de> Visitor<'de> for Records<'_> {
     type Value = Vec<Addressed>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -133,10 +153,7 @@ impl<'de> Visitor<'de> for RecordList<'_> {
         while let Some(wire) = seq.next_element::<WireRecord<'de>>()? {
             let index = records.len();
             if index == limits::JSON_RECORDS {
-                return Err(de::Error::custom(format_args!(
-                    "a request may have {} records; send more as application/x-ndjson",
-                    limits::JSON_RECORDS
-                )));
+                return Err(de::Error::custom(too_many_for_json()));
             }
             let record = wire.into_record(self.body);
             records.push(

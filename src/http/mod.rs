@@ -20,6 +20,7 @@ mod group_events;
 mod groups;
 mod io;
 mod json;
+mod list;
 mod node;
 mod offsets;
 mod once;

@@ -27,7 +27,7 @@ use crate::cluster::BodyError;
 use crate::types::{Code, Partition, TopicName};
 
 /// Bytes of a body up to which it is held by the node that was asked.
-const HELD: usize = 1024 * 1024;
+pub(super) const HELD: usize = 1024 * 1024;
 
 /// The node that was asked has judged the request, and passed it on: this one does it.
 #[derive(Debug, Clone, Copy)]

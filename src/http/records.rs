@@ -7,15 +7,16 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Request};
 use axum::response::Response;
+use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::App;
-use super::body::read_admitted;
+use super::body::{Share, read_admitted};
 use super::direct::Direct;
 use super::error::ApiError;
 use super::extract::{Params, Topic, media_type, not_taken};
-use super::json::records_of;
+use super::list::{Form, may_be_long, read_into};
 use super::once::{OnceHeaders, once, put_replayed};
 use super::pass::{Unnamed, pass_on};
 use super::publish::{AcksParam, acknowledge, position, proof};
@@ -24,7 +25,7 @@ use crate::api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
     ProduceRequest, Produced, ProducedBatches, StreamAck,
 };
-use crate::broker::{Once, Produce};
+use crate::broker::{self, Once, Produce};
 use crate::partition::Appended;
 use crate::record::split_batches;
 use crate::types::{Code, Offset, Partition, TopicName, limits};
@@ -95,15 +96,9 @@ pub(super) async fn produce(
     };
     let (parts, body) = request.into_parts();
     let headers = &parts.headers;
-    let whole = async |body| {
-        read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await
-    };
     match kind.as_deref() {
         Some("application/json") => {
-            let (bytes, _share) = whole(body).await?;
-            let (records, stamp) = records_of(&bytes)?;
-            let once = once(headers, stamp)?;
-            produce_records(&app, &topic, &params, records, once).await
+            produce_list(&app, &topic, &params, Form::Records, headers, body).await
         }
         Some(NDJSON) => {
             let key = match once(headers, None)? {
@@ -123,25 +118,21 @@ pub(super) async fn produce(
             stream::produce(app, topic, params, key, headers, body).await
         }
         Some(CLOUDEVENT) => {
-            let (bytes, _share) = whole(body).await?;
+            let (bytes, _share) = whole(&app, headers, body).await?;
             let record = cloudevents::event_of(&bytes)?;
             let once = once(headers, None)?;
             produce_records(&app, &topic, &params, vec![(None, record)], once).await
         }
         Some(CLOUDEVENT_BATCH) => {
-            let (bytes, _share) = whole(body).await?;
-            let records = cloudevents::events_of(&bytes)?
-                .into_iter()
-                .map(|record| (None, record));
-            let once = once(headers, None)?;
-            produce_records(&app, &topic, &params, records.collect(), once).await
+            produce_list(&app, &topic, &params, Form::Events, headers, body).await
         }
         Some(BATCHES) => produce_batches(&app, &topic, &params, named, headers, body).await,
         other => Err(not_taken(other, "application/json")),
     }
 }
 
-/// Has the leader do it if the body is long and held as a whole: lines go on in pieces.
+/// Has the leader do it if the body is long and one leader is right for it. Lines, and lists for several leaders, go on
+/// in pieces.
 async fn place(
     app: &App,
     topic: &TopicName,
@@ -158,6 +149,31 @@ async fn place(
     pass_on(app, topic, &mut params.partition, unnamed, request).await
 }
 
+async fn whole(app: &App, headers: &HeaderMap, body: Body) -> Result<(Bytes, Share), ApiError> {
+    read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await
+}
+
+async fn produce_list(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    form: Form,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Response, ApiError> {
+    if may_be_long(headers)
+        && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
+    {
+        let partition = params.partition.map(Partition);
+        let (stamp, _share) = read_into(&mut list, app, form, partition, (headers, body)).await?;
+        let produced = list.finish(&params.how(once(headers, stamp)?)).await?;
+        return answer(app, topic, params, &produced);
+    }
+    let (bytes, _share) = whole(app, headers, body).await?;
+    let (records, stamp) = form.whole(&bytes)?;
+    produce_records(app, topic, params, records, once(headers, stamp)?).await
+}
+
 async fn produce_records(
     app: &App,
     topic: &TopicName,
@@ -168,6 +184,15 @@ async fn produce_records(
     address(&mut records, params);
     let how = params.how(once);
     let produced = app.broker.produce_once(topic, records, &how).await?;
+    answer(app, topic, params, &produced)
+}
+
+fn answer(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    produced: &broker::Produced,
+) -> Result<Response, ApiError> {
     let durability = proof(app, topic, params.acks)?;
     let records = produced.places.iter().map(position).collect();
     let mut response = acknowledge(

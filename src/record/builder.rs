@@ -1,6 +1,7 @@
 //! Builds batches out of records.
 
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Record;
@@ -11,7 +12,7 @@ use super::payload::put_record;
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// An idempotent producer's mark on a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Producer {
     /// Its id; 0 = not idempotent.
     pub id: u64,
@@ -19,6 +20,14 @@ pub struct Producer {
     pub epoch: u16,
     /// Sequence number of the batch's first record.
     pub base_sequence: u32,
+}
+
+/// What a batch's header says of its records: all that is known of them to who has only their bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outline {
+    count: u32,
+    base_timestamp: i64,
+    max_timestamp: i64,
 }
 
 /// Collects records into one batch.
@@ -93,6 +102,44 @@ impl BatchBuilder {
         self.bytes.len()
     }
 
+    /// Gives away the bytes of the records that were added since the last time, and goes on counting: another
+    /// builder [takes them over](Self::take_over), and makes the batch.
+    pub(crate) fn hand_over(&mut self, to: &mut Vec<u8>) {
+        to.extend(self.bytes.drain(self.start..));
+        self.bytes.shrink_to_fit();
+        self.scratch = Vec::new();
+    }
+
+    /// Adds records as another builder has handed them over.
+    pub(crate) fn take_over(&mut self, records: &[u8]) {
+        self.bytes.extend_from_slice(records);
+    }
+
+    /// Of all records that were added, handed over or not.
+    pub(crate) fn outline(&self) -> Outline {
+        Outline {
+            count: self.count,
+            base_timestamp: self.base_timestamp,
+            max_timestamp: self.max_timestamp,
+        }
+    }
+
+    /// The same records with what was known only after the last of them.
+    pub(crate) fn completed(mut self, outline: Outline, extension: Extension) -> Self {
+        let mut marks = Vec::new();
+        extension.put(&mut marks);
+        let start = HEADER_LEN + marks.len();
+        self.bytes.reserve_exact(marks.len());
+        self.bytes.splice(HEADER_LEN..self.start, marks);
+        Self {
+            start,
+            count: outline.count,
+            base_timestamp: outline.base_timestamp,
+            max_timestamp: outline.max_timestamp,
+            ..self
+        }
+    }
+
     /// The finished batch, not yet assigned to a log. `None` when there is no record.
     pub fn build(self, codec: Codec, producer: Producer) -> Option<Batch> {
         // Level 3 is zstd's own default.
@@ -152,5 +199,41 @@ impl BatchBuilder {
         seal_body(&mut header, &mut bytes);
         let mut bytes = bytes.freeze();
         Batch::take(&mut bytes).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::Sent;
+
+    #[test]
+    fn a_batch_that_is_handed_over_in_pieces_is_the_one_that_is_built_in_one_place() {
+        let extension = Extension {
+            sent: Some(Sent {
+                fingerprint: 7,
+                arrived: Timestamp(5),
+            }),
+            ..Extension::default()
+        };
+        let mut whole = BatchBuilder::marked(0, extension);
+        let (mut giver, mut taker) = (BatchBuilder::default(), BatchBuilder::default());
+        for n in 0..100 {
+            let record = Record {
+                timestamp: (n % 3 == 1).then_some(Timestamp(50 - n)),
+                ..Record::text(format!("record {n}"))
+            };
+            whole.push(&record, Timestamp(5));
+            giver.push(&record, Timestamp(5));
+            if n % 11 == 0 {
+                let mut piece = Vec::new();
+                giver.hand_over(&mut piece);
+                taker.take_over(&piece);
+            }
+        }
+        assert_eq!(giver.batch_len(), HEADER_LEN);
+        let built = |builder: BatchBuilder| builder.build(Codec::None, Producer::default());
+        let taken = built(taker.completed(giver.outline(), extension)).unwrap();
+        assert_eq!(taken.bytes(), built(whole).unwrap().bytes());
     }
 }

@@ -24,7 +24,7 @@ const PART: (u8, usize) = (3, 4);
 
 /// What was sent, where the bytes of the batch are not exactly that: the node made the batch, or
 /// packed it anew.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
     /// Of the records as they were sent: equal if they are sent again, whatever the node makes of them.
     pub fingerprint: u64,
@@ -33,7 +33,7 @@ pub struct Sent {
 }
 
 /// An idempotency key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
     /// Of the key: half of its SHA-256.
     pub hash: [u8; 16],
@@ -52,7 +52,7 @@ impl Key {
 }
 
 /// The area between the header of a batch and its records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Extension {
     /// See [`Sent`].
     pub sent: Option<Sent>,
@@ -64,6 +64,13 @@ pub struct Extension {
 }
 
 impl Extension {
+    /// Bytes that it takes in a batch.
+    pub(crate) fn size(&self) -> usize {
+        let mut bytes = Vec::new();
+        self.put(&mut bytes);
+        bytes.len()
+    }
+
     pub(super) fn put(&self, to: &mut Vec<u8>) {
         if let Some(sent) = &self.sent {
             to.extend_from_slice(&[SENT.0, SENT.1 as u8]);

@@ -17,6 +17,7 @@ mod tests;
 mod varint;
 
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};
+pub(crate) use builder::Outline;
 pub use builder::{BatchBuilder, Producer};
 use due::check_due;
 pub use due::{DELIVER_AFTER, DELIVER_AT};

@@ -93,8 +93,8 @@ codes! {
     Conflict = ("conflict", 409, false, Refused),
     /// The producer goes on in a newer epoch: somebody else has taken its place.
     ProducerFenced = ("producer_fenced", 409, false, Refused),
-    /// What the producer sent before this has not arrived; send that first. Or this was sent again since; do
-    /// so once more.
+    /// What the producer sent before this has not arrived; send that first. Or this was sent again since, or
+    /// its topic grew while it came in; send it once more.
     OutOfOrder = ("out_of_order", 409, true, Refused),
     /// The producer is not known to the partition, or was silent for too long.
     UnknownProducer = ("unknown_producer", 409, false, Refused),

@@ -17,17 +17,23 @@ use crate::any_node::curl;
 use crate::console_cluster::Nodes;
 use crate::support::{Node, wait_until};
 
-const MIB: usize = 1024 * 1024;
+pub(crate) const MIB: usize = 1024 * 1024;
 
 /// A request whose body has not been sent to its end.
-struct Begun {
+pub(crate) struct Begun {
     stream: TcpStream,
-    rest: usize,
+    rest: Vec<u8>,
 }
 
 impl Begun {
     /// Sends all but the last mebibyte of a body.
     async fn new(node: &Node, target: &str, headers: &str, bytes: usize) -> Self {
+        Self::of(node, target, headers, &vec![b'm'; bytes]).await
+    }
+
+    /// The same of this body.
+    pub(crate) async fn of(node: &Node, target: &str, headers: &str, body: &[u8]) -> Self {
+        let bytes = body.len();
         let address = node.url();
         let address = address.strip_prefix("http://").unwrap();
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -35,15 +41,16 @@ impl Begun {
             "POST {target} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {bytes}\r\n{headers}\r\n"
         );
         stream.write_all(head.as_bytes()).await.unwrap();
-        let (now, rest) = (bytes - MIB, MIB);
-        stream.write_all(&vec![b'm'; now]).await.unwrap();
+        let (now, rest) = body.split_at(bytes - MIB);
+        stream.write_all(now).await.unwrap();
+        let rest = rest.to_vec();
         Self { stream, rest }
     }
 
     /// Sends the rest and gives the status and the body of the answer.
-    async fn end(mut self) -> (u16, Value) {
+    pub(crate) async fn end(mut self) -> (u16, Value) {
         // Whoever refuses early may close before it has read everything.
-        let _ = self.stream.write_all(&vec![b'm'; self.rest]).await;
+        let _ = self.stream.write_all(&self.rest).await;
         let mut answer = String::new();
         self.stream.read_to_string(&mut answer).await.unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -52,12 +59,12 @@ impl Begun {
     }
 }
 
-fn name_of(node: &Node) -> String {
+pub(crate) fn name_of(node: &Node) -> String {
     node.storage().file_name().unwrap().display().to_string()
 }
 
 /// Which node leads each partition.
-async fn leaders(cluster: &Nodes, topic: &TopicName) -> Vec<String> {
+pub(crate) async fn leaders(cluster: &Nodes, topic: &TopicName) -> Vec<String> {
     let found = cluster.nodes[0].client().partitions(topic).await.unwrap();
     let leaders = found.partitions.into_iter().map(|at| at.leader.unwrap());
     leaders.collect()

@@ -22,6 +22,7 @@ mod followers;
 mod idempotence;
 mod local_cluster;
 mod long_bodies;
+mod long_lists;
 mod moves;
 mod nodes;
 mod operations;

@@ -2,7 +2,8 @@
 //!
 //! Long bodies of clients flow through a node piece by piece, each an append or a fetch of its own. What is
 //! appended together is held together: by its leader, which gets it as it comes in if it is long (see
-//! [`pass`]); and what is short, or for several leaders, first by the node that a client sent it to.
+//! [`pass`], and [`parts`] for a list with several leaders); and what is short first by the node that a client sent
+//! it to.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use super::wire::{
 };
 use crate::broker::lifecycle::Inner;
 use crate::broker::topics::Topic;
-use crate::broker::{Broker, pass, replicate};
+use crate::broker::{Broker, parts, pass, replicate};
 use crate::cluster::{Body, Handler, body_of, collect, decode, full};
 use crate::metadata::RaftRpc;
 use crate::partition::{AppendError, AppendRequest, PartitionHandle};
@@ -67,6 +68,9 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
     }
     if path == pass::PATH {
         return pass::take(broker, incoming).await;
+    }
+    if path == parts::PATH {
+        return parts::hold(broker, incoming).await;
     }
     let appends = path == Append::PATH || path == Appends::PATH;
     let room = appends.then(|| room_for(&broker.inner.passed_on, &incoming));

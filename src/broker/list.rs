@@ -1,0 +1,381 @@
+//! A list of records that is appended as one request, and goes to its leaders while it still comes in.
+//!
+//! None of it may be appended before all of it is checked, and no one leader is the right one for all of it. So each
+//! record is checked, placed and encoded here as it comes, and each leader [holds its part](super::parts) until the
+//! end. What stands in the logs then is what [`Broker::produce_once`] would have put there.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use super::parts::{self, Answer, Ending, Listed, Outcomes, Word};
+use super::peer::AskError;
+use super::peer::frames::{body, frame};
+use super::produce::{AppendFailed, outcome};
+use super::producers::Marking;
+use super::repetition::known_since;
+use super::spread::{self, Spread};
+use super::topics::Topic;
+use super::{Broker, Once, Placed, Produce, ProduceError, Produced, TopicError};
+use crate::partition::AppendError;
+use crate::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
+use crate::types::{NodeId, Partition, Timestamp, TopicName, limits};
+
+/// Records that are appended together once all of them have come. Made by [`Broker::record_list`]; one that is
+/// dropped before it is [finished](Self::finish) has appended nothing.
+pub struct RecordList {
+    broker: Broker,
+    topic: Arc<Topic>,
+    now: Timestamp,
+    /// What places records; its marks are known at the end.
+    placing: Marking,
+    /// Where the records go that may go anywhere.
+    anywhere: Option<u32>,
+    sum: Fingerprint,
+    named: BTreeSet<Option<Partition>>,
+    /// Where each record has gone, and the time that it brought.
+    records: Vec<(Partition, Option<Timestamp>)>,
+    parts: BTreeMap<Partition, Part>,
+    /// Bytes of records that are here, and how many those were when last something was handed over.
+    held: usize,
+    kept: usize,
+    holders: BTreeMap<NodeId, Holder>,
+    turn: Option<OwnedSemaphorePermit>,
+}
+
+impl std::fmt::Debug for RecordList {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "RecordList({} for {})",
+            self.count(),
+            self.topic.entry.name
+        )
+    }
+}
+
+/// What a list has for one partition.
+#[derive(Debug, Default)]
+struct Part {
+    builder: BatchBuilder,
+    /// Bytes that were handed over.
+    gone: usize,
+    place: Place,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Place {
+    #[default]
+    Open,
+    /// This node leads its partition, or no other that can be reached.
+    Here,
+    There(NodeId),
+}
+
+impl Part {
+    /// Bytes of its records that are here.
+    fn held(&self) -> usize {
+        self.builder.batch_len() - HEADER_LEN
+    }
+}
+
+/// The stream to a node that holds parts.
+#[derive(Debug)]
+struct Holder {
+    words: mpsc::Sender<Bytes>,
+    answer: oneshot::Receiver<Result<Answer, AskError>>,
+}
+
+/// Why a node has not appended its parts, or may not have.
+#[derive(Debug, Clone)]
+enum Failed {
+    NoRoom,
+    Asked(AskError),
+}
+
+impl Holder {
+    fn open(broker: &Broker, node: NodeId, topic: &Topic) -> Self {
+        let (words, flowing) = mpsc::channel(1);
+        let (mut reply, answer) = oneshot::channel();
+        let listed = Listed {
+            name: topic.entry.name.clone(),
+            id: topic.entry.id,
+        };
+        let (tasks, broker) = (broker.inner.tasks.clone(), broker.clone());
+        let stop = tasks.stopping();
+        tasks.spawn("list", async move {
+            let asked = tokio::select! {
+                () = stop.cancelled() => return,
+                () = reply.closed() => return,
+                asked = broker.flow_to(node, parts::PATH, listed, body(flowing)) => asked,
+            };
+            // The list may have been given up just now.
+            let _ = reply.send(asked.map(|(answer, _)| answer));
+        });
+        Self { words, answer }
+    }
+
+    /// Fails only while the node has not heard of the end: it appends nothing.
+    async fn tell(&mut self, word: &Word, bytes: &[u8]) -> Result<(), Failed> {
+        let unsent = |reason| Failed::Asked(AskError::NotSent(reason));
+        let word = frame(word, bytes).map_err(|error| unsent(error.to_string()))?;
+        let early = tokio::select! {
+            biased;
+            early = &mut self.answer => early,
+            Ok(()) = self.words.send(word) => return Ok(()),
+        };
+        Err(match early {
+            Ok(Ok(_)) => Failed::NoRoom,
+            Ok(Err(AskError::NotSent(reason) | AskError::Lost(reason))) => unsent(reason),
+            Err(_) => unsent("this node is closing".into()),
+        })
+    }
+
+    async fn end(mut self, word: &Word) -> Result<Outcomes, Failed> {
+        self.tell(word, &[]).await?;
+        drop(self.words);
+        let closing = |_| Err(AskError::Lost("this node is closing".into()));
+        let answer = self.answer.await.unwrap_or_else(closing);
+        answer.map_err(Failed::Asked)?.ok_or(Failed::NoRoom)
+    }
+}
+
+/// Bytes of records that gather before they are handed over. A list with no more is held as a whole, and can be sent
+/// to the next leader if the lead moves.
+const GATHERED: usize = 1024 * 1024;
+
+impl Broker {
+    /// Begins a list whose records go to their leaders as they come; `once` says whether it has an idempotency key.
+    ///
+    /// None if no other node is known to be right for any of them: this one leads all of the topic, or there is no
+    /// such topic yet, or it has grown since the key may first have been used. Then only the last record tells
+    /// whether this is a repetition, which goes where the first attempt went (PROTOCOL P6).
+    pub fn record_list(&self, name: &TopicName, once: &Once) -> Option<RecordList> {
+        let topic = self.find_topic(name)?;
+        let now = self.inner.clock.now();
+        let may_have_moved =
+            matches!(once, Once::Key(_)) && !Spread::earlier(&topic, known_since(now)).is_empty();
+        if name.is_internal() || may_have_moved || self.leads_all(name) {
+            return None;
+        }
+        Some(RecordList {
+            broker: self.clone(),
+            placing: once.marking_by(Default::default, now, Spread::of(&topic)),
+            topic,
+            now,
+            anywhere: None,
+            sum: Fingerprint::default(),
+            named: BTreeSet::new(),
+            records: Vec::new(),
+            parts: BTreeMap::new(),
+            held: 0,
+            kept: 0,
+            holders: BTreeMap::new(),
+            turn: None,
+        })
+    }
+}
+
+impl RecordList {
+    /// Records so far.
+    pub fn count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Bytes of them that this node has in memory.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    /// Adds a record, and the partition that it names. Waits while a leader takes no more.
+    ///
+    /// # Errors
+    /// See [`ProduceError`]: nothing is appended, and the list is of no more use.
+    pub async fn push(
+        &mut self,
+        addressed: &(Option<Partition>, Record),
+    ) -> Result<(), ProduceError> {
+        let ((named, record), topic) = (addressed, &self.topic);
+        let placed =
+            spread::checked_place(topic, self.count(), addressed, self.now, &self.placing)?;
+        let partition = Partition(placed.unwrap_or_else(|| {
+            let any = || topic.sticky.choose(GATHERED, self.placing.partitions);
+            *self.anywhere.get_or_insert_with(any)
+        }));
+        self.sum.add(named.map(|named| named.0), record);
+        self.named.insert(*named);
+        self.records.push((partition, record.timestamp));
+        let part = self.parts.entry(partition).or_default();
+        let before = part.held();
+        part.builder.push(record, self.now);
+        self.held += part.held() - before;
+        if self.kept + GATHERED < self.held {
+            self.choose_places().await;
+            self.hand_over().await?;
+        }
+        Ok(())
+    }
+
+    /// Where too many requests are passed on already, the parts stay here for now.
+    async fn choose_places(&mut self) {
+        self.turn = self
+            .turn
+            .take()
+            .or_else(|| self.broker.inner.passing.turn());
+        if self.turn.is_none() {
+            return;
+        }
+        let (broker, topic) = (&self.broker, &self.topic);
+        let open = self
+            .parts
+            .iter_mut()
+            .filter(|(_, part)| part.place == Place::Open);
+        let chosen = open.map(|(partition, part)| async move {
+            let leader = broker.leader_at_hand(topic, *partition).await;
+            part.place = leader.map_or(Place::Here, Place::There);
+        });
+        join_all(chosen).await;
+    }
+
+    /// Sends each node what has gathered for it.
+    async fn hand_over(&mut self) -> Result<(), ProduceError> {
+        let mut pieces = BTreeMap::<NodeId, (Vec<(Partition, usize)>, Vec<u8>)>::new();
+        for (partition, part) in &mut self.parts {
+            if let (Place::There(node), length @ 1..) = (part.place, part.held()) {
+                let (lengths, bytes) = pieces.entry(node).or_default();
+                lengths.push((*partition, length));
+                part.builder.hand_over(bytes);
+                part.gone += length;
+                self.held -= length;
+            }
+        }
+        self.kept = self.held;
+        for (node, (lengths, bytes)) in pieces {
+            let holder = match self.holders.entry(node) {
+                Entry::Occupied(holder) => holder.into_mut(),
+                Entry::Vacant(none) => none.insert(Holder::open(&self.broker, node, &self.topic)),
+            };
+            let first = lengths.first().map(|(first, _)| *first).unwrap_or_default();
+            let told = holder.tell(&Word::Records(lengths), &bytes).await;
+            told.map_err(|failed| self.failure(first, node, failed))?;
+        }
+        Ok(())
+    }
+
+    fn failure(&self, partition: Partition, node: NodeId, failed: Failed) -> AppendFailed {
+        let partition = self.topic.name_of(partition);
+        match failed {
+            Failed::Asked(error) => self.broker.unanswered(partition, node, error).into(),
+            Failed::NoRoom => AppendFailed::Append(AppendError::Overloaded {
+                partition,
+                waiting: limits::INFLIGHT_PRODUCE_BYTES,
+            }),
+        }
+    }
+
+    /// Appends the records, as [`Broker::produce_once`] does. An idempotency key is the one with which the list was
+    /// begun.
+    ///
+    /// # Errors
+    /// See [`ProduceError`].
+    pub async fn finish(mut self, how: &Produce) -> Result<Produced, ProduceError> {
+        let marking = self.checked(how)?;
+        let (broker, key) = (self.broker.clone(), marking.extension.key.as_ref());
+        broker.check_key(&self.topic, key).await?;
+        self.hand_over().await?;
+        let ending = Ending {
+            acks: how.acks,
+            expected: how.expected,
+            extension: marking.extension,
+            producer: marking.producer,
+        };
+        let appended = outcome(self.append(ending).await);
+        broker.note_key(&self.topic, key, appended.as_ref().err());
+        let batches = appended?.into_iter();
+        let batches =
+            batches.filter_map(|(partition, batches)| Some((partition, (*batches.first()?, 0))));
+        let mut batches: BTreeMap<_, _> = batches.collect();
+        let places = self.records.iter().filter_map(|(partition, own)| {
+            let (batch, count) = batches.get_mut(partition)?;
+            let before = std::mem::replace(count, *count + 1);
+            Some(Placed::of(
+                &self.topic,
+                *partition,
+                batch,
+                before,
+                (*own, self.now),
+            ))
+        });
+        let places: Vec<Placed> = places.collect();
+        let replayed = batches.values().all(|(batch, _)| batch.replayed.is_some());
+        Ok(Produced {
+            replayed: replayed && !places.is_empty(),
+            places,
+        })
+    }
+
+    /// What only the whole list can be refused for; else what its batches carry.
+    fn checked(&mut self, how: &Produce) -> Result<Marking, ProduceError> {
+        how.once.check()?;
+        how.once.check_named(self.named.iter().copied())?;
+        self.broker.check_space_anywhere()?;
+        if how.expected.is_some() && 1 < self.parts.len() {
+            return Err(ProduceError::ExpectedSpansPartitions);
+        }
+        let (mut spread, name) = (Spread::of(&self.topic), self.topic.entry.name.clone());
+        // Its leaders and copies may be others by now.
+        let present = self.broker.topic_by_id(self.topic.entry.id);
+        self.topic = present.ok_or_else(|| TopicError::NotFound(name.clone()))?;
+        if self.placing.keyless.is_some() && Spread::of(&self.topic) != spread {
+            return Err(ProduceError::Grown(name));
+        }
+        // As `spread_of` has it.
+        spread.grown &= self.named.contains(&None);
+        let sum = std::mem::take(&mut self.sum);
+        let marking = how.once.marking_by(|| sum.finish(), self.now, spread);
+        let room = limits::BATCH_BYTES - marking.extension.size();
+        let mut parts = self.parts.iter();
+        match parts.find(|(_, part)| room < part.gone + part.builder.batch_len()) {
+            None => Ok(marking),
+            Some((partition, _)) => Err(ProduceError::TooLarge {
+                partition: self.topic.name_of(*partition),
+            }),
+        }
+    }
+
+    /// Has every part appended, by whoever holds it.
+    async fn append(&mut self, ending: Ending) -> Outcomes {
+        let (mut here, mut there) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
+        for (partition, part) in std::mem::take(&mut self.parts) {
+            let outline = part.builder.outline();
+            match part.place {
+                Place::There(node) => there.entry(node).or_default().push((partition, outline)),
+                Place::Open | Place::Here => {
+                    here.push((partition, part.builder.completed(outline, ending.extension)));
+                }
+            }
+        }
+        let holders = std::mem::take(&mut self.holders);
+        let list = &*self;
+        let ends = holders.into_iter().map(|(node, holder)| {
+            let outlines = there.remove(&node).unwrap_or_default();
+            async move {
+                let ended = holder.end(&Word::End(ending, outlines.clone())).await;
+                ended.unwrap_or_else(|failed| {
+                    let all = outlines.into_iter();
+                    all.map(|(at, _)| (at, Err(list.failure(at, node, failed.clone()))))
+                        .collect()
+                })
+            }
+        });
+        let own = list.broker.append_parts(&list.topic, here, ending);
+        let (own, others) = join(own, join_all(ends)).await;
+        own.into_iter()
+            .chain(others.into_iter().flatten())
+            .collect()
+    }
+}

@@ -1,0 +1,167 @@
+//! The parts of a long [list of records](super::RecordList), at the nodes that lead their partitions.
+//!
+//! A leader gets its records while the client still sends, encoded as they will stand in its log, and holds them. It
+//! appends them when it is told that the list has ended and all of it was good. A stream that ends without that word
+//! leaves nothing behind.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::Response;
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::peer::frames::Messages;
+use super::produce::{AppendFailed, owned};
+use super::topics::Topic;
+use super::{Broker, RouteError, UnknownPartition, pass, spread};
+use crate::cluster::{Body, body_of};
+use crate::partition::{AppendError, AppendRequest, Appended};
+use crate::record::{BatchBuilder, Extension, Outline, Producer};
+use crate::types::{Acks, Offset, Partition, TopicId, TopicName, limits};
+
+/// Where they are sent. The head of the request is a [`Listed`]; [`Word`]s follow.
+pub(super) const PATH: &str = "/partition/parts";
+
+/// Which topic a list is for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Listed {
+    pub(super) name: TopicName,
+    pub(super) id: TopicId,
+}
+
+/// One message of the stream.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Word {
+    /// More records follow, so many bytes for each of these partitions.
+    Records(Vec<(Partition, usize)>),
+    /// That was all: append them.
+    End(Ending, Vec<(Partition, Outline)>),
+}
+
+/// What is known of a list at its end.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Ending {
+    pub(super) acks: Acks,
+    pub(super) expected: Option<Offset>,
+    pub(super) extension: Extension,
+    pub(super) producer: Producer,
+}
+
+/// What became of each part.
+pub(super) type Outcomes = Vec<(Partition, Result<Vec<Appended>, AppendFailed>)>;
+/// None if there was no room to hold them: nothing is appended.
+pub(super) type Answer = Option<Outcomes>;
+
+/// Room for records of other nodes that lists leave to appends: those do not wait for a client.
+const SPARED: usize = limits::INFLIGHT_PRODUCE_BYTES / 4;
+/// While room is short, a list that holds more than [`RESTING`] bytes brings so many in each [`REST`], or gives way.
+const RESTING: usize = 512 * 1024;
+const REST: Duration = Duration::from_secs(10);
+
+/// Holds what another node sends of a list, and appends it at its end.
+pub(super) async fn hold(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
+    let mut messages = Messages::new(incoming);
+    let listed: Listed = pass::hear_out(broker, &mut messages).await?;
+    let answer = gather(broker, &listed, &mut messages).await?;
+    let answer = body_of(&answer, &[]).map_err(|error| error.to_string())?;
+    Ok(Response::new(answer))
+}
+
+async fn gather(
+    broker: &Broker,
+    listed: &Listed,
+    messages: &mut Messages<Incoming>,
+) -> Result<Answer, String> {
+    let room = &broker.inner.passed_on;
+    let (mut parts, mut shares) = (BTreeMap::<Partition, BatchBuilder>::new(), Vec::new());
+    let (mut held, mut held_before, mut look) = (0, 0, Instant::now() + REST);
+    let (ending, outlines) = loop {
+        if look <= Instant::now() {
+            let rests = RESTING < held && held - held_before < RESTING;
+            if rests && room.available_permits() < 2 * SPARED {
+                return Ok(None);
+            }
+            (held_before, look) = (held, Instant::now() + REST);
+        }
+        let Ok(word) = tokio::time::timeout_at(look, messages.next()).await else {
+            continue;
+        };
+        let word = word.map_err(|error| error.to_string())?;
+        let (lengths, bytes) = match word.ok_or("the list was given up")? {
+            (Word::Records(lengths), bytes) => (lengths, bytes),
+            (Word::End(ending, outlines), _) => break (ending, outlines),
+        };
+        let fits = SPARED + bytes.len() <= room.available_permits();
+        let share = fits.then(|| room.clone().try_acquire_many_owned(bytes.len() as u32));
+        let Some(Ok(share)) = share else {
+            return Ok(None);
+        };
+        shares.push(share);
+        held += bytes.len();
+        let mut rest = &bytes[..];
+        for (partition, length) in lengths {
+            let split = rest.split_at_checked(length);
+            let (records, behind) = split.ok_or("the records are not as long as they say")?;
+            parts.entry(partition).or_default().take_over(records);
+            rest = behind;
+        }
+    };
+    let parts = outlines.into_iter().map(|(partition, outline)| {
+        let builder = parts.remove(&partition).ok_or("a part has no records")?;
+        Ok((partition, builder.completed(outline, ending.extension)))
+    });
+    let parts = parts.collect::<Result<Vec<_>, String>>()?;
+    let Some(topic) = broker.topic_by_id(listed.id) else {
+        let gone = parts.into_iter().map(|(partition, _)| {
+            let unknown = UnknownPartition {
+                topic: listed.name.clone(),
+                partition,
+                partitions: 0,
+            };
+            (partition, Err(RouteError::from(unknown).into()))
+        });
+        return Ok(Some(gone.collect()));
+    };
+    Ok(Some(broker.append_parts(&topic, parts, ending).await))
+}
+
+/// Bytes of a part up to which its batch is made on the spot.
+const INLINE: usize = 1024 * 1024;
+
+impl Broker {
+    /// Appends each part as one batch, wherever its partition is led by now.
+    pub(super) async fn append_parts(
+        &self,
+        topic: &Arc<Topic>,
+        parts: Vec<(Partition, BatchBuilder)>,
+        ending: Ending,
+    ) -> Outcomes {
+        let codec = spread::codec_of(topic);
+        let append = async |partition, builder: BatchBuilder| {
+            let is_small = builder.batch_len() <= INLINE;
+            let build = move || builder.build(codec, ending.producer);
+            let batch = match is_small {
+                true => build(),
+                false => tokio::task::spawn_blocking(build).await.ok().flatten(),
+            };
+            let batch = batch.ok_or_else(|| AppendError::Write {
+                partition: topic.name_of(partition),
+                reason: "its batch was not made".into(),
+            })?;
+            let request = AppendRequest {
+                batches: vec![owned(batch)],
+                expected: ending.expected,
+            };
+            self.append(topic, partition, request, ending.acks).await
+        };
+        let appends = parts.into_iter().map(|(partition, builder)| {
+            let appended = append(partition, builder);
+            async move { (partition, appended.await) }
+        });
+        join_all(appends).await
+    }
+}
