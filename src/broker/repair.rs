@@ -19,7 +19,6 @@ use tokio::time::Instant;
 use super::Broker;
 use super::lifecycle::Inner;
 use super::peer::wire::{Lacking, PartitionKey};
-use crate::metadata::NodeStatus;
 use crate::partition::{self, PartitionHandle, Proposal};
 use crate::record::Header;
 use crate::storage::{Damage, Gap, ReadError, Survey};
@@ -509,12 +508,12 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| partition::chain(&error))
 }
 
-/// Whether all of them are away and being replaced, or gone. Their word is not waited for: they go when their
+/// Whether all of them were away when they were replaced, or are gone. Their word is not waited for: they go when their
 /// successors have everything.
 fn are_given_up(inner: &Inner, nodes: &BTreeSet<NodeId>) -> bool {
     let view = inner.store.view().borrow().clone();
     let mut known = nodes.iter().filter_map(|node| view.node(*node));
-    known.all(|node| node.successor.is_some() && node.status == NodeStatus::Fenced)
+    known.all(|node| node.written_off)
 }
 
 /// The nodes with other copies: the leader, those in sync, the others.

@@ -129,7 +129,11 @@ impl From<GroupError> for ApiError {
 
 impl From<ClusterError> for ApiError {
     fn from(error: ClusterError) -> Self {
-        Self::from_cause(error.code(), &error)
+        let problem = Self::from_cause(error.code(), &error);
+        match error {
+            ClusterError::Partly(..) => problem.with_outcome(Outcome::Unknown),
+            _ => problem,
+        }
     }
 }
 

@@ -107,6 +107,9 @@ pub struct NodeEntry {
     /// Who gets what it has, if it is to be forgotten once it holds nothing and is not at work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<Successor>,
+    /// Whether it was away when an operator had it replaced, and has not been back since: nobody expects it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub written_off: bool,
     /// Base URL of its public face; empty when it has none.
     pub http: String,
     /// Host and port of its internal plane; empty when it has none.
@@ -253,27 +256,38 @@ impl View {
     }
 
     /// Whether nobody counts on the node's disk any more: it is not at work, and has come back with another disk
-    /// (N1), or an operator has had it replaced (N8).
+    /// (N1), or an operator has had it replaced since (N8).
     pub fn is_given_up(&self, id: NodeId) -> bool {
         self.node(id).is_none_or(|node| {
             let is_newer = |other: &Arc<NodeEntry>| {
                 other.name == node.name && node.incarnation < other.incarnation
             };
-            node.status == NodeStatus::Fenced
-                && (node.successor.is_some() || self.nodes().any(is_newer))
+            node.status == NodeStatus::Fenced && (node.written_off || self.nodes().any(is_newer))
         })
     }
 
     /// Whether a partition will have no leader until an operator accepts that records are lost (S6): no copy is
     /// left that surely has all of them.
     pub fn has_lost(&self, topic: TopicId, record: &PartitionRecord) -> bool {
+        if record.leader.is_some() {
+            return false;
+        }
+        let may_return = |node: &NodeId| !self.is_given_up(*node);
         let mut complete = record.isr.union(&record.elr).peekable();
-        // The copies are there, and the topic lets the cluster choose among them (E3).
-        let is_seen_to = complete.peek().is_none()
-            && self
-                .topic_by_id(topic)
-                .is_some_and(|topic| topic.settings.unclean_election != UncleanElection::Manual);
-        record.leader.is_none() && !is_seen_to && complete.all(|node| self.is_given_up(*node))
+        let policy = self
+            .topic_by_id(topic)
+            .map(|topic| topic.settings.unclean_election);
+        // E3: the cluster is going to choose among the copies that are left.
+        let is_seen_to = match policy.unwrap_or_default() {
+            UncleanElection::Manual => false,
+            UncleanElection::Balanced => {
+                complete.peek().is_none() && record.last_known_elr.iter().all(may_return)
+            }
+            UncleanElection::Aggressive => {
+                record.replicas.iter().any(|copy| may_return(&copy.node))
+            }
+        };
+        !is_seen_to && !complete.any(may_return)
     }
 
     /// Whether `other` has the very same topics, live and deleted: true at once when no command

@@ -271,6 +271,27 @@ async fn a_dead_node_is_replaced_by_another_and_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_partition_whose_only_disk_is_lost_is_given_up_from_the_list_of_partitions() {
+    let mut cluster = Nodes::start().await;
+    cluster.told(&["topic", "create", "lost", "-p", "1", "-r", "1"]);
+    cluster.told(&["cluster", "reassign", "lost", "0", "three", "--wait"]);
+    assert!(cluster.nodes.remove(2).terminate().success());
+    cluster.add("three", "another disk").await;
+    let browser = Browser::start().await;
+
+    cluster.open(&browser, "topics/lost/partitions").await;
+    browser
+        .click("button[aria-label='Leader of lost/0']", None)
+        .await;
+    browser
+        .type_into("dialog input[name=confirm]", "lost")
+        .await;
+    browser.click("dialog button[type=submit]", None).await;
+    browser.find("td[data-label=Leader]", Some("three")).await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
     let cluster = Nodes::start().await;
     let client = cluster.nodes[0].client();

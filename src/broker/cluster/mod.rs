@@ -150,6 +150,9 @@ pub enum ClusterError {
     /// The cluster is not in the state that this needs, in the words of people.
     #[error("{0}")]
     Refused(String, Code),
+    /// It was done for so many partitions, and failed for another.
+    #[error("it is done for {0} of the partitions, and not for all: {1}")]
+    Partly(usize, Box<Self>),
     /// The metadata did not take it.
     #[error("{}", partition::chain(.0))]
     Apply(#[from] ApplyError),
@@ -164,6 +167,7 @@ impl ClusterError {
             Self::Partition(_) => Code::PartitionNotFound,
             Self::BetterCopy { .. } => Code::Conflict,
             Self::Refused(_, code) => *code,
+            Self::Partly(_, error) => error.code(),
             Self::Apply(error) => error.code(),
         }
     }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::ClusterError;
 use crate::broker::Broker;
+use crate::coordinator;
 use crate::metadata::{Command, NodeEntry, NodeStatus, Successor, View};
 use crate::replication::control;
 use crate::types::{Code, NodeId, Offset, Partition, PartitionRecord, TopicName, UncleanElection};
@@ -37,27 +38,56 @@ impl Broker {
     ///
     /// # Errors
     /// [`ClusterError::Refused`] if partitions have no leader and none is lost, or if a node is away that has some
-    /// of the records; see [`ClusterError`].
+    /// of the records; [`ClusterError::Partly`] if some go on and others do not; see [`ClusterError`].
     pub async fn recover_topic(&self, topic: &TopicName) -> Result<Vec<Recovered>, ClusterError> {
         let id = self.topic_to_change(topic).await?.entry.id;
         let view = self.inner.store.view().borrow().clone();
         let (mut lost, mut waiting) = (Vec::new(), None);
         for (partition, record) in view.partitions_of(id) {
             if view.has_lost(id, record) {
+                // Before anything is given up.
+                self.copies_left(&view, topic, partition, record)?;
                 lost.push(partition);
             } else if record.leader.is_none() {
                 let mut complete = record.isr.union(&record.elr);
                 let awaited = complete.find(|node| !view.is_given_up(**node));
-                waiting = waiting.or(awaited.map(|node| (partition, *node)));
+                let why = match awaited {
+                    Some(node) => Some(self.awaited(topic, partition, *node, "all")),
+                    None => self.copies_left(&view, topic, partition, record).err(),
+                };
+                waiting = waiting.or(why);
             }
         }
-        if let Some((partition, node)) = waiting.filter(|_| lost.is_empty()) {
-            return Err(self.awaited(topic, partition, node, "all"));
+        if let Some(why) = waiting.filter(|_| lost.is_empty()) {
+            return Err(why);
         }
         let recovered =
             stream::iter(lost).map(|partition| self.recover_partition(topic, partition));
-        let recovered: Vec<_> = recovered.buffered(AT_ONCE).try_collect().await?;
-        Ok(recovered.into_iter().flatten().collect())
+        // None is broken off: that would leave its groups set back for nothing.
+        let all: Vec<_> = recovered.buffered(AT_ONCE).collect().await;
+        let done: Vec<Recovered> = all.iter().flatten().flatten().copied().collect();
+        match all.into_iter().find_map(Result::err) {
+            None => Ok(done),
+            Some(error) if done.is_empty() => Err(error),
+            Some(error) => Err(ClusterError::Partly(done.len(), Box::new(error))),
+        }
+    }
+
+    /// The nodes whose copies are not lost. One that is being made may have nearly everything, too.
+    fn copies_left(
+        &self,
+        view: &View,
+        topic: &TopicName,
+        partition: Partition,
+        record: &PartitionRecord,
+    ) -> Result<Vec<NodeId>, ClusterError> {
+        let left = record.replicas.iter().map(|replica| replica.node);
+        let left: Vec<NodeId> = left.filter(|node| !view.is_given_up(*node)).collect();
+        let is_away = |id: &&NodeId| view.node(**id).is_none_or(|node| !node.status.is_live());
+        match left.iter().find(is_away) {
+            Some(away) => Err(self.awaited(topic, partition, *away, "some")),
+            None => Ok(left),
+        }
     }
 
     /// None if it turns out not to be lost, or not any more.
@@ -73,14 +103,7 @@ impl Broker {
             if !view.has_lost(id, &record) {
                 return Ok(None);
             }
-            let is_live = |id: NodeId| view.node(id).is_some_and(|node| node.status.is_live());
-            let left = record.replicas.iter().map(|replica| replica.node);
-            // One that is away and was still being made has next to nothing.
-            let left = left.filter(|node| is_live(*node) || !record.adding.contains(node));
-            let left: Vec<NodeId> = left.filter(|node| !view.is_given_up(*node)).collect();
-            if let Some(away) = left.iter().find(|node| !is_live(**node)) {
-                return Err(self.awaited(topic, partition, *away, "some"));
-            }
+            let left = self.copies_left(&view, topic, partition, &record)?;
             let stepped = if left.is_empty() {
                 let anew = self.order(Command::Reassign {
                     topic: id,
@@ -125,7 +148,14 @@ impl Broker {
             return Ok(None);
         };
         // First, so that nobody passes over what comes in the place of the records that are lost.
-        self.set_back(topic, partition, end.shared).await;
+        if !topic.is_internal() && !self.set_back(topic, partition, end.shared).await {
+            let text = format!(
+                "not all groups and queues can be set back to where {topic}/{partition} ends; try again. If their \
+                 own partitions are lost, first: pilgrimage topic recover {} --accept-data-loss",
+                coordinator::TOPIC
+            );
+            return Err(ClusterError::Refused(text, Code::NoLeader));
+        }
         self.elect_unclean(topic, partition, leader, end, record.partition_epoch)
             .await?;
         Ok(Some(Recovered {

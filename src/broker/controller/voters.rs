@@ -105,6 +105,7 @@ mod tests {
             status: *status,
             draining: *status == NodeStatus::Draining,
             successor: None,
+            written_off: false,
             http: "http://there".into(),
             peer: "there".into(),
             rack: None,

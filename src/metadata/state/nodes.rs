@@ -54,6 +54,7 @@ impl State {
             status: NodeStatus::Registered,
             draining: known.as_ref().is_some_and(|known| known.draining),
             successor: known.and_then(|known| known.successor),
+            written_off: false,
             http: asked.http.clone(),
             peer: asked.peer.clone(),
             rack: asked.rack.clone(),
@@ -131,8 +132,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
         let node = self.known(id)?;
-        let successor = node.successor;
-        Ok(self.drain(&node, successor, changes))
+        Ok(self.drain(&node, node.successor, node.written_off, changes))
     }
 
     /// N8.
@@ -154,13 +154,15 @@ impl State {
                 Successor::Node(by)
             }
         };
-        Ok(self.drain(&node, Some(successor), changes))
+        let is_away = node.status == NodeStatus::Fenced;
+        Ok(self.drain(&node, Some(successor), is_away, changes))
     }
 
     fn drain(
         &mut self,
         node: &Arc<NodeEntry>,
         successor: Option<Successor>,
+        written_off: bool,
         changes: &mut Vec<Change>,
     ) -> Applied {
         let drained = NodeEntry {
@@ -170,6 +172,7 @@ impl State {
             },
             draining: true,
             successor,
+            written_off,
             ..NodeEntry::clone(node)
         };
         let node = self.alter_node(node, drained, changes);
@@ -190,6 +193,7 @@ impl State {
             },
             draining: false,
             successor: None,
+            written_off: false,
             ..NodeEntry::clone(&node)
         };
         let node = self.alter_node(&node, undrained, changes);
@@ -247,6 +251,7 @@ impl State {
     ) -> Arc<NodeEntry> {
         let altered = NodeEntry {
             status,
+            written_off: node.written_off && status == NodeStatus::Fenced,
             ..NodeEntry::clone(node)
         };
         self.alter_node(node, altered, changes)

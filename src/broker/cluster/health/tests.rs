@@ -38,6 +38,7 @@ fn node(id: u32, of: u32) -> NodeDescription {
             status: NodeStatus::Active,
             draining: false,
             successor: None,
+            written_off: false,
             http: format!("http://{name}:8080"),
             peer: format!("{name}:9080"),
             rack: None,

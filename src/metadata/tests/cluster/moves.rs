@@ -259,3 +259,47 @@ fn the_named_heir_leads_if_it_is_in_sync_also_when_the_leader_is_back_before_it_
         assert_eq!(gist(&cluster.record(1)), expected);
     }
 }
+
+#[test]
+fn a_copy_is_lost_only_if_its_node_was_away_when_it_was_replaced_and_has_not_been_back_s6() {
+    let mut cluster = Cluster::of(2);
+    cluster.topic(1, 1, 1);
+    let node = cluster.record(1).leader.unwrap();
+    let replace = Command::ReplaceNode { id: node, by: None };
+    let is_lost = |cluster: &Cluster| cluster.state.view.has_lost(id(1), &cluster.record(1));
+    cluster.done(replace.clone());
+    cluster.fence(node.0);
+    assert!(
+        !is_lost(&cluster),
+        "it restarts while it gives everything away"
+    );
+    cluster.done(replace);
+    assert!(is_lost(&cluster));
+    cluster.unfence(node.0);
+    cluster.fence(node.0);
+    assert!(!is_lost(&cluster), "it has been back");
+}
+
+#[test]
+fn a_partition_is_not_lost_while_its_policy_is_going_to_choose_a_leader_s6_e3() {
+    use crate::types::UncleanElection::{Aggressive, Balanced, Manual};
+    for (unclean_election, expected) in [(Manual, true), (Balanced, true), (Aggressive, false)] {
+        let mut cluster = Cluster::of(2);
+        let settings = TopicSettings {
+            replication_factor: 2,
+            min_insync_replicas: 1,
+            unclean_election,
+            ..TopicSettings::default()
+        };
+        cluster.topic_with(1, settings);
+        let leader = cluster.record(1).leader.unwrap();
+        cluster.alter(1, cluster.wish(1, &[leader.0]));
+        cluster.fence(leader.0);
+        cluster.done(Command::ReplaceNode {
+            id: leader,
+            by: None,
+        });
+        let is_lost = cluster.state.view.has_lost(id(1), &cluster.record(1));
+        assert_eq!(is_lost, expected, "{unclean_election:?}");
+    }
+}
