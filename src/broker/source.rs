@@ -58,22 +58,29 @@ impl Source {
     }
 
     /// Sees to it that what is read from now on is no older than `seen`, up to where the reader has had the
-    /// partition from any copy (R5). A follower that does not get there in a moment is passed over for the leader.
+    /// partition from any copy (R5). A follower that is not there a moment after the reader `asked` is passed over
+    /// for the leader.
     ///
     /// # Errors
     /// [`FetchError::OutOfRange`] if the partition does not go so far; see [`FetchError`].
-    pub async fn reach(&mut self, seen: FetchPosition) -> Result<(), FetchError> {
+    pub async fn reach(&mut self, seen: FetchPosition, asked: Instant) -> Result<(), FetchError> {
         let mut progress = self.broker.progress(&self.topic).await?;
         if let Some(copy) = self.follower() {
             self.broker.check_kept(&copy, seen)?;
-            let is_there = |_: &u64| seen.offset <= copy.reader().high_watermark();
-            let waited = tokio::time::timeout(FOLLOWER, progress.wait_for(is_there)).await;
-            if matches!(waited, Ok(Ok(_))) {
+            let shows = async {
+                let is_committed = |_: &u64| seen.offset <= copy.reader().high_watermark();
+                progress.wait_for(is_committed).await.ok()?;
+                // It hears late that a transaction is complete, unless it asks.
+                let last = Offset(seen.offset.0.saturating_sub(1));
+                self.broker.stable_end(&copy, last).await.ok()
+            };
+            let shows = tokio::time::timeout_at(asked + FOLLOWER, shows).await;
+            if shows.ok().flatten().is_some_and(|end| seen.offset <= end) {
                 return Ok(());
             }
         }
         self.replica = ReadReplica::Leader;
-        let until = Instant::now() + LEADER;
+        let until = asked + FOLLOWER + LEADER;
         loop {
             progress.mark_unchanged();
             match self.check_position(seen).await {

@@ -79,6 +79,7 @@ pub(super) async fn get_record(
         from: From::At(offset.into()),
         replica: ReadReplica::Leader,
         min_offset: None,
+        asked: Instant::now(),
     };
     let bounds = Bounds {
         records: 1,

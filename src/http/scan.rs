@@ -181,6 +181,16 @@ impl Scan {
                 ),
             ));
         }
+        if let (Some(From::Each(seen)), None) = (&start.min_offset, partition)
+            && let Some((stranger, _)) = seen.iter().find(|(named, _)| count <= named.0)
+        {
+            return Err(ApiError::new(
+                Code::PartitionNotFound,
+                format!(
+                    "min_offset names partition {stranger}; topic {topic} has {count}, as far as this node has heard"
+                ),
+            ));
+        }
         let mut cursors = Vec::with_capacity(partitions.len());
         for partition in partitions.map(Partition) {
             cursors.push(start.cursor(&broker, &topic, partition).await?);

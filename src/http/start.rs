@@ -1,5 +1,7 @@
 //! Where a read begins, and on which copy.
 
+use tokio::time::Instant;
+
 use super::error::ApiError;
 use super::extract::{cut, plain_number};
 use crate::broker::{Broker, FetchError, From as Begin, Source};
@@ -12,6 +14,8 @@ pub(super) struct Start {
     pub(super) replica: ReadReplica,
     /// How far the copies must have come that are read.
     pub(super) min_offset: Option<From>,
+    /// All partitions share one wait for that.
+    pub(super) asked: Instant,
 }
 
 /// A reader's place in one partition.
@@ -43,6 +47,7 @@ impl Start {
             from: From::parse(from)?,
             replica,
             min_offset: min_offset.transpose()?,
+            asked: Instant::now(),
         })
     }
 
@@ -55,7 +60,7 @@ impl Start {
     ) -> Result<Cursor, FetchError> {
         let mut source = broker.source(topic, partition, self.replica);
         if let Some(seen) = self.min_offset.as_ref().and_then(|min| min.of(partition)) {
-            source.reach(seen).await?;
+            source.reach(seen, self.asked).await?;
         }
         let (at, floating) = self.from.resolve(broker, topic, &source).await?;
         Ok(Cursor {

@@ -10,13 +10,19 @@ use crate::webdriver::Browser;
 /// Nodes that form one cluster; the first began it.
 pub(crate) struct Nodes {
     dir: tempfile::TempDir,
+    arguments: &'static [&'static str],
     pub(crate) nodes: Vec<Node>,
 }
 
 impl Nodes {
     pub(crate) async fn of(ids: &[&str]) -> Self {
+        Self::with(ids, &[]).await
+    }
+
+    async fn with(ids: &[&str], arguments: &'static [&'static str]) -> Self {
         let mut cluster = Self {
             dir: tempfile::tempdir().unwrap(),
+            arguments,
             nodes: Vec::new(),
         };
         for id in ids {
@@ -27,7 +33,12 @@ impl Nodes {
 
     /// `one`, `two` and `three`, of which any one may fail.
     pub(crate) async fn start() -> Self {
-        let cluster = Self::of(&["one", "two", "three"]).await;
+        Self::start_with(&[]).await
+    }
+
+    /// The same, each started with these arguments.
+    pub(crate) async fn start_with(arguments: &'static [&'static str]) -> Self {
+        let cluster = Self::with(&["one", "two", "three"], arguments).await;
         let client = cluster.nodes[0].client();
         wait_until("three voters", || async {
             let found = client.cluster().await;
@@ -42,7 +53,7 @@ impl Nodes {
         let storage = self.dir.path().join(name);
         let secret = self.dir.path().join("one/cluster.key");
         let secret = secret.display().to_string();
-        let mut arguments = vec!["--id", id];
+        let mut arguments = [&["--id", id], self.arguments].concat();
         let join = self.nodes.iter().map(Node::peers).collect::<Vec<_>>();
         let join = join.join(",");
         if !self.nodes.is_empty() {

@@ -18,9 +18,10 @@ async fn partition(client: &Client) -> PartitionInfo {
     found.partitions.remove(0)
 }
 
-/// Three nodes with a topic of one partition, in its order of preference: the leader first.
+/// Three nodes with a topic of one partition, in its order of preference: the leader first. One that is
+/// stopped for a moment is not missed.
 async fn in_order() -> Nodes {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Nodes::start_with(&["--round-trip-ms", "800"]).await;
     cluster.topic("orders", 1).await;
     let order = partition(&cluster.nodes[0].client()).await.replicas;
     let place = |node: &Node| order.iter().position(|name| node.storage().ends_with(name));
@@ -55,6 +56,7 @@ async fn e1_the_follower_that_has_most_takes_the_lead_and_nothing_that_it_has_is
         copies.any(|copy| copy.node == names[2] && copy.lag == Some(0))
     })
     .await;
+    assert_eq!(partition(&client).await.isr.len(), 3, "both may lead");
     leader.kill();
     next.signal(Signal::CONT);
 
