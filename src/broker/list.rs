@@ -9,18 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use futures_util::future::{join, join_all, try_join_all};
+use hyper::body::Incoming;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::parts::{self, Answer, Ending, Listed, Outcomes, Word};
 use super::peer::AskError;
-use super::peer::frames::{body, frame};
+use super::peer::frames::{Messages, body, frame};
 use super::produce::{AppendFailed, outcome};
 use super::producers::Marking;
 use super::repetition::known_since;
 use super::spread::{self, Spread};
 use super::topics::Topic;
 use super::{Broker, Once, Placed, Produce, ProduceError, Produced, TopicError};
+use crate::cluster::Lane;
 use crate::partition::AppendError;
 use crate::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
 use crate::types::{NodeId, Partition, Timestamp, TopicName, limits};
@@ -35,6 +37,7 @@ pub struct RecordList {
     placing: Marking,
     /// Where the records go that may go anywhere.
     anywhere: Option<u32>,
+    turn_left: usize,
     sum: Fingerprint,
     named: BTreeSet<Option<Partition>>,
     /// Where each record has gone, and the time that it brought.
@@ -44,7 +47,7 @@ pub struct RecordList {
     held: usize,
     kept: usize,
     holders: BTreeMap<NodeId, Holder>,
-    turn: Option<OwnedSemaphorePermit>,
+    leave: Option<OwnedSemaphorePermit>,
 }
 
 impl std::fmt::Debug for RecordList {
@@ -84,10 +87,11 @@ impl Part {
 }
 
 /// The stream to a node that holds parts.
-#[derive(Debug)]
 struct Holder {
+    broker: Broker,
+    node: NodeId,
     words: mpsc::Sender<Bytes>,
-    answer: oneshot::Receiver<Result<Answer, AskError>>,
+    answers: Messages<Incoming>,
 }
 
 /// Why a node has not appended its parts, or may not have.
@@ -97,50 +101,76 @@ enum Failed {
     Asked(AskError),
 }
 
+/// Until a node is told to append, whatever becomes of it has had no effect.
+fn harmless(error: AskError) -> Failed {
+    let (AskError::NotSent(reason) | AskError::Lost(reason)) = error;
+    Failed::Asked(AskError::NotSent(reason))
+}
+
 impl Holder {
-    fn open(broker: &Broker, node: NodeId, topic: &Topic) -> Self {
+    async fn open(broker: &Broker, node: NodeId, topic: &Topic) -> Result<Self, Failed> {
         let (words, flowing) = mpsc::channel(1);
-        let (mut reply, answer) = oneshot::channel();
         let listed = Listed {
             name: topic.entry.name.clone(),
             id: topic.entry.id,
         };
-        let (tasks, broker) = (broker.inner.tasks.clone(), broker.clone());
-        let stop = tasks.stopping();
-        tasks.spawn("list", async move {
-            let asked = tokio::select! {
-                () = stop.cancelled() => return,
-                () = reply.closed() => return,
-                asked = broker.flow_to(node, parts::PATH, listed, body(flowing)) => asked,
-            };
-            // The list may have been given up just now.
-            let _ = reply.send(asked.map(|(answer, _)| answer));
-        });
-        Self { words, answer }
-    }
-
-    /// Fails only while the node has not heard of the end: it appends nothing.
-    async fn tell(&mut self, word: &Word, bytes: &[u8]) -> Result<(), Failed> {
-        let unsent = |reason| Failed::Asked(AskError::NotSent(reason));
-        let word = frame(word, bytes).map_err(|error| unsent(error.to_string()))?;
-        let early = tokio::select! {
-            biased;
-            early = &mut self.answer => early,
-            Ok(()) = self.words.send(word) => return Ok(()),
+        let opened = async {
+            let (peer, body) = broker.introduced(node, listed, body(flowing))?;
+            Ok(peer
+                .stream(Lane::Bulk, parts::PATH, body, parts::PATIENCE)
+                .await?)
         };
-        Err(match early {
-            Ok(Ok(_)) => Failed::NoRoom,
-            Ok(Err(AskError::NotSent(reason) | AskError::Lost(reason))) => unsent(reason),
-            Err(_) => unsent("this node is closing".into()),
+        let opened = broker.while_counted_on(node, opened).await;
+        Ok(Self {
+            broker: broker.clone(),
+            node,
+            words,
+            answers: Messages::new(opened.map_err(harmless)?.into_body()),
         })
     }
 
-    async fn end(mut self, word: &Word) -> Result<Outcomes, Failed> {
-        self.tell(word, &[]).await?;
-        drop(self.words);
-        let closing = |_| Err(AskError::Lost("this node is closing".into()));
-        let answer = self.answer.await.unwrap_or_else(closing);
-        answer.map_err(Failed::Asked)?.ok_or(Failed::NoRoom)
+    /// Sends a word, and gives its answer if it has one; or what the node has said before it took the word.
+    async fn say(&mut self, word: &Word, bytes: &[u8]) -> Result<Option<Answer>, AskError> {
+        let is_answered = !matches!(word, Word::Records(_));
+        let word = frame(word, bytes).map_err(|error| AskError::NotSent(error.to_string()))?;
+        let (words, answers) = (&self.words, &mut self.answers);
+        let said = async {
+            let heard = tokio::select! {
+                biased;
+                heard = answers.next() => heard,
+                Ok(()) = words.send(word) => match is_answered {
+                    true => answers.next().await,
+                    false => return Ok(None),
+                },
+            };
+            match heard {
+                Ok(Some((answer, _))) => Ok(Some(answer)),
+                Ok(None) => Err(AskError::Lost("it has given the list up".into())),
+                Err(error) => Err(AskError::Lost(error.to_string())),
+            }
+        };
+        let said = self.broker.while_counted_on(self.node, said);
+        let late = |_| Err(AskError::Lost("it does not answer".into()));
+        tokio::time::timeout(parts::PATIENCE, said)
+            .await
+            .unwrap_or_else(late)
+    }
+
+    /// Sends a word that appends nothing.
+    async fn tell(&mut self, word: &Word, bytes: &[u8]) -> Result<(), Failed> {
+        match self.say(word, bytes).await.map_err(harmless)? {
+            None | Some(Answer::Held) => Ok(()),
+            Some(Answer::NoRoom | Answer::Appended(_)) => Err(Failed::NoRoom),
+        }
+    }
+
+    async fn append(&mut self) -> Result<Outcomes, Failed> {
+        match self.say(&Word::Append, &[]).await.map_err(Failed::Asked)? {
+            Some(Answer::Appended(outcomes)) => Ok(outcomes),
+            _ => Err(Failed::Asked(AskError::Lost(
+                "it has answered something else".into(),
+            ))),
+        }
     }
 }
 
@@ -168,6 +198,7 @@ impl Broker {
             topic,
             now,
             anywhere: None,
+            turn_left: spread::STICKY_BYTES as usize,
             sum: Fingerprint::default(),
             named: BTreeSet::new(),
             records: Vec::new(),
@@ -175,7 +206,7 @@ impl Broker {
             held: 0,
             kept: 0,
             holders: BTreeMap::new(),
-            turn: None,
+            leave: None,
         })
     }
 }
@@ -203,8 +234,12 @@ impl RecordList {
         let placed =
             spread::checked_place(topic, self.count(), addressed, self.now, &self.placing)?;
         let partition = Partition(placed.unwrap_or_else(|| {
-            let any = || topic.sticky.choose(GATHERED, self.placing.partitions);
-            *self.anywhere.get_or_insert_with(any)
+            // How much they are is not known yet: they use up the partition's turn as they come.
+            let bytes = (record.size() + 64).min(self.turn_left);
+            self.turn_left -= bytes;
+            *self
+                .anywhere
+                .get_or_insert(topic.sticky.choose(bytes, self.placing.partitions))
         }));
         self.sum.add(named.map(|named| named.0), record);
         self.named.insert(*named);
@@ -220,13 +255,13 @@ impl RecordList {
         Ok(())
     }
 
-    /// Where too many requests are passed on already, the parts stay here for now.
+    /// Where too many requests are passed on already, the parts stay here until there is a turn.
     async fn choose_places(&mut self) {
-        self.turn = self
-            .turn
+        self.leave = self
+            .leave
             .take()
             .or_else(|| self.broker.inner.passing.turn());
-        if self.turn.is_none() {
+        if self.leave.is_none() {
             return;
         }
         let (broker, topic) = (&self.broker, &self.topic);
@@ -255,12 +290,17 @@ impl RecordList {
         }
         self.kept = self.held;
         for (node, (lengths, bytes)) in pieces {
-            let holder = match self.holders.entry(node) {
-                Entry::Occupied(holder) => holder.into_mut(),
-                Entry::Vacant(none) => none.insert(Holder::open(&self.broker, node, &self.topic)),
-            };
             let first = lengths.first().map(|(first, _)| *first).unwrap_or_default();
-            let told = holder.tell(&Word::Records(lengths), &bytes).await;
+            let told = async {
+                let holder = match self.holders.entry(node) {
+                    Entry::Occupied(holder) => holder.into_mut(),
+                    Entry::Vacant(none) => {
+                        none.insert(Holder::open(&self.broker, node, &self.topic).await?)
+                    }
+                };
+                holder.tell(&Word::Records(lengths), &bytes).await
+            };
+            let told = told.await;
             told.map_err(|failed| self.failure(first, node, failed))?;
         }
         Ok(())
@@ -293,7 +333,7 @@ impl RecordList {
             extension: marking.extension,
             producer: marking.producer,
         };
-        let appended = outcome(self.append(ending).await);
+        let appended = outcome(self.append(ending).await?);
         broker.note_key(&self.topic, key, appended.as_ref().err());
         let batches = appended?.into_iter();
         let batches =
@@ -347,8 +387,8 @@ impl RecordList {
         }
     }
 
-    /// Has every part appended, by whoever holds it.
-    async fn append(&mut self, ending: Ending) -> Outcomes {
+    /// Has every part appended by whoever holds it; none unless all have said that they do.
+    async fn append(&mut self, ending: Ending) -> Result<Outcomes, AppendFailed> {
         let (mut here, mut there) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
         for (partition, part) in std::mem::take(&mut self.parts) {
             let outline = part.builder.outline();
@@ -359,23 +399,40 @@ impl RecordList {
                 }
             }
         }
-        let holders = std::mem::take(&mut self.holders);
-        let list = &*self;
-        let ends = holders.into_iter().map(|(node, holder)| {
+        let holders = std::mem::take(&mut self.holders).into_iter();
+        let ends = holders.map(|(node, mut holder)| {
             let outlines = there.remove(&node).unwrap_or_default();
             async move {
-                let ended = holder.end(&Word::End(ending, outlines.clone())).await;
-                ended.unwrap_or_else(|failed| {
-                    let all = outlines.into_iter();
-                    all.map(|(at, _)| (at, Err(list.failure(at, node, failed.clone()))))
-                        .collect()
-                })
+                let partitions: Vec<Partition> = outlines.iter().map(|(at, _)| *at).collect();
+                match holder.tell(&Word::End(ending, outlines), &[]).await {
+                    Ok(()) => Ok((holder, partitions)),
+                    Err(failed) => Err((
+                        partitions.first().copied().unwrap_or_default(),
+                        node,
+                        failed,
+                    )),
+                }
             }
         });
-        let own = list.broker.append_parts(&list.topic, here, ending);
-        let (own, others) = join(own, join_all(ends)).await;
-        own.into_iter()
-            .chain(others.into_iter().flatten())
-            .collect()
+        let holders = try_join_all(ends).await;
+        let holders = holders.map_err(|(at, node, failed)| self.failure(at, node, failed))?;
+        let (broker, topic) = (&self.broker, &self.topic);
+        let appends = holders
+            .into_iter()
+            .map(|(mut holder, partitions)| async move {
+                (holder.append().await, holder.node, partitions)
+            });
+        let (mut all, others) =
+            join(broker.append_parts(topic, here, ending), join_all(appends)).await;
+        for (appended, node, partitions) in others {
+            match appended {
+                Ok(outcomes) => all.extend(outcomes),
+                Err(failed) => {
+                    let failure = |at| (at, Err(self.failure(at, node, failed.clone())));
+                    all.extend(partitions.into_iter().map(failure));
+                }
+            }
+        }
+        Ok(all)
     }
 }

@@ -1,24 +1,25 @@
 //! The parts of a long [list of records](super::RecordList), at the nodes that lead their partitions.
 //!
 //! A leader gets its records while the client still sends, encoded as they will stand in its log, and holds them. It
-//! appends them when it is told that the list has ended and all of it was good. A stream that ends without that word
+//! appends them when it is told that the list has ended, all of it was good, and every leader has its part. A stream that ends without that word
 //! leaves nothing behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
-use hyper::Response;
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use super::peer::frames::Messages;
+use super::peer::frames::{Messages, body, frame};
 use super::produce::{AppendFailed, owned};
 use super::topics::Topic;
 use super::{Broker, RouteError, UnknownPartition, pass, spread};
-use crate::cluster::{Body, body_of};
+use crate::cluster::Body;
 use crate::partition::{AppendError, AppendRequest, Appended};
 use crate::record::{BatchBuilder, Extension, Outline, Producer};
 use crate::types::{Acks, Offset, Partition, TopicId, TopicName, limits};
@@ -38,8 +39,10 @@ pub(super) struct Listed {
 pub(super) enum Word {
     /// More records follow, so many bytes for each of these partitions.
     Records(Vec<(Partition, usize)>),
-    /// That was all: append them.
+    /// That was all, and these are their outlines. Answered [`Answer::Held`].
     End(Ending, Vec<(Partition, Outline)>),
+    /// Append them. Answered [`Answer::Appended`].
+    Append,
 }
 
 /// What is known of a list at its end.
@@ -53,8 +56,16 @@ pub(super) struct Ending {
 
 /// What became of each part.
 pub(super) type Outcomes = Vec<(Partition, Result<Vec<Appended>, AppendFailed>)>;
-/// None if there was no room to hold them: nothing is appended.
-pub(super) type Answer = Option<Outcomes>;
+
+/// One message of the stream back.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Answer {
+    /// At any time before the end: nothing is held any more.
+    NoRoom,
+    /// All of them are there.
+    Held,
+    Appended(Outcomes),
+}
 
 /// Room for records of other nodes that lists leave to appends: those do not wait for a client.
 const SPARED: usize = limits::INFLIGHT_PRODUCE_BYTES / 4;
@@ -62,20 +73,75 @@ const SPARED: usize = limits::INFLIGHT_PRODUCE_BYTES / 4;
 const RESTING: usize = 512 * 1024;
 const REST: Duration = Duration::from_secs(10);
 
-/// Holds what another node sends of a list, and appends it at its end.
-pub(super) async fn hold(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
-    let mut messages = Messages::new(incoming);
-    let listed: Listed = pass::hear_out(broker, &mut messages).await?;
-    let answer = gather(broker, &listed, &mut messages).await?;
-    let answer = body_of(&answer, &[]).map_err(|error| error.to_string())?;
-    Ok(Response::new(answer))
+/// How long a node waits for the next word once the list has ended: longer than a leader takes to acknowledge.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The leader's end of a stream: words come in `incoming`, answers go out in the body.
+pub(super) fn serve(broker: &Broker, incoming: Incoming) -> Body {
+    let (answers, flowing) = mpsc::channel(2);
+    let (tasks, broker) = (&broker.inner.tasks, broker.clone());
+    let stop = tasks.stopping();
+    tasks.spawn("parts", async move {
+        let held = stop.run_until_cancelled(hold(&broker, incoming, &answers));
+        if let Some(Err(reason)) = held.await {
+            tracing::debug!(reason, "a list has not come to its end");
+        }
+    });
+    body(flowing)
 }
 
+/// Holds what another node sends of a list, and appends it when that says so.
+async fn hold(
+    broker: &Broker,
+    incoming: Incoming,
+    answers: &mpsc::Sender<Bytes>,
+) -> Result<(), String> {
+    let say = async |answer: Answer| {
+        let answer = frame(&answer, &[]).map_err(|error| error.to_string())?;
+        answers
+            .send(answer)
+            .await
+            .map_err(|error| error.to_string())
+    };
+    let mut messages = Messages::new(incoming);
+    let listed: Listed = pass::hear_out(broker, &mut messages).await?;
+    let Some(held) = gather(broker, &mut messages).await? else {
+        return say(Answer::NoRoom).await;
+    };
+    say(Answer::Held).await?;
+    let word = tokio::time::timeout(PATIENCE, messages.next()).await;
+    if !matches!(word, Ok(Ok(Some((Word::Append, _))))) {
+        return Err("the list was given up at its end".into());
+    }
+    let outcomes = match broker.topic_by_id(listed.id) {
+        Some(topic) => broker.append_parts(&topic, held.parts, held.ending).await,
+        None => {
+            let gone = held.parts.into_iter().map(|(partition, _)| {
+                let unknown = UnknownPartition {
+                    topic: listed.name.clone(),
+                    partition,
+                    partitions: 0,
+                };
+                (partition, Err(RouteError::from(unknown).into()))
+            });
+            gone.collect()
+        }
+    };
+    say(Answer::Appended(outcomes)).await
+}
+
+/// All that a node has of a list that has ended.
+struct Held {
+    parts: Vec<(Partition, BatchBuilder)>,
+    ending: Ending,
+    _room: Vec<OwnedSemaphorePermit>,
+}
+
+/// None if there is no room for it.
 async fn gather(
     broker: &Broker,
-    listed: &Listed,
     messages: &mut Messages<Incoming>,
-) -> Result<Answer, String> {
+) -> Result<Option<Held>, String> {
     let room = &broker.inner.passed_on;
     let (mut parts, mut shares) = (BTreeMap::<Partition, BatchBuilder>::new(), Vec::new());
     let (mut held, mut held_before, mut look) = (0, 0, Instant::now() + REST);
@@ -94,6 +160,7 @@ async fn gather(
         let (lengths, bytes) = match word.ok_or("the list was given up")? {
             (Word::Records(lengths), bytes) => (lengths, bytes),
             (Word::End(ending, outlines), _) => break (ending, outlines),
+            (Word::Append, _) => return Err("the list has not ended".into()),
         };
         let fits = SPARED + bytes.len() <= room.available_permits();
         let share = fits.then(|| room.clone().try_acquire_many_owned(bytes.len() as u32));
@@ -114,19 +181,11 @@ async fn gather(
         let builder = parts.remove(&partition).ok_or("a part has no records")?;
         Ok((partition, builder.completed(outline, ending.extension)))
     });
-    let parts = parts.collect::<Result<Vec<_>, String>>()?;
-    let Some(topic) = broker.topic_by_id(listed.id) else {
-        let gone = parts.into_iter().map(|(partition, _)| {
-            let unknown = UnknownPartition {
-                topic: listed.name.clone(),
-                partition,
-                partitions: 0,
-            };
-            (partition, Err(RouteError::from(unknown).into()))
-        });
-        return Ok(Some(gone.collect()));
-    };
-    Ok(Some(broker.append_parts(&topic, parts, ending).await))
+    Ok(Some(Held {
+        parts: parts.collect::<Result<_, String>>()?,
+        ending,
+        _room: shares,
+    }))
 }
 
 /// Bytes of a part up to which its batch is made on the spot.

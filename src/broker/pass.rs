@@ -22,7 +22,7 @@ use super::peer::frames::{Messages, behind, frame};
 use super::route::Site;
 use super::topics::Topic;
 use super::{Broker, ProduceError, RouteError};
-use crate::cluster::{Body, Lane, body_of, decode};
+use crate::cluster::{Body, Lane, Peer, body_of, decode};
 use crate::metadata::NodeStatus;
 use crate::record::partition_for_key;
 use crate::types::{NodeId, Partition, TopicName, TopicPartition};
@@ -190,30 +190,42 @@ impl Broker {
         request: PassedRequest,
         body: Body,
     ) -> Result<(PassedAnswer, Bytes), ProduceError> {
-        let asked = self.flow_to(there.node, PATH, request, body).await;
+        let asked = async {
+            let (peer, body) = self.introduced(there.node, request, body)?;
+            let answer = peer.call(Lane::Bulk, PATH, body, PATIENCE).await?;
+            decode(answer).map_err(|error| AskError::Lost(error.to_string()))
+        };
+        let asked = self.while_counted_on(there.node, asked).await;
         let unanswered = |error| self.unanswered(there.partition, there.node, error);
         Ok(asked.map_err(unanswered)?)
     }
 
-    /// Sends a request whose body flows, for the node to [`hear_out`], and gives its answer.
-    pub(super) async fn flow_to<A: DeserializeOwned>(
+    /// The way to a node, and a body that flows behind its request, for the node to [`hear_out`].
+    pub(super) fn introduced(
         &self,
         node: NodeId,
-        path: &str,
         request: impl Serialize,
         body: Body,
-    ) -> Result<(A, Bytes), AskError> {
+    ) -> Result<(Peer, Body), AskError> {
         let unknown = || AskError::NotSent("its address is not known".into());
         let peer = self.inner.peering.peer(node).ok_or_else(unknown)?;
         let applied = self.inner.peering.view.borrow().applied;
         let head = frame(&Sent { applied, request }, &[]);
         let head = head.map_err(|error| AskError::NotSent(error.to_string()))?;
-        let answer = tokio::select! {
+        Ok((peer, behind(head, body)))
+    }
+
+    /// What is asked of a node, unless that is given up first.
+    pub(super) async fn while_counted_on<T>(
+        &self,
+        node: NodeId,
+        asked: impl Future<Output = Result<T, AskError>>,
+    ) -> Result<T, AskError> {
+        tokio::select! {
             biased;
-            answer = peer.call(Lane::Bulk, path, behind(head, body), PATIENCE) => answer?,
-            () = self.given_up(node) => return Err(AskError::Lost("it was taken for dead".into())),
-        };
-        decode(answer).map_err(|error| AskError::Lost(error.to_string()))
+            asked = asked => asked,
+            () = self.given_up(node) => Err(AskError::Lost("it was taken for dead".into())),
+        }
     }
 
     /// What it means for a partition that its leader's node has not answered.

@@ -183,7 +183,7 @@ fn distribute(
 pub(super) struct Sticky(AtomicU64);
 
 /// Bytes after which keyless records move on to the next partition.
-const STICKY_BYTES: u64 = 64 * 1024;
+pub(super) const STICKY_BYTES: u64 = 64 * 1024;
 
 impl Sticky {
     pub(super) fn choose(&self, bytes: usize, partitions: u32) -> u32 {

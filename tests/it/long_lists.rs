@@ -92,7 +92,7 @@ async fn a_long_list_is_appended_once_and_where_it_is_said_to_be_or_not_at_all()
         (json!({ "value": 1, "partition": 6 }), "partition_not_found"),
         (
             json!({ "value": 1, "key": "k".repeat(100_000) }),
-            "too_large",
+            "invalid_record",
         ),
     ] {
         let (_, answer) = post(asked, JSON, &list(&[&sent[..], &[last]].concat())).await;
@@ -181,7 +181,11 @@ async fn a_long_list_one_of_whose_leaders_dies_can_be_repeated() {
     let begun = Begun::of(asked, TARGET, &once, &whole).await;
     dying.kill();
     let (status, answer) = begun.end().await;
-    assert!(status == 200 || answer["retryable"] == true, "{answer}");
+    // Or nothing had been passed on yet, and the next leaders have it.
+    if status != 200 {
+        let told = json!([answer["outcome"], answer["retryable"]]);
+        assert_eq!(told, json!(["refused", true]), "{answer}");
+    }
     let places = wait_for("other leaders to take it", || async {
         let (status, mut answer) = post(asked, &once, &whole).await;
         (status == 200).then(|| answer["records"].take())

@@ -70,7 +70,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         return pass::take(broker, incoming).await;
     }
     if path == parts::PATH {
-        return parts::hold(broker, incoming).await;
+        return Ok(Response::new(parts::serve(broker, incoming)));
     }
     let appends = path == Append::PATH || path == Appends::PATH;
     let room = appends.then(|| room_for(&broker.inner.passed_on, &incoming));
