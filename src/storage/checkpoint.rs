@@ -14,9 +14,11 @@ use super::segment::{array, u32_at, u64_at};
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// The first four bytes of a slot: `PLC` and the format version.
-const MAGIC: [u8; 4] = *b"PLC\x02";
+const MAGIC: [u8; 4] = *b"PLC\x03";
 /// Bytes of a slot.
-const SLOT_LEN: usize = 104;
+const SLOT_LEN: usize = 112;
+/// The same of the version before, which ends in front of `replica_start`.
+const BEFORE: ([u8; 4], usize) = (*b"PLC\x02", 104);
 /// Distance between the slots: a sector each.
 const SLOT_STEP: usize = 512;
 const CLEAN: u32 = 1;
@@ -58,6 +60,8 @@ pub(super) struct Checkpoint {
     pub(super) max_timestamp: Timestamp,
     /// The last stable offset, but never beyond `durable_end`.
     pub(super) high_watermark: Offset,
+    /// Base offset of the segment in which `log_start` lies.
+    pub(super) replica_start: Offset,
 }
 
 impl Checkpoint {
@@ -87,15 +91,18 @@ impl Checkpoint {
         b[80..88].copy_from_slice(&self.append_time.0.to_le_bytes());
         b[88..96].copy_from_slice(&self.max_timestamp.0.to_le_bytes());
         b[96..104].copy_from_slice(&self.high_watermark.0.to_le_bytes());
+        b[104..112].copy_from_slice(&self.replica_start.0.to_le_bytes());
         let crc = crc32c::crc32c(&b[8..]);
         b[4..8].copy_from_slice(&crc.to_le_bytes());
         b
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
-        let b = bytes.first_chunk::<SLOT_LEN>()?;
+        let mut versions = [(MAGIC, SLOT_LEN), BEFORE].into_iter();
+        let (_, len) = versions.find(|(magic, _)| bytes.starts_with(magic))?;
+        let b = bytes.get(..len)?;
         let flags = u32_at(b, 28);
-        if b[..4] != MAGIC || u32_at(b, 4) != crc32c::crc32c(&b[8..]) || flags & !KNOWN_FLAGS != 0 {
+        if u32_at(b, 4) != crc32c::crc32c(&b[8..]) || flags & !KNOWN_FLAGS != 0 {
             return None;
         }
         Some(Self {
@@ -114,6 +121,7 @@ impl Checkpoint {
             append_time: Timestamp(u64_at(b, 80) as i64),
             max_timestamp: Timestamp(u64_at(b, 88) as i64),
             high_watermark: Offset(u64_at(b, 96)),
+            replica_start: Offset(u64_at(b, if len == SLOT_LEN { 104 } else { 40 })),
         })
     }
 }

@@ -332,6 +332,10 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         let place = &self.shared.place;
         self.generation += 1;
+        let log_start = log_start.unwrap_or_else(|| self.shared.log_start());
+        let segments = self.shared.segments.load();
+        let bases = segments.iter().map(|segment| segment.base);
+        let first = bases.take_while(|base| *base <= log_start).last();
         let checkpoint = Checkpoint {
             topic_id: place.topic_id,
             partition: place.partition,
@@ -339,7 +343,8 @@ impl PartitionLog {
             emptied: standing == Standing::Emptied,
             marked: self.marks.any,
             generation: self.generation,
-            log_start: log_start.unwrap_or_else(|| self.shared.log_start()),
+            log_start,
+            replica_start: first.unwrap_or(log_start),
             durable_end: self.durable.tail.offset,
             segment: self.durable.segment,
             position: self.durable.position,

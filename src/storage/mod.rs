@@ -16,6 +16,7 @@ mod files;
 mod index;
 pub mod inspect;
 mod keys;
+mod listing;
 mod log;
 mod loss;
 mod parts;

@@ -5,27 +5,24 @@
 //! is kept, reported and stepped over. The evidence that tells them apart is in
 //! `docs/log_format.md`, "Recovery".
 
-use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::checkpoint::{self, Checkpoint};
-use super::disk::{DiskFile, OpenMode, read_full, read_readable};
-use super::error::{Attempt, OpenError, StorageError};
+use super::disk::OpenMode;
+use super::error::{Attempt, OpenError};
 use super::index::{self, Entry};
+use super::listing::{list_segments, open_sealed, read_header, stand_in};
 use super::log::{Active, Durable, LogOptions, PartitionLog};
 use super::loss;
 use super::producers::Marks;
 use super::quarantine;
 use super::reader::Shared;
-use super::segment::{
-    FIRST, PRODUCERS, Place, Points4k, SEGMENT_HEADER_LEN, Segment, SegmentHeader, base_of,
-    parse_file_name,
-};
+use super::segment::{FIRST, Place, Points4k, SEGMENT_HEADER_LEN, Segment, SegmentHeader};
 use super::truncate::remove_segments;
 use super::walk::{Expect, SECTOR, Walk};
-use crate::types::Offset;
+use crate::types::{Offset, Timestamp};
 
 /// What opening a log found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,7 +48,7 @@ struct Damage {
     position: u64,
     expect: Expect,
     points: usize,
-    max_timestamp: crate::types::Timestamp,
+    max_timestamp: Timestamp,
     /// Offset of the next intact batch.
     resumes: Offset,
     /// There is a sector that was never written.
@@ -121,11 +118,16 @@ pub(super) fn open(
         .map_or(Offset::ZERO, |c| c.log_start)
         .min(log_end);
     let first = segments.first().map_or(log_end, |segment| segment.base);
-    if told < first && checkpoint.is_some() {
+    if let Some(checkpoint) = checkpoint.as_ref().filter(|_| told < first) {
         recovery.corrupt.insert(0, told..first);
+        // A log that began later would tell its followers so, and they would delete what it lacks.
+        if options.replicated && !segments.is_empty() {
+            let base = checkpoint.replica_start.min(told);
+            segments.insert(0, Arc::new(stand_in(&place, base)?));
+        }
     }
     // Damage in what has been deleted is no damage.
-    let log_start = told.max(first);
+    let log_start = told.max(segments.first().map_or(log_end, |segment| segment.base));
     recovery.corrupt.retain(|range| told < range.end);
     for range in &recovery.corrupt {
         tracing::error!(dir = %place.dir.display(), ?range, "records are damaged or missing");
@@ -188,89 +190,6 @@ pub(super) fn open(
         log.checkpoint();
     }
     Ok((log, recovery))
-}
-
-/// The base offsets of the log's segments, in order. Removes what earlier runs left behind:
-/// unfinished rewrites, and segments that had been deleted by name but not yet on disk.
-fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offset>, StorageError> {
-    let names = match place.disk.list(&place.dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        names => names.attempt("list", &place.dir)?,
-    };
-    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
-        place.remove_quietly(&place.dir.join(name));
-    }
-    let mut bases: Vec<Offset> = names
-        .iter()
-        .filter_map(|name| parse_file_name(name))
-        .collect();
-    bases.sort_unstable();
-    for name in &names {
-        if base_of(name, PRODUCERS).is_some_and(|base| bases.binary_search(&base).is_err()) {
-            place.remove_quietly(&place.dir.join(name));
-        }
-    }
-    let below = bases
-        .windows(2)
-        .take_while(|pair| pair[1] <= log_start)
-        .count();
-    for base in bases.drain(..below) {
-        let path = place.segment_path(base);
-        place.remove_quietly(&path);
-        place.remove_quietly(&path.with_extension("index"));
-        place.remove_producers(base);
-    }
-    Ok(bases)
-}
-
-fn read_header(
-    place: &Place,
-    file: &dyn DiskFile,
-    base: Offset,
-) -> Result<Option<SegmentHeader>, OpenError> {
-    let mut bytes = [0; SEGMENT_HEADER_LEN];
-    read_full(file, &mut bytes, 0).attempt("read", &place.segment_path(base))?;
-    parse_header(place, &bytes, base)
-}
-
-fn parse_header(
-    place: &Place,
-    bytes: &[u8; SEGMENT_HEADER_LEN],
-    base: Offset,
-) -> Result<Option<SegmentHeader>, OpenError> {
-    let header = SegmentHeader::parse(bytes);
-    if let Some(header) = &header
-        && (header.topic_id, header.partition, header.base_offset)
-            != (place.topic_id, place.partition, base)
-    {
-        let path = place.segment_path(base);
-        return Err(OpenError::Foreign { path });
-    }
-    Ok(header)
-}
-
-fn open_sealed(place: &Place, base: Offset) -> Result<Segment, OpenError> {
-    let path = place.segment_path(base);
-    let file = place
-        .disk
-        .open(&path, OpenMode::Read)
-        .attempt("open", &path)?;
-    let len = file.len().attempt("measure", &path)?;
-    // What cannot be read is damaged, and made good later: the other records are there.
-    let mut bytes = [0; SEGMENT_HEADER_LEN];
-    read_readable(file.as_ref(), &mut bytes, 0);
-    let header = parse_header(place, &bytes, base)?;
-    if header.is_none() {
-        tracing::error!(path = %path.display(), "the segment's header is damaged");
-    }
-    Ok(Segment::sealed(
-        place.files.next_id(),
-        path,
-        base,
-        header,
-        len,
-        None,
-    ))
 }
 
 /// Where a log without segments goes on.

@@ -23,6 +23,7 @@ mod idempotence;
 mod local_cluster;
 mod long_bodies;
 mod long_lists;
+mod lost_files;
 mod moves;
 mod nodes;
 mod operations;

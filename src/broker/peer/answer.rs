@@ -307,8 +307,16 @@ async fn lacking(broker: &Broker, ask: Lacking) -> (bool, Bytes) {
     let Some(handle) = broker.hosted(ask.key) else {
         return bare(false);
     };
-    let (reader, from) = (handle.reader().clone(), ask.offsets.start);
-    let read = tokio::task::spawn_blocking(move || reader.read_intact(ask.offsets, FETCH_BYTES));
+    let reader = handle.reader().clone();
+    // That it has deleted the first of them does not mean that it lacks the others.
+    let (from, to) = (
+        ask.offsets.start.max(reader.replica_start()),
+        ask.offsets.end,
+    );
+    if to <= from {
+        return bare(true);
+    }
+    let read = tokio::task::spawn_blocking(move || reader.read_intact(from..to, FETCH_BYTES));
     match read.await {
         Ok(Ok(batches)) => {
             let first = Header::parse(&batches).map(|first| first.base_offset);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::sim::SimDisk;
 use super::*;
-use crate::storage::{inspect, segment::SegmentHeader};
+use crate::storage::{checkpoint, inspect, segment::SegmentHeader};
 
 fn hex(bytes: &[u8]) -> String {
     let lines = bytes.chunks(32).map(|line| {
@@ -46,8 +46,23 @@ fn an_index_file_has_these_bytes() {
 fn a_checkpoint_has_these_bytes() {
     let bytes = sample().bytes(Path::new("/log/checkpoint"));
     assert_eq!(hex(&bytes[512..]), FIRST_SLOT.trim());
-    assert_eq!(hex(&bytes[..104]), SECOND_SLOT.trim());
-    assert!(bytes[104..512].iter().all(|byte| *byte == 0));
+    assert_eq!(hex(&bytes[..112]), SECOND_SLOT.trim());
+    assert!(bytes[112..512].iter().all(|byte| *byte == 0));
+}
+
+#[test]
+fn a_checkpoint_of_the_version_before_says_the_same() {
+    let (disk, dir) = (sample(), Path::new("/log"));
+    let load = || {
+        checkpoint::load(&disk, dir, TOPIC, PARTITION)
+            .unwrap()
+            .unwrap()
+    };
+    let (now, digits) = (load(), SLOT_OF_VERSION_2.replace('\n', ""));
+    let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+    let before = (0..digits.len()).step_by(2).map(byte).collect();
+    disk.replace_bytes(&dir.join("checkpoint"), before);
+    assert_eq!(load(), now);
 }
 
 #[test]
@@ -107,11 +122,16 @@ const INDEX: &str = "
 504c4901e4cd48bdd560b12d0000000000000000000000000000000000000000
 7ea5bae700000000000000000000000040000000000000000000000000000080";
 const FIRST_SLOT: &str = "
-504c4302c4aecda30123456789abcdef0123456789abcdef0300000000000000
+504c430359f93c620123456789abcdef0123456789abcdef0300000000000000
 0100000000000000000000000000000002000000000000000000000000000000
 d800000000000000247cb79e070000007b68e5cf8b0100000068e5cf8b010000
-0000000000000000";
+00000000000000000000000000000000";
 const SECOND_SLOT: &str = "
+504c43032e9030660123456789abcdef0123456789abcdef0300000001000000
+0200000000000000000000000000000002000000000000000000000000000000
+d800000000000000247cb79e070000007b68e5cf8b0100000068e5cf8b010000
+00000000000000000000000000000000";
+const SLOT_OF_VERSION_2: &str = "
 504c4302464731840123456789abcdef0123456789abcdef0300000001000000
 0200000000000000000000000000000002000000000000000000000000000000
 d800000000000000247cb79e070000007b68e5cf8b0100000068e5cf8b010000
