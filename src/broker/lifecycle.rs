@@ -27,6 +27,7 @@ use super::replicate::{Following, Live};
 use super::scrub::{self, Scrub};
 use super::status::Space;
 use super::topics::Topic;
+use super::witness::Witness;
 use super::{
     Broker, Fatal, OpenError, confirm, controller, groups, positions, reach, replicate, whereabouts,
 };
@@ -414,8 +415,10 @@ impl Broker {
             membership::enter(store, &peering.peers, peering, options, newcomer).await?;
         }
         // What was found on disk is open before the cluster hears of this process.
+        let witness = Witness::open(&inner.options.storage, inner.node, &inner.tasks);
+        let store = inner.store.clone();
         let mut reconciler =
-            Reconciler::new(host.clone(), inner.store.clone(), inner.node, hello, shows);
+            Reconciler::new(host.clone(), store, inner.node, hello, shows, witness);
         let view = inner.store.view().borrow().clone();
         reconciler.reconcile(&view).await;
         let lossy = std::mem::take(&mut reconciler.lossy);

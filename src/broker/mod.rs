@@ -41,6 +41,7 @@ mod status;
 mod tests;
 mod topics;
 mod whereabouts;
+mod witness;
 
 pub use crate::tasks::Verdict;
 pub use crate::types::Acks;

@@ -59,12 +59,7 @@ impl Past {
     }
 
     fn write(&self, storage: &Path) -> std::io::Result<()> {
-        let new = storage.join(format!("{PAST}.new"));
-        let mut file = std::fs::File::create(&new)?;
-        serde_json::to_writer(&mut file, self)?;
-        file.sync_all()?;
-        std::fs::rename(new, storage.join(PAST))?;
-        std::fs::File::open(storage)?.sync_all()
+        replace_file(storage, PAST, &serde_json::to_vec(self)?)
     }
 
     /// Notes that this cluster has shown it to be an older copy.
@@ -142,11 +137,16 @@ fn boot() -> String {
 }
 
 fn note(storage: &Path, what: &str) -> std::io::Result<()> {
-    let new = storage.join(format!("{NOTE}.new"));
+    replace_file(storage, NOTE, what.as_bytes())
+}
+
+/// Puts a file in the place of another, durably and as a whole.
+pub(super) fn replace_file(storage: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+    let new = storage.join(format!("{name}.new"));
     let mut file = std::fs::File::create(&new)?;
-    file.write_all(what.as_bytes())?;
+    file.write_all(bytes)?;
     file.sync_all()?;
-    std::fs::rename(new, storage.join(NOTE))?;
+    std::fs::rename(new, storage.join(name))?;
     std::fs::File::open(storage)?.sync_all()
 }
 

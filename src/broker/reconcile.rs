@@ -16,6 +16,7 @@ use super::lifecycle::TopicMap;
 use super::peer::wire::PartitionKey;
 use super::replicate::Following;
 use super::topics::{Place, Topic};
+use super::witness::{self, Witness};
 use crate::cluster::Hello;
 use crate::metadata::{
     ApplyError, Command, NodeEntry, NodeStatus, Rejected, Store, TopicEntry, View,
@@ -23,7 +24,7 @@ use crate::metadata::{
 use crate::partition::{self, Assignment, PartitionHandle};
 use crate::replication::{PartitionView, Standing};
 use crate::storage::{PartitionLog, Recovery};
-use crate::types::{Incarnation, NodeId, Partition, PartitionRecord, TopicId, TopicName};
+use crate::types::{Incarnation, NodeId, Offset, Partition, PartitionRecord, TopicId, TopicName};
 
 /// Logs opened at once.
 const OPENERS: usize = 4;
@@ -47,6 +48,7 @@ pub(super) struct Reconciler {
     topics: Arc<ArcSwap<TopicMap>>,
     settled: watch::Sender<Arc<View>>,
     following: watch::Sender<Following>,
+    witness: Witness,
     told: BTreeMap<PartitionKey, Told>,
     deleting: BTreeSet<TopicId>,
     /// Logs that could not be opened, and when they are tried again.
@@ -79,6 +81,7 @@ impl Reconciler {
         node: NodeId,
         own: watch::Receiver<Hello>,
         shows: Shows,
+        witness: Witness,
     ) -> Self {
         Self {
             host,
@@ -88,6 +91,7 @@ impl Reconciler {
             topics: shows.topics,
             settled: shows.settled,
             following: shows.following,
+            witness,
             told: BTreeMap::new(),
             deleting: BTreeSet::new(),
             failed: BTreeMap::new(),
@@ -109,18 +113,28 @@ impl Reconciler {
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut views = self.store.view();
-        loop {
+        let mut looks = tokio::time::interval(witness::LOOK);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        'run: loop {
             let view = views.borrow_and_update().clone();
             self.reconcile(&view).await;
             let again = self.failed.values().min().copied();
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = views.changed() => if changed.is_err() { return },
-                changed = self.own.changed() => if changed.is_err() { return },
-                Some(key) = self.gone.1.recv() => { self.leaving.remove(&key); }
-                () = tokio::time::sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
+            loop {
+                tokio::select! {
+                    () = stop.cancelled() => break 'run,
+                    changed = views.changed() => if changed.is_err() { break 'run },
+                    changed = self.own.changed() => if changed.is_err() { break 'run },
+                    Some(key) = self.gone.1.recv() => { self.leaving.remove(&key); }
+                    () = tokio::time::sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
+                    _ = looks.tick() => {
+                        self.witness.look(&self.topics.load(), false);
+                        continue;
+                    }
+                }
+                break;
             }
         }
+        self.witness.look(&self.topics.load(), true);
     }
 
     /// Brings everything to what `view` says, or begins to: what takes long (opening logs, removing
@@ -173,7 +187,7 @@ impl Reconciler {
                 continue;
             };
             let mut partitions = topic.partitions.clone();
-            for (partition, log) in logs {
+            for (partition, mut log) in logs {
                 let Some(place) = partitions.get_mut(partition.0 as usize) else {
                     continue;
                 };
@@ -181,6 +195,13 @@ impl Reconciler {
                     topic: topic.entry.id,
                     partition,
                 };
+                if let Ok((_, recovery)) = &mut log
+                    && recovery.log_end == Offset::ZERO
+                    && self.witness.has_seen(key.topic, partition, &place.record)
+                {
+                    tracing::error!(topic = %name, %partition, "the files of a copy that had records are gone");
+                    recovery.lossy = true;
+                }
                 let may_lead =
                     place.record.isr.contains(&self.node) || place.record.elr.contains(&self.node);
                 match log {

@@ -34,5 +34,9 @@ pub(super) fn is_noted(place: &Place) -> Result<bool, StorageError> {
 /// When that cannot be noted: the copy counts as [lossy](super::Recovery::lossy) again when it is opened next.
 pub fn loss_is_known(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     remove_if_there(disk, &dir.join(FILE))?;
-    disk.sync_dir(dir).attempt("fsync", dir)
+    match disk.sync_dir(dir) {
+        // All of it was lost.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        synced => synced.attempt("fsync", dir),
+    }
 }

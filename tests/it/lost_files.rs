@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
-use pilgrimage::types::{Code, TopicName};
+use pilgrimage::types::{Code, TopicName, TopicPatch};
 
 use crate::console_cluster::Nodes;
 use crate::support::{Node, wait_until};
@@ -62,4 +62,61 @@ async fn d5_a_copy_that_has_lost_its_oldest_segment_gets_it_back_and_has_nobody_
         cluster.told(&["cluster", "lead", "orders", "0", leader]);
         assert_eq!(offsets(&client).await, Ok((1..10).collect()), "{leader}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_an_only_copy_whose_directory_is_missing_is_lost_and_whole_again_when_that_is_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, aside) = (dir.path().join("node"), dir.path().join("aside"));
+    let mut node = Node::start_in(&storage, &[]).await;
+    let one = TopicPatch {
+        partitions: Some(1),
+        ..TopicPatch::default()
+    };
+    node.client().create_topic(&orders(), &one).await.unwrap();
+    publish(&node.client(), 3, 1).await;
+    assert!(node.terminate().success());
+    std::fs::rename(storage.join("topics"), &aside).unwrap();
+
+    let mut node = Node::start_in(&storage, &[]).await;
+    assert_eq!(offsets(&node.client()).await, Err(Some(Code::DataLost)));
+    assert!(node.terminate().success());
+    // The node may have made an empty one.
+    let _ = std::fs::remove_dir(storage.join("topics"));
+    std::fs::rename(&aside, storage.join("topics")).unwrap();
+
+    let node = Node::start_in(&storage, &[]).await;
+    let recovered = node.client().recover_topic(&orders()).await.unwrap();
+    assert_eq!(recovered.partitions[0].log_end, 3);
+    assert_eq!(offsets(&node.client()).await, Ok(vec![0, 1, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn n3_a_copy_whose_directory_is_missing_does_not_lead_though_it_was_the_last_in_sync() {
+    let mut cluster = Nodes::start().await;
+    let two = TopicPatch {
+        partitions: Some(1),
+        replication_factor: Some(2),
+        min_insync_replicas: Some(2),
+        ..TopicPatch::default()
+    };
+    let client = cluster.nodes[0].client();
+    client.create_topic(&orders(), &two).await.unwrap();
+    cluster.told(&[
+        "cluster", "reassign", "orders", "0", "three", "two", "--wait",
+    ]);
+    cluster.told(&["cluster", "lead", "orders", "0", "three"]);
+    publish(&client, 3, 1).await;
+    let copy = copy_of(&cluster.nodes[2]).await;
+    for mut node in cluster.nodes.split_off(1) {
+        assert!(node.terminate().success());
+    }
+    std::fs::remove_dir_all(copy).unwrap();
+
+    cluster.add("three", "three").await;
+    let found = cluster.nodes[1].client().partitions(&orders()).await;
+    assert_eq!(found.unwrap().partitions[0].leader, None);
+    cluster.add("two", "two").await;
+    cluster.in_sync("orders", 2).await;
+    assert_eq!(offsets(&client).await, Ok(vec![0, 1, 2]));
 }
