@@ -330,6 +330,8 @@ fn recover_last(
         let damage = damages.swap_remove(torn);
         damages.truncate(torn);
         cut = Some(damage.position);
+        // S2: nor does anything say that it had not. Copies that are in no doubt lead first.
+        recovery.lossy = replicated;
         points.entries.truncate(damage.points);
         points.max_timestamp = damage.max_timestamp;
         points.last_position = points.entries.last().map(|entry| entry.position);

@@ -542,3 +542,25 @@ fn a_copy_that_went_on_behind_a_gap_lacks_that_alone_and_can_be_mended() {
         assert_eq!(read_all(&log.reader()), read_all(&leader.reader()));
     }
 }
+
+#[test]
+fn s2_a_copy_with_an_empty_sector_in_front_of_sound_batches_may_have_lost_records() {
+    let disk = SimDisk::default();
+    let (mut log, _) = open(&disk, replicated(1 << 20));
+    for _ in 0..8 {
+        // All at one time: no checkpoint tells of any but the first.
+        log.append(
+            vec![batch_at(&[[7; 1_000]], 0)],
+            LeaderEpoch(1),
+            Timestamp(0),
+        )
+        .unwrap();
+        log.sync().unwrap();
+    }
+    let disk = disk.crash(Crash::KeepAll);
+    let (path, mut bytes) = files(&disk).pop_last().unwrap();
+    bytes[4_096..4_608].fill(0);
+    disk.replace_bytes(&path, bytes);
+    let (_, recovery) = open(&disk, replicated(1 << 20));
+    assert_eq!((recovery.log_end, recovery.lossy), (Offset(3), true));
+}

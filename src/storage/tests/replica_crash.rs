@@ -182,8 +182,19 @@ fn check(disk: &SimDisk, leaders: &mut [PartitionLog; 2], expected: &Expected, c
     check_indexes(disk, context);
     let (mut log, recovery) = open(disk).unwrap();
     assert_eq!(recovery.corrupt, [], "{context}: {recovery:?}");
-    // Whoever may have lost something that was acknowledged could not lead.
-    assert!(!recovery.lossy, "{context}");
+    // Whoever may have lost something that was acknowledged cannot lead: a torn write alone is no reason.
+    let cut_off = recovery
+        .quarantined
+        .iter()
+        .map(|path| Bytes::from(disk.bytes(path)));
+    let has_sound_batch = |bytes: Bytes| {
+        (0..bytes.len())
+            .any(|at| Batch::take(&mut bytes.slice(at..)).is_ok_and(|batch| batch.verify().is_ok()))
+    };
+    assert!(
+        !recovery.lossy || cut_off.into_iter().any(has_sound_batch),
+        "{context}"
+    );
     let found = stored(&log);
     let emptied = found.is_empty()
         && expected
