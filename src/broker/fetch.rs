@@ -402,6 +402,21 @@ impl Broker {
         Ok((start, end))
     }
 
+    /// As [`bounds`](Self::bounds), for who acts on the end: it covers all that was acknowledged before the call,
+    /// whoever has led since (PROTOCOL H4, R2).
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn confirmed_bounds(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Result<(Offset, Offset), FetchError> {
+        let confirmed = self.resolve(topic, partition, From::Latest).await?;
+        let (start, end) = self.bounds(topic, partition).await?;
+        Ok((start, end.max(confirmed)))
+    }
+
     /// As [`bounds`](Self::bounds); and when the record at `next`, or the first behind it, was
     /// appended, if there is one.
     pub(super) async fn bounds_and_age(

@@ -71,8 +71,10 @@ pub(super) async fn get_record(
             format!("{topic}/{partition} has no record at offset {offset}"),
         )
     };
-    let (start, end) = app.broker.bounds(&topic, partition).await?;
-    if end <= offset && start <= offset {
+    let is_beyond = |(_, end): (Offset, Offset)| end <= offset;
+    if is_beyond(app.broker.bounds(&topic, partition).await?)
+        && is_beyond(app.broker.confirmed_bounds(&topic, partition).await?)
+    {
         return Err(not_found());
     }
     let start = Start {

@@ -185,3 +185,19 @@ async fn r5_with_min_offset_no_node_shows_less_than_another_has_shown() {
     let printed = cluster.told(&["consume", "--topic", "orders", "--replica", "local"]);
     assert_eq!(printed.lines().count(), all.len());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r2_a_leader_that_nobody_confirms_does_not_say_that_a_record_is_not_there() {
+    let cluster = in_order().await;
+    let url = format!(
+        "{}/v1/topics/orders/partitions/0/records/0",
+        cluster.nodes[0].url()
+    );
+    assert!(curl(&[&url]).contains("\"record_not_found\""));
+    // For all it knows they have gone on without it.
+    cluster.nodes[1..]
+        .iter()
+        .for_each(|node| node.signal(Signal::STOP));
+    let answer = curl(&[&url]);
+    assert!(answer.contains("\"no_leader\""), "{answer}");
+}

@@ -162,7 +162,7 @@ impl Broker {
         let mut resets = Vec::with_capacity(known.len());
         for ((topic, partition), before) in known {
             let from = reset.to.or(before.map(From::Offset));
-            let (start, end) = self.bounds(&topic, partition).await?;
+            let (start, end) = self.confirmed_bounds(&topic, partition).await?;
             let at = match from.unwrap_or(From::Earliest) {
                 From::Offset(offset) => offset,
                 from => self.resolve(&topic, partition, from).await?,
