@@ -28,6 +28,8 @@ pub struct Stats {
     pub recovery_truncated_bytes: AtomicU64,
     /// Reads refused because bytes did not match their checksum.
     pub corrupt_reads: AtomicU64,
+    /// Times that a leader could not read, and its own disk kept it from mending that.
+    pub unmended_reads: AtomicU64,
     /// Bytes that compression saves in the segments that were recompressed.
     pub compression_saved_bytes: AtomicU64,
     /// Bytes deleted by retention.

@@ -125,6 +125,12 @@ pub(super) fn note_boot(storage: &Path) -> std::io::Result<()> {
     note(storage, &boot())
 }
 
+/// Notes that the page cache may have lost what the disk lacks, though the machine runs on: a flush has failed (D1).
+pub(super) async fn note_break(storage: PathBuf) {
+    // The disk may take nothing any more; the cluster is told as well.
+    let _ = tokio::task::spawn_blocking(move || note(&storage, "broken")).await;
+}
+
 /// Notes that everything is on the disk. Nothing may be written afterwards.
 pub(super) async fn note_end(storage: PathBuf) {
     // Without the note the next start counts as one after a break, which is safe.

@@ -96,6 +96,7 @@ pub(super) struct Pace {
     begun: u64,
     ended: u64,
     late: u64,
+    unmended: u64,
     bad: u32,
     good: u32,
     slow: bool,
@@ -106,6 +107,11 @@ impl Pace {
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         // In this order, so that a sync that begins meanwhile is not taken for one that hangs.
         let (late, ended) = (read(&stats.late_fsyncs), read(&stats.fsyncs));
+        let unmended = read(&stats.unmended_reads);
+        if std::mem::replace(&mut self.unmended, unmended) != unmended {
+            // That does not pass by itself.
+            (self.slow, self.good) = (true, 0);
+        }
         self.window(read(&stats.fsyncs_begun), ended, late)
     }
 

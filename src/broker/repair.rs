@@ -224,6 +224,8 @@ struct Ledger {
     /// When what is open is tried again.
     again: Instant,
     pause: Duration,
+    /// Partitions that this node's own disk keeps from being mended.
+    stuck: BTreeSet<TopicPartition>,
 }
 
 /// What became of one segment.
@@ -238,6 +240,8 @@ struct Seen {
     unheard: BTreeSet<NodeId>,
     /// More is to be had at once.
     more: bool,
+    /// What others have of it cannot be written here.
+    unwritten: bool,
 }
 
 impl Ledger {
@@ -257,6 +261,7 @@ impl Ledger {
             proposals,
             again: Instant::now(),
             pause: RETRY,
+            stuck: BTreeSet::new(),
         }
     }
 
@@ -307,6 +312,8 @@ impl Ledger {
                 if known.is_none() {
                     (self.again, self.pause) = (Instant::now() + RETRY, RETRY);
                     self.mend(broker, &partition, at).await;
+                } else if self.stuck.contains(partition.name()) {
+                    give_way(broker, &partition);
                 }
                 let shown = self.shown.borrow().clone();
                 if open_range(&shown, partition.name(), at).is_some_and(|of| !of.unheard.is_empty())
@@ -361,7 +368,8 @@ impl Ledger {
                 Ok(None) => return,
                 Err(reason) => {
                     tracing::error!(partition = %name, reason, "damaged records are not looked at");
-                    return;
+                    self.stuck.insert(name.clone());
+                    return give_way(broker, partition);
                 }
             };
             self.note(broker, name, &seen);
@@ -369,8 +377,13 @@ impl Ledger {
             let uncommitted = |left: &Damage| committed < left.offsets().end;
             if partition.role().leads && seen.left.iter().any(uncommitted) {
                 // What nobody else has was never acknowledged: others go on without it.
-                let from = partition.clone();
-                let _ = self.proposals.try_send(Proposal::Resign { from });
+                let (from, poisoned) = (partition.clone(), false);
+                let _ = self.proposals.try_send(Proposal::Resign { from, poisoned });
+            }
+            self.stuck.remove(name);
+            if seen.unwritten {
+                self.stuck.insert(name.clone());
+                give_way(broker, partition);
             }
             if !seen.more {
                 return;
@@ -445,6 +458,16 @@ impl Ledger {
     }
 }
 
+/// E6, D5: a leader that cannot make its copy whole has the controller told that its disk fails it.
+fn give_way(broker: &Broker, partition: &PartitionHandle) {
+    let failures = u64::from(partition.role().leads);
+    broker
+        .inner
+        .stats
+        .unmended_reads
+        .fetch_add(failures, Ordering::Relaxed);
+}
+
 /// Looks at the segment in which `at` lies, and mends it as far as other copies have what it lacks.
 /// None when the log has changed meanwhile.
 async fn look_and_mend(
@@ -466,6 +489,7 @@ async fn look_and_mend(
         lost: false,
         unheard: BTreeSet::new(),
         more: false,
+        unwritten: false,
     };
     let mut room = FOUND_BYTES;
     for damage in survey.damages() {
@@ -481,7 +505,7 @@ async fn look_and_mend(
         Ok(None) => return Ok(Some(seen)),
         Err(reason) => {
             tracing::error!(partition = %partition.name(), reason, "a segment is not mended");
-            (seen.lost, seen.more) = (false, false);
+            (seen.lost, seen.more, seen.unwritten) = (false, false, true);
             return Ok(Some(seen));
         }
     };

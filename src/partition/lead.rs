@@ -28,6 +28,8 @@ pub enum Proposal {
     Resign {
         /// Who asks.
         from: PartitionHandle,
+        /// A write or a flush has failed: what is not on its disk yet may never get there.
+        poisoned: bool,
     },
 }
 

@@ -486,7 +486,7 @@ async fn a_leader_whose_disk_fails_asks_to_be_replaced_until_it_is() {
     let mut resigned = 0;
     while resigned < 2 {
         match soon(proposals.recv()).await.unwrap() {
-            Proposal::Resign { from } => {
+            Proposal::Resign { from, .. } => {
                 assert!(from.is_same(&handle));
                 resigned += 1;
             }

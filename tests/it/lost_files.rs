@@ -1,5 +1,6 @@
 //! Files of a node that are gone, while its metadata is there: nobody takes what is left for all there was.
 
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
@@ -119,4 +120,28 @@ async fn n3_a_copy_whose_directory_is_missing_does_not_lead_though_it_was_the_la
     cluster.add("two", "two").await;
     cluster.in_sync("orders", 2).await;
     assert_eq!(offsets(&client).await, Ok(vec![0, 1, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn e6_a_leader_that_cannot_mend_a_segment_leaves_its_readers_to_another() {
+    let cluster = Nodes::start().await;
+    cluster.topic("orders", 1).await;
+    cluster.told(&["topic", "alter", "orders", "--segment-bytes", "1MiB"]);
+    let client = cluster.nodes[0].client();
+    publish(&client, 10, 400_000).await;
+    let oldest = copy_of(&cluster.nodes[2])
+        .await
+        .join(format!("{:020}.log", 0));
+    cluster.told(&["cluster", "reassign", "orders", "0", "three", "one", "two"]);
+    cluster.told(&["cluster", "lead", "orders", "0", "three"]);
+    // Where the mended file would be written.
+    std::fs::create_dir(oldest.with_extension("mended.tmp")).unwrap();
+    let file = std::fs::File::options().write(true).open(&oldest).unwrap();
+    file.write_all_at(b"damage", 1_000).unwrap();
+    wait_until("the records to be read", || async {
+        offsets(&client).await == Ok((0..10).collect())
+    })
+    .await;
+    let found = client.partitions(&orders()).await.unwrap();
+    assert_ne!(found.partitions[0].leader.as_deref(), Some("three"));
 }

@@ -22,11 +22,11 @@ use tokio::time::Instant;
 
 use super::lifecycle::Inner;
 use super::peer::wire::{Heartbeat, HeartbeatAnswer};
-use super::{Broker, copies, peer::Peering};
+use super::{Broker, copies, past, peer::Peering};
 use crate::cluster::{Lane, Link, Live, Probe};
 use crate::metadata::{Applied, Command, NodeStatus, Store, View};
 use crate::partition::{self, Proposal};
-use crate::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
+use crate::types::{Durability, Incarnation, NodeId, PartitionRecord, RoundTrip};
 use balance::Balance;
 use connectivity::{Connectivity, Report};
 use detector::{Act, Detector, Known, Patience, Probed};
@@ -176,10 +176,9 @@ pub(super) async fn propose(broker: Weak<Inner>, mut proposals: mpsc::Receiver<P
         ) else {
             return;
         };
-        let store = inner.store.clone();
+        let (store, storage) = (inner.store.clone(), inner.options.storage.clone());
         let (node, incarnation) = (inner.node, inner.own.borrow().incarnation);
         tasks.spawn("alter-partition", async move {
-            let _turn = turn;
             match proposal {
                 Proposal::Alter { from, request } => {
                     let attempt = request.attempt;
@@ -193,17 +192,29 @@ pub(super) async fn propose(broker: Weak<Inner>, mut proposals: mpsc::Receiver<P
                         from.alter_answered(attempt, answer);
                     }
                 }
-                Proposal::Resign { from } => {
+                Proposal::Resign { from, poisoned } => {
+                    let topic = from.reader().topic_id();
+                    let entry = store.view().borrow().topic_by_id(topic).cloned();
+                    // D1: what it has acknowledged from memory may never reach its disk now.
+                    let lossy = poisoned
+                        && entry.is_some_and(|entry| {
+                            entry.settings.durability == Durability::Replicated
+                        });
                     let command = Command::ResignReplica {
-                        topic: from.reader().topic_id(),
+                        topic,
                         partition: from.name().partition,
                         node,
                         incarnation,
-                        lossy: false,
+                        lossy,
                     };
                     if let Err(error) = store.apply(command).await {
                         let error = partition::chain(&error);
                         tracing::warn!(partition = %from.name(), error, "resigning");
+                    }
+                    // The disk may hang: nothing waits for it.
+                    drop(turn);
+                    if lossy {
+                        past::note_break(storage).await;
                     }
                 }
             }
@@ -357,7 +368,7 @@ impl Reign {
             if let Some(to) = self.connectivity.better(record, min, active, now) {
                 tracing::warn!(
                     topic = %entry.name, %partition, from = ?record.leader, %to,
-                    "the leader cannot reach its followers, or its disk is slow"
+                    "the leader cannot reach its followers, or its disk is slow or fails it"
                 );
                 commands.push(Command::MoveLeader {
                     topic,

@@ -104,6 +104,7 @@ pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> Partiti
         upkeep: VecDeque::new(),
         commits: 0,
         must_sync: false,
+        poisoned: false,
         running: None,
         written: None,
         recompressing: false,
@@ -160,6 +161,8 @@ struct Task {
     recompressing: bool,
     /// When a leader whose storage has failed asks again to be replaced.
     resign_at: Option<Instant>,
+    /// Whether the log was so when it last came back from a job.
+    poisoned: bool,
     ending: Option<End>,
 }
 
@@ -362,6 +365,7 @@ impl Task {
             self.warmth.grew(done.bytes, log.log_end());
         }
         let (end, durable_end) = (log.log_end(), log.durable_end());
+        self.poisoned = log.is_poisoned();
         let own = self.own();
         match done.outcome {
             Outcome::Committed {

@@ -113,7 +113,11 @@ impl Task {
         self.resign_at = Some(now + RESIGN);
         if let Some(from) = self.own().filter(|_| self.others_can_go_on()) {
             // Full means that the controller is far behind: asked again in a moment.
-            let _ = self.hosted.proposals.try_send(Proposal::Resign { from });
+            let poisoned = self.poisoned;
+            let _ = self
+                .hosted
+                .proposals
+                .try_send(Proposal::Resign { from, poisoned });
         }
     }
 
