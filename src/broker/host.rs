@@ -174,9 +174,10 @@ impl Host {
                 .file_name()
                 .to_str()
                 .and_then(|name| name.parse().ok());
-            let Some(id) = id.map(TopicId).filter(|id| view.topic_by_id(*id).is_some()) else {
-                continue;
-            };
+            let Some(id) = id.map(TopicId) else { continue };
+            if view.topic_by_id(id).is_none() && view.deleted().all(|deleted| deleted.id != id) {
+                tracing::warn!(path = %topic.path().display(), "the cluster does not know this topic; if it was deleted while this node was away, delete the directory");
+            }
             for partition in entries(&topic.path())? {
                 let number = partition
                     .file_name()

@@ -143,7 +143,7 @@ impl Reconciler {
         let before = self.topics.load_full();
         let mut topics = TopicMap::new();
         let mut missing = Vec::new();
-        let mut gone = Vec::new();
+        let (mut gone, mut unmentioned) = (Vec::new(), Vec::new());
         for entry in view.topics() {
             let known = before.get(&entry.name);
             let known = known.filter(|known| known.entry.id == entry.id);
@@ -153,10 +153,15 @@ impl Reconciler {
         for topic in before.values() {
             let stays = topics.get(&topic.entry.name);
             if stays.is_none_or(|stays| stays.entry.id != topic.entry.id) {
-                gone.extend(topic.hosted().cloned());
+                // M8: metadata that merely lacks a topic deletes nothing.
+                match view.deleted().any(|deleted| deleted.id == topic.entry.id) {
+                    true => gone.extend(topic.hosted().cloned()),
+                    false => unmentioned.extend(topic.hosted().cloned()),
+                }
             }
         }
-        self.leaving.extend(gone.iter().map(PartitionKey::of));
+        self.leaving
+            .extend(gone.iter().chain(&unmentioned).map(PartitionKey::of));
         let now = Instant::now();
         missing.retain(|(entry, partition, _)| {
             let key = PartitionKey {
@@ -175,7 +180,11 @@ impl Reconciler {
         self.publish(view, topics.clone(), is_whole);
         // Only now: who asks for these partitions is sent to where they are.
         for handle in gone {
-            self.remove(handle);
+            self.remove(handle, true);
+        }
+        for handle in unmentioned {
+            tracing::error!(partition = %handle.name(), "the metadata lacks a topic that was not deleted: its files stay");
+            self.remove(handle, false);
         }
         self.delete(view);
         if is_whole {
@@ -258,12 +267,16 @@ impl Reconciler {
         }
     }
 
-    /// Removes a copy that is not wanted here any more, beside everything else.
-    fn remove(&self, handle: PartitionHandle) {
+    /// Ends a copy that is not wanted here any more, beside everything else.
+    fn remove(&self, handle: PartitionHandle, with_files: bool) {
         let key = PartitionKey::of(&handle);
         let gone = self.gone.0.clone();
         self.host.hosting.tasks.spawn("remove-copy", async move {
-            if let Err(error) = handle.destroy().await {
+            let ended = match with_files {
+                true => handle.destroy().await,
+                false => handle.close().await,
+            };
+            if let Err(error) = ended {
                 tracing::warn!(
                     error = partition::chain(&error),
                     "a copy's files are still here"

@@ -2,6 +2,7 @@
 
 mod brokers;
 mod endings;
+mod unmentioned;
 
 use std::path::Path;
 use std::time::Duration;
