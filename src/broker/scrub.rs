@@ -122,10 +122,12 @@ impl Scrubber {
             .values()
             .flat_map(|topic| topic.hosted())
         {
+            let name = partition.name();
             if !partition.role().leads || partition.reader().stats().bytes == 0 {
+                // It goes on there when the lead is back, as after every restart.
+                known.extend(self.progress.remove_entry(name));
                 continue;
             }
-            let name = partition.name();
             let progress = self.progress.remove(name).unwrap_or(Progress {
                 began: Timestamp(0),
                 next: None,
@@ -154,6 +156,9 @@ impl Scrubber {
             let Some(progress) = self.progress.get_mut(partition.name()) else {
                 return;
             };
+            if !partition.role().leads {
+                break;
+            }
             let at = match progress.next {
                 Some(next) => next,
                 None => {
@@ -161,8 +166,7 @@ impl Scrubber {
                     reader.log_start()
                 }
             };
-            // Who leads it now begins anew.
-            if end <= at || !partition.role().leads {
+            if end <= at {
                 progress.next = None;
                 break;
             }
