@@ -444,7 +444,7 @@ pub(super) async fn register(
         rack: cluster.rack.clone(),
         clean,
         loss,
-        heirs: Broker::of(inner).heirs_of(inner.node).await,
+        heirs: Broker::of(inner).heirs_of(inner.node, &[]).await,
         at,
     };
     let mut vigil = outage::Vigil::default();
@@ -559,8 +559,8 @@ pub(super) async fn leave(inner: &Arc<Inner>) {
         tracing::error!("this node ends, and no other can decide anything without it");
     }
     inner.leaving.store(true, Ordering::Relaxed);
-    let incarnation = inner.own.borrow().incarnation;
-    let fence = Broker::of(inner).fencing(inner.node, incarnation).await;
+    let (own, incarnation) = (Broker::of(inner), inner.own.borrow().incarnation);
+    let fence = own.fencing(inner.node, incarnation, &[]).await;
     let left = async {
         tokio::select! {
             told = inner.store.apply(fence) => told.is_ok(),

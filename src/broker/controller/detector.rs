@@ -248,6 +248,12 @@ impl Detector {
         watched
     }
 
+    /// All that [are held down](Self::is_held_down).
+    pub(super) fn held_down(&self, now: Millis) -> Vec<NodeId> {
+        let nodes = self.nodes.keys().copied();
+        nodes.filter(|node| self.is_held_down(*node, now)).collect()
+    }
+
     /// E7: whether a node falls over too often to be given leaderships back. It follows meanwhile.
     pub(super) fn is_held_down(&self, node: NodeId, now: Millis) -> bool {
         let watched = self.nodes.get(&node);

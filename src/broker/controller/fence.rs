@@ -16,18 +16,24 @@ use crate::types::{Durability, Incarnation, NodeId, Offset};
 const HEIRS: usize = 4_096;
 
 impl Broker {
-    /// The command that fences a node.
-    pub(in crate::broker) async fn fencing(&self, id: NodeId, incarnation: Incarnation) -> Command {
+    /// The command that fences a node; for `held_down` see [`heirs_of`](Self::heirs_of).
+    pub(in crate::broker) async fn fencing(
+        &self,
+        id: NodeId,
+        incarnation: Incarnation,
+        held_down: &[NodeId],
+    ) -> Command {
         Command::FenceNode {
             id,
             incarnation,
-            heirs: self.heirs_of(id).await,
+            heirs: self.heirs_of(id, held_down).await,
         }
     }
 
     /// Who shall lead what a node leads, where that is not the next in order of preference. Its followers are
     /// asked how far they are, all in one round; who does not answer within a round trip is not waited for.
-    pub(in crate::broker) async fn heirs_of(&self, id: NodeId) -> Heirs {
+    /// Nodes that are `held_down` lead only where no other answers (E7).
+    pub(in crate::broker) async fn heirs_of(&self, id: NodeId, held_down: &[NodeId]) -> Heirs {
         let view = self.inner.store.view().borrow().clone();
         let may_lead = |node: NodeId| node != id && is_active(&view, node);
         let has_choice = view.partitions().filter(|(_, _, record)| {
@@ -46,7 +52,11 @@ impl Broker {
             .into_iter()
             .filter_map(|(topic, partition, record)| {
                 let key = PartitionKey { topic, partition };
-                let heir = heir(record, |node| ends.get(&(key, node)).copied())?;
+                let end = |node| ends.get(&(key, node)).copied();
+                let steady = heir(record, |node| {
+                    end(node).filter(|_| !held_down.contains(&node))
+                });
+                let heir = steady.or_else(|| heir(record, end))?;
                 let is_next = control::candidate(record, may_lead, None) == Some(heir);
                 (!is_next).then_some((topic, partition, heir))
             });

@@ -129,7 +129,7 @@ pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
         }
         let acts = reign.detector.tick(&known(&view), now);
         for act in acts {
-            reign.carry_out(act, &inner, &tasks, &view);
+            reign.carry_out(act, &inner, &view, now);
         }
         for command in reign.relieve(&view, now) {
             reign.propose(command, &inner.store, &tasks);
@@ -307,13 +307,8 @@ impl Reign {
         }
     }
 
-    fn carry_out(
-        &mut self,
-        act: Act,
-        inner: &Arc<Inner>,
-        tasks: &crate::tasks::Tasks,
-        view: &View,
-    ) {
+    fn carry_out(&mut self, act: Act, inner: &Arc<Inner>, view: &View, now: u64) {
+        let tasks = &inner.tasks;
         match act {
             Act::Probe(node) => {
                 let Some(address) = inner.peering.address(node) else {
@@ -338,8 +333,8 @@ impl Reign {
                 let name = view.node(id).map(|node| node.name.to_string());
                 tracing::warn!(node = %id, name, "a node is taken for dead");
                 metrics::counter!(crate::telemetry::NODES_FENCED).increment(1);
-                let broker = Broker::of(inner);
-                let command = async move { broker.fencing(id, incarnation).await };
+                let (broker, held_down) = (Broker::of(inner), self.detector.held_down(now));
+                let command = async move { broker.fencing(id, incarnation, &held_down).await };
                 self.propose_once_known(command, &inner.store, tasks);
             }
             Act::Activate(id, incarnation) => {
