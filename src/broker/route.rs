@@ -219,15 +219,20 @@ impl Broker {
         }
     }
 
-    /// Base URL of the node that leads the partition, if that is another one that clients can reach.
-    pub fn leader_elsewhere(&self, topic: &TopicName, partition: Partition) -> Option<String> {
+    /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
+    pub fn leader_elsewhere(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Option<(String, LeaderEpoch)> {
         let topic = self.find_topic(topic)?;
-        let leader = topic.place(partition).ok()?.record.leader?;
+        let record = &topic.place(partition).ok()?.record;
+        let leader = record.leader?;
         let view = self.inner.store.view().borrow().clone();
         let node = view
             .node(leader)
             .filter(|node| node.id != self.inner.node)?;
-        Some(node.http.clone()).filter(|url| !url.is_empty())
+        (!node.http.is_empty()).then(|| (node.http.clone(), record.leader_epoch))
     }
 
     /// Waits until `node` does not lead the partition any more, or it is gone.

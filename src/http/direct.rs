@@ -17,8 +17,8 @@ use serde::Deserialize;
 use super::App;
 use super::error::ApiError;
 use super::extract::{PathPartition, path_param};
-use crate::api::v1::HEADER_REDIRECT;
-use crate::types::{Code, Partition, TopicName};
+use crate::api::v1::{HEADER_LEADER_EPOCH, HEADER_REDIRECT};
+use crate::types::{Code, LeaderEpoch, Partition, TopicName};
 
 /// The request is answered here: its sender did not ask for the leader, or this node leads. Comes
 /// before the topic among a handler's arguments, and before the body is read.
@@ -26,8 +26,8 @@ pub(super) struct Direct;
 
 /// Why a request is not answered here.
 pub(super) enum Elsewhere {
-    /// Another node leads; the whole address of the request there.
-    There(HeaderValue),
+    /// Another node leads; the whole address of the request there, and in which epoch.
+    There(HeaderValue, LeaderEpoch),
     /// The header asks for something else.
     Invalid(ApiError),
 }
@@ -36,10 +36,13 @@ impl IntoResponse for Elsewhere {
     fn into_response(self) -> Response {
         match self {
             Self::Invalid(error) => error.into_response(),
-            Self::There(location) => {
+            Self::There(location, epoch) => {
                 let mut response = Response::new(Body::empty());
                 *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
                 response.headers_mut().insert(header::LOCATION, location);
+                response
+                    .headers_mut()
+                    .insert(HEADER_LEADER_EPOCH, epoch.0.into());
                 response
             }
         }
@@ -74,7 +77,7 @@ impl FromRequestParts<Arc<App>> for Direct {
             Err(error) => return Err(Elsewhere::Invalid(error)),
         };
         let topic = parts.extensions.get::<TopicName>();
-        let Some(url) = topic
+        let Some((url, epoch)) = topic
             .zip(partition)
             .and_then(|(topic, partition)| app.broker.leader_elsewhere(topic, partition))
         else {
@@ -83,7 +86,7 @@ impl FromRequestParts<Arc<App>> for Direct {
         let place = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let location = format!("{}{place}", url.trim_end_matches('/'));
         match HeaderValue::try_from(location) {
-            Ok(location) => Err(Elsewhere::There(location)),
+            Ok(location) => Err(Elsewhere::There(location, epoch)),
             // An address that no header can carry is no better place.
             Err(_) => Ok(Self),
         }

@@ -50,15 +50,15 @@ async fn any_node_answers_or_says_who_does() {
                 "--output",
                 "/dev/null",
                 "--write-out",
-                "%{http_code} %{redirect_url}",
+                "%{http_code} %{redirect_url} %header{pilgrimage-leader-epoch}",
             ];
             let sent = ["--header", DIRECT, "--data", &name, &url];
             let expected = match leads(&node) {
-                true => "200 ".to_owned(),
+                true => "200  ".to_owned(),
                 false => {
                     // Nothing was taken there: now by who leads.
                     assert!(curl(&[&["--location"], &sent[..]].concat()).contains("\"offset\""));
-                    format!("307 {leading}{path}")
+                    format!("307 {leading}{path} {}", partition.leader_epoch)
                 }
             };
             assert_eq!(curl(&[&told, &sent[..]].concat()), expected);

@@ -40,6 +40,8 @@ pub const CLOUDEVENT_BATCH: &str = "application/cloudevents-batch+json";
 /// Request header: with the value `leader` and a partition named, the answer is where its leader
 /// is (307) unless that is the node that was asked.
 pub const HEADER_REDIRECT: &str = "pilgrimage-redirect";
+/// Response header of that answer: the leader's epoch. Of two nodes that name each other, the higher one is right.
+pub const HEADER_LEADER_EPOCH: &str = "pilgrimage-leader-epoch";
 /// Response header: what the acknowledgement proves (see [`Ack`]).
 pub const HEADER_DURABILITY: &str = "pilgrimage-durability";
 /// Response header of binary and raw reads: where the next read begins.
