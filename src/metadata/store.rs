@@ -155,6 +155,7 @@ pub(super) struct Inner {
     pub(super) identity: ArcSwap<Identity>,
     pub(super) node: NodeId,
     pub(super) raft: Raft<Types, Machine>,
+    applying: watch::Sender<()>,
     pub(super) owner: mpsc::Sender<Message>,
     pub(super) view: watch::Receiver<Arc<View>>,
     pub(super) sound: watch::Receiver<bool>,
@@ -272,7 +273,8 @@ impl Store {
             dir: dir.clone(),
             saving: Arc::default(),
         };
-        let machine = Machine::new(raft_id, owner.clone(), snapshots, options.transport.clone());
+        let (transport, applying) = (options.transport.clone(), watch::Sender::new(()));
+        let machine = Machine::new(raft_id, owner.clone(), snapshots, transport, &applying);
         let network = Network {
             own: raft_id,
             transport: options.transport.clone(),
@@ -287,6 +289,7 @@ impl Store {
             identity: ArcSwap::from_pointee(identity),
             node,
             raft,
+            applying,
             owner: owner.clone(),
             view: news.view,
             sound: news.sound,
@@ -431,6 +434,8 @@ impl Store {
         if tokio::time::timeout(CLOSING, ended).await.is_err() {
             tracing::error!("Raft did not end in time");
         }
+        // openraft does not wait for what it has handed over to be applied. What takes longer is applied at the next start.
+        let _ = tokio::time::timeout(CLOSING / 10, self.inner.applying.closed()).await;
         let (reply, answer) = oneshot::channel();
         if self.inner.owner.send(Message::Close(reply)).await.is_ok() {
             // An error means that the store stopped by itself: it is closed all the same.

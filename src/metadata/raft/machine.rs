@@ -9,7 +9,7 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder, Snapshot};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::snapshot::{self, Meta, Newest, Snapshots};
 use super::writer::is_full;
@@ -30,6 +30,8 @@ pub(in crate::metadata) struct Machine {
     transport: Arc<dyn RaftTransport>,
     owner: mpsc::Sender<Message>,
     snapshots: Snapshots,
+    /// Its sender is closed when openraft has let go of every clone.
+    _in_use: watch::Receiver<()>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -44,12 +46,14 @@ impl Machine {
         owner: mpsc::Sender<Message>,
         snapshots: Snapshots,
         transport: Arc<dyn RaftTransport>,
+        in_use: &watch::Sender<()>,
     ) -> Self {
         Self {
             own,
             transport,
             owner,
             snapshots,
+            _in_use: in_use.subscribe(),
         }
     }
 

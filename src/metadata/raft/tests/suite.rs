@@ -38,7 +38,13 @@ impl StoreBuilder<Types, RaftLog, Machine, TempDir> for Builder {
             dir,
             saving: Arc::default(),
         };
-        let machine = Machine::new(0, owner, snapshots, Arc::new(NoTransport));
+        let machine = Machine::new(
+            0,
+            owner,
+            snapshots,
+            Arc::new(NoTransport),
+            &Default::default(),
+        );
         Ok((place, opened.log, machine))
     }
 }
