@@ -35,6 +35,7 @@ mod shell;
 mod streams;
 mod support;
 mod trio;
+mod upgrade;
 mod webdriver;
 mod whole;
 mod workers;

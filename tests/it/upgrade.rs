@@ -1,0 +1,363 @@
+//! Data directories written by release e63c93d (format version 1) open whole and take new writes.
+//!
+//! `tests/fixtures/README.md` describes what the archive holds.
+
+use std::path::Path;
+use std::process::Command;
+
+use futures_util::future::join_all;
+use reqwest::Method;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::net::{TcpSocket, UdpSocket};
+
+use crate::support::{Node, command, free_port, wait_for, wait_until};
+
+const ARCHIVE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tests/fixtures/store-e63c93d.tar.gz"
+);
+
+/// The fields of a record in that release. Later releases may return more.
+const RECORD_FIELDS: [&str; 7] = [
+    "offset",
+    "timestamp",
+    "key",
+    "key_base64",
+    "value",
+    "value_base64",
+    "headers",
+];
+
+const HOUR_MS: i64 = 3_600_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_the_first_release_stored() {
+    let (dir, expected) = extract("single");
+    opens_whole(dir.path(), &[("single", vec![])], expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_the_first_release_stored() {
+    let (dir, expected) = extract("cluster");
+    // The nodes try the peer addresses in their metadata until gossip gives them the new ones.
+    let mut reserved = Vec::new();
+    for address in list(&expected["peers"]) {
+        reserved.push(reserve(text(address)).await);
+    }
+    let names = ["n1", "n2", "n3"];
+    let peers = names.map(|_| format!("127.0.0.1:{}", free_port()));
+    let join = peers.join(",");
+    let nodes: Vec<_> = std::iter::zip(names, &peers)
+        .map(|(name, peer)| (name, vec!["--peer-listen", peer, "--join", &join]))
+        .collect();
+    opens_whole(&dir.path().join("cluster"), &nodes, expected).await;
+}
+
+/// Extracts the data directories of `part`, and returns what they should hold.
+fn extract(part: &str) -> (TempDir, Value) {
+    let dir = tempfile::tempdir().unwrap();
+    let expected = format!("{part}.json");
+    let mut tar = Command::new("tar");
+    tar.args(["-xzf", ARCHIVE, part, &expected]);
+    assert!(tar.current_dir(&dir).status().unwrap().success());
+    let expected = std::fs::read(dir.path().join(expected)).unwrap();
+    (dir, serde_json::from_slice(&expected).unwrap())
+}
+
+/// Binds `address` without listening, so that no other process gets what is sent there.
+/// Waits while another run of this test has it.
+async fn reserve(address: &str) -> (UdpSocket, TcpSocket) {
+    wait_for(&format!("the reservation of {address}"), || async {
+        let udp = UdpSocket::bind(address).await.ok()?;
+        let tcp = TcpSocket::new_v4().unwrap();
+        tcp.set_reuseaddr(true).unwrap();
+        tcp.bind(address.parse().unwrap()).ok()?;
+        Some((udp, tcp))
+    })
+    .await
+}
+
+/// Runs the nodes (name and arguments) twice: a migration must also survive the next start.
+async fn opens_whole(dir: &Path, nodes: &[(&str, Vec<&str>)], mut expected: Value) {
+    for first_start in [true, false] {
+        let mut running = join_all(nodes.iter().map(|(name, arguments)| async move {
+            let arguments = [&["--id", name], &arguments[..]].concat();
+            Node::start_in(&dir.join(name), &arguments).await
+        }))
+        .await;
+        let apis: Vec<Api> = running.iter().map(Api::of).collect();
+        apis[0].wait_in_sync(nodes.len()).await;
+        for api in &apis {
+            assert_topics(api, &expected).await;
+            assert_consumer_state(api, &expected).await;
+        }
+        if first_start {
+            resume_groups(&apis[0], &mut expected).await;
+            resume_queue(&apis[0], &expected).await;
+            resume_producers(&apis[0], &mut expected).await;
+        }
+        for node in &running {
+            node.signal(Signal::TERM);
+        }
+        for node in &mut running {
+            assert!(node.wait_end().success());
+        }
+    }
+    // Reads may all have been served by leaders; this checks the files of every replica.
+    for (name, _) in nodes {
+        let mut verify = command(dir);
+        verify.args(["log", "verify"]).arg(dir.join(name));
+        let output = verify.output().unwrap();
+        assert!(output.status.success(), "{name}: {output:?}");
+    }
+}
+
+async fn assert_topics(api: &Api, expected: &Value) {
+    let cluster = api.get("/v1/cluster").await;
+    assert_eq!(cluster["cluster_id"], expected["cluster_id"]);
+
+    let topics = expected["topics"].as_object().unwrap();
+    let listed = api.get("/v1/topics?limit=1000").await;
+    let names = list(&listed["topics"]).iter().map(|it| text(&it["name"]));
+    let names = sorted(names.filter(|name| !name.starts_with("__")));
+    assert_eq!(names, sorted(topics.keys()));
+
+    for (topic, settings) in topics {
+        assert_fields(&api.get(&format!("/v1/topics/{topic}")).await, settings);
+        for (partition, stored) in list(&expected["records"][topic]).iter().enumerate() {
+            let found = api.records(topic, partition).await;
+            assert_eq!(found.len(), list(stored).len(), "{topic}/{partition}");
+            for (found, stored) in found.iter().zip(list(stored)) {
+                let [found, stored] = [found, stored].map(|it| RECORD_FIELDS.map(|f| it.get(f)));
+                assert_eq!(found, stored, "{topic}/{partition}");
+            }
+        }
+    }
+
+    let cursor = text(&expected["cursor"]);
+    let path = format!("/v1/topics/segments/partitions/0/records?from={cursor}&limit=1");
+    assert_eq!(api.get(&path).await["records"][0]["offset"], 5);
+}
+
+async fn assert_consumer_state(api: &Api, expected: &Value) {
+    for (group, committed) in expected["groups"].as_object().unwrap() {
+        let found = api.get(&format!("/v1/groups/{group}/offsets")).await;
+        let found = list(&found["offsets"]).iter();
+        let found = found
+            .filter(|it| !it["offset"].is_null())
+            .map(|it| json!([it["topic"], it["partition"], it["offset"]]));
+        assert_eq!(sorted(found), sorted(list(committed)), "{group}");
+    }
+
+    let queue = api.get("/v1/queues/jobs").await;
+    assert_fields(&queue, &expected["queue"]["settings"]);
+    assert_eq!(queue["counts"]["dead"], 2);
+    let dead = api.get("/v1/queues/jobs/dead-letters").await;
+    let dead = list(&dead["records"]).iter().map(|it| text(&it["value"]));
+    assert_eq!(sorted(dead), ["job 4", "job 5"]);
+}
+
+/// Groups continue at their stored offsets, and a transaction commits the next one.
+async fn resume_groups(api: &Api, expected: &mut Value) {
+    let cluster = api.get("/v1/cluster").await;
+    for (group, position) in expected["positions"].as_object().unwrap() {
+        let request = json!({"id": cluster["node"], "group": group, "timeout_ms": 30_000});
+        let message = api.post("/consume", request).await;
+        assert_eq!(message, format!("message {position}"));
+    }
+
+    let request = json!({"topics": ["packed"], "limit": 1, "wait": "30s"});
+    let polled = api.post("/v1/groups/billing/poll", request).await;
+    let committed = &mut expected["groups"]["billing"][0][2];
+    assert_eq!(polled["records"][0]["offset"], *committed);
+    *committed = json!(committed.as_u64().unwrap() + 1);
+    let transaction = json!({
+        "records": {"invoices": [{"partition": 0, "value": "new"}]},
+        "group": {
+            "group": "billing",
+            "member": polled["member"],
+            "generation": polled["generation"],
+            "commit": polled["next"],
+        },
+    });
+    let written = api.post("/v1/transactions", transaction).await;
+    let written = &written["records"]["invoices"][0];
+    expect_appended(expected, "invoices", "new", written);
+}
+
+/// The queue delivers exactly the unfinished messages, with their attempts counted.
+async fn resume_queue(api: &Api, expected: &Value) {
+    const ACKNOWLEDGE: &str = "/v1/queues/jobs/acknowledge";
+    // Messages 6 and 7 come again: released here, or because their lock has expired.
+    let tokens = expected["queue"]["in_flight"].as_object().unwrap().values();
+    let release: Vec<_> = tokens.map(|token| json!({"token": token})).collect();
+    api.post(ACKNOWLEDGE, json!({"release": release})).await;
+
+    let mut attempts = json!({});
+    while attempts.get("6").and(attempts.get("7")).is_none() {
+        let request = json!({"max": 100, "wait": "30s"});
+        let acquired = api.post("/v1/queues/jobs/acquire", request).await;
+        let mut accept = Vec::new();
+        for message in list(&acquired["messages"]) {
+            attempts[message["offset"].to_string()] = message["attempt"].clone();
+            accept.push(&message["token"]);
+        }
+        assert!(!accept.is_empty(), "only {attempts} were delivered");
+        api.post(ACKNOWLEDGE, json!({"accept": accept})).await;
+    }
+
+    // Message 8 was released with a delay of seven days; message 10 is due in 2100.
+    let due = attempts.as_object_mut().unwrap().remove("8").is_some();
+    assert!(!due || !is_younger(expected, 6 * 24), "message 8 is early");
+    let unfinished = json!({"6": 2, "7": 2, "11": 1, "12": 1, "13": 1, "14": 1});
+    assert_eq!(attempts, unfinished);
+    let counts = &api.get("/v1/queues/jobs").await["counts"];
+    let waiting = ["delayed", "ready", "in_flight"].map(|it| counts[it].as_u64().unwrap());
+    let waiting: u64 = waiting.iter().sum();
+    assert_eq!(waiting, if due { 1 } else { 2 }, "{counts}");
+}
+
+/// Idempotence continues, and every partition, old or new, takes a record at its next offset.
+async fn resume_producers(api: &Api, expected: &mut Value) {
+    let old = expected["key"].clone();
+    let path = "/v1/topics/keyed/records";
+    let retried = api.send(Method::POST, path, text(&old["key"]), Some(&old["body"]));
+    let retried = &retried.await["records"][0];
+    // A key is known for 24 hours.
+    if retried["offset"] != old["answer"]["records"][0]["offset"] {
+        assert!(!is_younger(expected, 12), "the idempotency key is lost");
+        expect_appended(expected, "keyed", "once", retried);
+    }
+    let producer = api.send(Method::POST, "/v1/producers", "", None).await;
+    assert!(producer["id"].as_u64() > expected["producer"].as_u64());
+
+    let settings = json!({"partitions": 1});
+    let created = api.send(Method::PUT, "/v1/topics/new", "", Some(&settings));
+    expected["topics"]["new"] = created.await;
+    expected["records"]["new"] = json!([[]]);
+    for (topic, partitions) in expected["records"].as_object().unwrap().clone() {
+        let records: Vec<_> = (0..list(&partitions).len())
+            .map(|partition| json!({"partition": partition, "value": "new"}))
+            .collect();
+        let path = format!("/v1/topics/{topic}/records");
+        let written = api.post(&path, json!({"records": records})).await;
+        assert_eq!(list(&written["records"]).len(), records.len());
+        for written in list(&written["records"]) {
+            expect_appended(expected, &topic, "new", written);
+        }
+    }
+}
+
+/// Checks that an acknowledged record follows the stored ones, and expects it from now on.
+fn expect_appended(expected: &mut Value, topic: &str, value: &str, written: &Value) {
+    let partition = written["partition"].as_u64().unwrap() as usize;
+    let records = expected["records"][topic][partition]
+        .as_array_mut()
+        .unwrap();
+    let last = records.last().and_then(|last| last["offset"].as_u64());
+    let offset = last.map_or(0, |last| last + 1);
+    assert_eq!(written["offset"], offset, "{topic}/{partition}");
+    records.push(json!({"offset": offset, "timestamp": written["timestamp"], "value": value}));
+}
+
+/// Whether the data was written less than `hours` ago by this machine's clock.
+fn is_younger(expected: &Value, hours: i64) -> bool {
+    let age = jiff::Timestamp::now().as_millisecond() - expected["made_at_ms"].as_i64().unwrap();
+    (0..hours * HOUR_MS).contains(&age)
+}
+
+/// Compares the fields that the release returned; later releases may return more.
+fn assert_fields(found: &Value, stored: &Value) {
+    for (field, value) in stored.as_object().unwrap() {
+        assert_eq!(found.get(field), Some(value), "{field} of {found}");
+    }
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn sorted(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    let mut items: Vec<String> = items.into_iter().map(|it| it.to_string()).collect();
+    items.sort();
+    items
+}
+
+/// A node's HTTP API as plain JSON: the typed client changes along with the server.
+struct Api {
+    url: String,
+    http: reqwest::Client,
+}
+
+impl Api {
+    fn of(node: &Node) -> Self {
+        let http = reqwest::Client::builder().no_proxy();
+        let http = http.timeout(std::time::Duration::from_secs(60));
+        Self {
+            url: node.url(),
+            http: http.build().unwrap(),
+        }
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.send(Method::GET, path, "", None).await
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Value {
+        let key = uuid::Uuid::new_v4().to_string();
+        self.send(Method::POST, path, &key, Some(&body)).await
+    }
+
+    /// The body of a successful response. Retries while leadership moves, under the
+    /// idempotency key `key` unless that is empty.
+    async fn send(&self, method: Method, path: &str, key: &str, body: Option<&Value>) -> Value {
+        let mut request = self.http.request(method, format!("{}{path}", self.url));
+        if !key.is_empty() {
+            request = request.header("Idempotency-Key", key);
+        }
+        if let Some(body) = body {
+            request = request.json(body);
+        }
+        wait_for(&format!("a response to {path}"), || async {
+            let response = request.try_clone().unwrap().send().await.unwrap();
+            let status = response.status();
+            let body = response.text().await.unwrap();
+            if matches!(status.as_u16(), 429 | 502..=504) {
+                return None;
+            }
+            assert!(status.is_success(), "{path}: {status} {body}");
+            Some(serde_json::from_str(&body).unwrap_or(Value::String(body)))
+        })
+        .await
+    }
+
+    async fn records(&self, topic: &str, partition: usize) -> Vec<Value> {
+        let path = format!("/v1/topics/{topic}/partitions/{partition}/records?limit=10000");
+        let (mut records, mut from) = (Vec::new(), "earliest".to_owned());
+        loop {
+            let page = self.get(&format!("{path}&from={from}")).await;
+            match page["records"].as_array() {
+                Some(found) if !found.is_empty() => records.extend_from_slice(found),
+                _ => return records,
+            }
+            from = text(&page["next"]).to_owned();
+        }
+    }
+
+    async fn wait_in_sync(&self, nodes: usize) {
+        wait_until("every node active and every replica in sync", || async {
+            let cluster = self.get("/v1/cluster").await;
+            let voters = list(&cluster["nodes"]).iter();
+            let voters = voters.filter(|node| node["status"] == "active" && node["voter"] == true);
+            let faults = ["under_min_in_sync", "under_replicated", "without_leader"];
+            voters.count() == nodes && faults.iter().all(|it| cluster["partitions"][it] == 0)
+        })
+        .await;
+    }
+}
