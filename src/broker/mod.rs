@@ -2,45 +2,78 @@
 //! [`Broker`] can do without a listener.
 
 mod brokers;
+#[path = "../node/dir_lock.rs"]
 mod claim;
+#[path = "../node/cluster_time.rs"]
 mod clocks;
+#[path = "admin/mod.rs"]
 mod cluster;
+#[path = "../node/read_index.rs"]
 mod confirm;
+#[path = "../controller/control_loop.rs"]
 mod controller;
+#[path = "../controller/auto_replication.rs"]
 mod copies;
 mod embedded;
 mod error;
+#[path = "../node/fatal.rs"]
 mod fatal;
+#[path = "read/mod.rs"]
 mod fetch;
+#[path = "coordinators/mod.rs"]
 mod groups;
+#[path = "../replica/log_dirs.rs"]
 mod host;
 mod lifecycle;
+#[path = "write/streamed.rs"]
 mod list;
+#[path = "admin/load.rs"]
 mod load;
+#[path = "../membership/join.rs"]
 mod membership;
+#[path = "../membership/quorum_loss.rs"]
 mod outage;
+#[path = "write/streamed_leader.rs"]
 mod parts;
+#[path = "write/forward.rs"]
 mod pass;
+#[path = "../node/shutdown_marker.rs"]
 mod past;
 mod peer;
+#[path = "read/positions.rs"]
 mod positions;
+#[path = "write/mod.rs"]
 mod produce;
+#[path = "write/idempotence.rs"]
 mod producers;
+#[path = "../controller/peer_probe.rs"]
 mod reach;
+#[path = "../replica/reconcile.rs"]
 mod reconcile;
+#[path = "../replica/repair.rs"]
 mod repair;
+#[path = "write/retry_lookup.rs"]
 mod repetition;
+#[path = "../replica/replication_stream.rs"]
 mod replicate;
+#[path = "../replica/retention.rs"]
 mod retention;
+#[path = "../node/routing.rs"]
 mod route;
+#[path = "../replica/scrub.rs"]
 mod scrub;
+#[path = "read/follower.rs"]
 mod source;
+#[path = "write/batching.rs"]
 mod spread;
+#[path = "admin/status.rs"]
 mod status;
 #[cfg(test)]
 mod tests;
 mod topics;
+#[path = "../membership/addresses.rs"]
 mod whereabouts;
+#[path = "../replica/nonempty_marker.rs"]
 mod witness;
 
 pub use crate::tasks::Verdict;

@@ -3,14 +3,23 @@
 //! metadata does not check again (PROTOCOL M6): a controller that was deposed without knowing it
 //! can only propose what is rejected.
 
+#[path = "rebalance.rs"]
 mod balance;
+#[path = "heartbeat.rs"]
 pub(super) mod beat;
+#[path = "leader_health.rs"]
 mod connectivity;
+#[path = "failure_detector.rs"]
 mod detector;
+#[path = "../replica/log_ends.rs"]
 mod fence;
+#[path = "node_removal.rs"]
 mod forget;
+#[path = "takeover.rs"]
 pub(super) mod succession;
+#[path = "leaderless.rs"]
 mod unled;
+#[path = "voters.rs"]
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};

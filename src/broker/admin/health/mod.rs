@@ -1,7 +1,10 @@
 //! What is wrong with a cluster, in words. Pure: what is known goes in, sentences come out.
 
+#[path = "replicas.rs"]
 mod copies;
+#[path = "damage.rs"]
 mod damage;
+#[path = "text.rs"]
 mod words;
 
 use std::collections::BTreeMap;
@@ -575,4 +578,5 @@ fn notice(text: String) -> Finding {
 }
 
 #[cfg(test)]
+#[path = "tests.rs"]
 mod tests;

@@ -1,8 +1,12 @@
 //! The cluster as people see it, and what they may ask of it.
 
+#[path = "reassign.rs"]
 mod change;
+#[path = "health/mod.rs"]
 mod health;
+#[path = "recover.rs"]
 mod recover;
+#[path = "report.rs"]
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};

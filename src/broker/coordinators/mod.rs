@@ -1,24 +1,43 @@
 //! Consumer groups and queues: finding the coordinator of one, wherever it is, and asking it.
 
+#[path = "../queues/acquire.rs"]
 mod acquire;
+#[path = "../groups/consumer.rs"]
 mod consumer;
+#[path = "../queues/dead_letters.rs"]
 mod dead_letters;
+#[path = "../transactions/requests.rs"]
 mod decisions;
+#[path = "error.rs"]
 mod error;
+#[path = "../queues/dead_letter_list.rs"]
 mod letters;
+#[path = "../admin/consumers.rs"]
 mod list;
+#[path = "../groups/offsets.rs"]
 mod offsets;
+#[path = "stable_offset.rs"]
 pub(super) mod parts;
+#[path = "../groups/poll.rs"]
 mod poll;
+#[path = "../groups/poll_response.rs"]
 mod polled;
+#[path = "../transactions/two_phase.rs"]
 mod prepare;
+#[path = "../groups/requests.rs"]
 mod questions;
+#[path = "../queues/mod.rs"]
 mod queues;
+#[path = "../groups/read_budget.rs"]
 mod reading;
+#[path = "../admin/reset.rs"]
 mod reset;
 #[cfg(test)]
+#[path = "../tests/consumers.rs"]
 mod tests;
+#[path = "../transactions/mod.rs"]
 mod transactions;
+#[path = "../queues/worker.rs"]
 mod worker;
 
 pub use crate::record::{DELIVER_AFTER, DELIVER_AT};

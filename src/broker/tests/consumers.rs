@@ -1,11 +1,18 @@
 //! What consumers of an embedded broker are told, on real files.
 
+#[path = "consumers/consumer.rs"]
 mod consumer;
+#[path = "consumers/harm.rs"]
 mod harm;
+#[path = "consumers/letters.rs"]
 mod letters;
+#[path = "consumers/operators.rs"]
 mod operators;
+#[path = "consumers/polling.rs"]
 mod polling;
+#[path = "consumers/retention.rs"]
 mod retention;
+#[path = "consumers/transactions.rs"]
 mod transactions;
 
 use std::path::Path;
