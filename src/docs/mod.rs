@@ -15,6 +15,9 @@ pub mod consumers {}
 #[doc = include_str!("replication.md")]
 pub mod replication {}
 
+#[doc = include_str!("protocol.md")]
+pub mod protocol {}
+
 #[doc = include_str!("operations.md")]
 pub mod operations {}
 
