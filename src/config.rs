@@ -1,4 +1,4 @@
-//! Configuration (layer 7): what an operator may say, where it is said, and what it means.
+//! Configuration (layer 10): what an operator may say, where it is said, and what it means.
 //!
 //! Each setting has one name: `allowed_hosts` in the file, `--allowed-hosts` on the command line
 //! and `PILGRIMAGE_ALLOWED_HOSTS` in the environment. The command line counts most, then the

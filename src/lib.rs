@@ -8,18 +8,22 @@ pub mod client;
 pub mod cluster;
 #[cfg(feature = "server")]
 pub mod config;
+mod controller;
 pub mod coordinator;
 mod copy;
 pub mod docs;
 pub mod group;
 #[cfg(feature = "server")]
 pub mod http;
+mod membership;
 pub mod metadata;
+mod node;
 pub mod partition;
 pub mod placement;
 pub mod producer;
 pub mod queue;
 pub mod record;
+mod replica;
 pub mod replication;
 #[cfg(feature = "server")]
 pub mod server;

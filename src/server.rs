@@ -1,4 +1,4 @@
-//! Composition root (layer 7): starts a node in order and ends it in order.
+//! Composition root (layer 10): starts a node in order and ends it in order.
 
 use std::future::Future;
 use std::io;

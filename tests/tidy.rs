@@ -2,6 +2,8 @@
 //! file that breaks it, so that none of them can be empty.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[path = "tidy/broker.rs"]
+mod broker;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/source.rs"]
@@ -40,6 +42,8 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
             ),
             ("src/config.rs", "use crate::server::run;", 1),
             ("src/telemetry.rs", "use super::tasks::Tasks;", 1),
+            ("src/replica/mod.rs", "use crate::broker::Broker;", 1),
+            ("src/membership/mod.rs", "use crate::controller::X;", 1),
             ("src/elsewhere.rs", "", 1),
             ("src/http/mod.rs", "use crate::Broker;", 1),
         ],

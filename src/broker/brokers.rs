@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Broker, ClusterError, OpenError, Options};
+use super::{Broker, ClusterError};
 use crate::metadata::View;
+use crate::node::{OpenError, Options};
 use crate::tasks::Tasks;
 use crate::types::BrokerId;
 
@@ -152,7 +153,7 @@ impl Brokers {
 
     /// Fires when the node's own broker was asked to stop.
     pub fn own_stopped(&self) -> &CancellationToken {
-        &self.own.inner.ends
+        self.own.node().stop_request()
     }
 
     /// Closes every broker, the node's own last.
@@ -229,7 +230,7 @@ impl Owner {
     }
 
     async fn start_again(&mut self) {
-        let storage = self.own.inner.options.storage.clone();
+        let storage = self.own.node().options().storage.clone();
         let read = tokio::task::spawn_blocking(move || read_added(&storage)).await;
         self.added = match read {
             Ok(Ok(added)) => added,
@@ -248,7 +249,10 @@ impl Owner {
     }
 
     async fn keep_added(&self) {
-        let (storage, added) = (self.own.inner.options.storage.clone(), self.added.clone());
+        let (storage, added) = (
+            self.own.node().options().storage.clone(),
+            self.added.clone(),
+        );
         let written = tokio::task::spawn_blocking(move || write_added(&storage, &added)).await;
         if let Ok(Err(error)) = written {
             tracing::error!(%error, "{ADDED} cannot be written: it is not known which brokers to start again");
@@ -277,7 +281,7 @@ impl Owner {
         let mut open = Options::new(options.id.clone(), options.storage);
         open.defaults.partitions = options.partitions;
         open.defaults.replication_factor = options.replication;
-        open.cluster = self.own.company();
+        open.cluster = self.own.parts.membership.company();
         let opened = self.closing.run_until_cancelled(Broker::open(open)).await;
         let broker = opened.ok_or(BrokerError::Closing)??;
         self.heed(&broker);
@@ -290,18 +294,18 @@ impl Owner {
     /// Stops the broker when another node asks it to end.
     fn heed(&self, broker: &Broker) {
         let (requests, id) = (self.requests.clone(), broker.id().clone());
-        let (ends, closing) = (broker.inner.ends.clone(), broker.inner.tasks.stopping());
-        let (fatal, store) = (broker.inner.fatal.subscribe(), broker.inner.store.clone());
-        broker.inner.tasks.spawn("ends", async move {
+        let (node, closing) = (broker.node().clone(), broker.node().tasks().stopping());
+        broker.node().tasks().spawn("ends", async move {
             let request = tokio::select! {
                 () = closing.cancelled() => return,
                 // Nobody waits for what comes of it.
-                () = ends.cancelled() => Request::Stop(id, oneshot::channel().0),
-                fatal = Broker::failure(fatal, store, &closing) => {
+                () = node.stop_request().cancelled() => Request::Stop(id, oneshot::channel().0),
+                fatal = node.failed() => {
                     tracing::error!(broker = %id, %fatal, "stops");
                     Request::Failed(id)
                 }
             };
+            drop(node);
             if let Some(requests) = requests.upgrade() {
                 // An owner that is gone has closed it.
                 let _ = requests.send(request).await;
@@ -314,7 +318,7 @@ impl Owner {
         let broker = running.remove(id).ok_or(BrokerError::NotRunning)?;
         self.running.store(Arc::new(running));
         if id == self.own.id() {
-            self.own.inner.ends.cancel();
+            self.own.node().stop_request().cancel();
         } else {
             self.take_over(&broker).await;
             broker.close().await;
@@ -327,8 +331,8 @@ impl Owner {
     /// Copies what only `leaving` has to the others of its cluster: nobody who stops a broker that
     /// was added means to take away what was there before it.
     async fn take_over(&self, leaving: &Broker) {
-        let node = leaving.inner.node;
-        let mut view = self.own.inner.store.view();
+        let node = leaving.node().id();
+        let mut view = self.own.node().store().view();
         let has_something_alone = |view: &Arc<View>| {
             let mut partitions = view.partitions();
             partitions.any(|(_, _, partition)| partition.isr.iter().eq([&node]))

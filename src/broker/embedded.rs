@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::positions::ConsumeError;
-use super::{Broker, FetchError, From as ReadFrom, OpenError, Options, Placed, ProduceError};
-use super::{TopicDescription, TopicError};
-use crate::api::v1::DEFAULT_GROUP;
-use crate::record::{Batch, Record, StoredRecord};
-use crate::storage::ReadError;
-use crate::types::{
-    Acks, FetchPosition, InvalidName, Offset, Partition, TopicName, TopicPartition, TopicPatch,
+use super::{
+    Broker, ConsumeError, FetchError, From as ReadFrom, Placed, ProduceError, TopicDescription,
 };
+use crate::api::v1::DEFAULT_GROUP;
+use crate::node::{OpenError, Options, TopicError};
+use crate::record::{Record, StoredRecord};
+use crate::types::{Acks, FetchPosition, InvalidName, Partition, TopicName, TopicPatch};
 
 impl Broker {
     /// Opens the broker `id` in the directory `storage`. Topics that say nothing else get
@@ -93,34 +91,6 @@ impl Broker {
         };
         let next = self.consume(&topic, DEFAULT_GROUP, Duration::ZERO).await?;
         Ok(next.map(|(_, record)| record))
-    }
-
-    /// Some records from `at` on, in batches of about so many bytes, and where the next ones are.
-    pub(super) async fn records_from(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        at: FetchPosition,
-        bytes: usize,
-    ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
-        let fetched = self.fetch(topic, partition, at, bytes).await?;
-        let (mut batches, mut records) = (fetched.batches, Vec::new());
-        while !batches.is_empty() {
-            let Some(read) = unpack(&mut batches, at.offset) else {
-                let name = TopicPartition {
-                    topic: topic.clone(),
-                    partition,
-                };
-                let offset = at.offset;
-                return Err(FetchError::from_read(
-                    &name,
-                    offset,
-                    ReadError::Corrupt { offset },
-                ));
-            };
-            records.extend(read);
-        }
-        Ok((records, fetched.next))
     }
 
     /// Every message of the topic from `from` on, as it comes. Each subscription reads for itself.
@@ -249,20 +219,4 @@ impl Subscription {
         }
         Ok(())
     }
-}
-
-/// The records of the first batch from `at` on. `None`: damaged.
-fn unpack(batches: &mut bytes::Bytes, at: Offset) -> Option<Vec<StoredRecord>> {
-    let batch = Batch::take(batches).ok()?;
-    let unpacked = batch.unpack().ok()?;
-    let records = unpacked
-        .records()
-        .map(|record| record.map(|record| record.to_stored()));
-    let records = records.collect::<Result<Vec<_>, _>>().ok()?;
-    Some(
-        records
-            .into_iter()
-            .filter(|record| at <= record.offset)
-            .collect(),
-    )
 }

@@ -1,117 +1,69 @@
-//! Use cases (layer 5): the embedded API. Everything the HTTP face can do, a program that embeds a
-//! [`Broker`] can do without a listener.
+//! Use cases (layer 8): the embedded API. A program that embeds a [`Broker`] can do everything that the
+//! HTTP API can, without a listener.
 
+mod admin;
 mod brokers;
-#[path = "../node/dir_lock.rs"]
-mod claim;
-#[path = "../node/cluster_time.rs"]
-mod clocks;
-#[path = "admin/mod.rs"]
-mod cluster;
-#[path = "../node/read_index.rs"]
-mod confirm;
-#[path = "../controller/control_loop.rs"]
-mod controller;
-#[path = "../controller/auto_replication.rs"]
-mod copies;
+mod coordinator_host;
+mod coordinators;
 mod embedded;
 mod error;
-#[path = "../node/fatal.rs"]
-mod fatal;
-#[path = "read/mod.rs"]
-mod fetch;
-#[path = "coordinators/mod.rs"]
 mod groups;
-#[path = "../replica/log_dirs.rs"]
-mod host;
 mod lifecycle;
-#[path = "write/streamed.rs"]
-mod list;
-#[path = "admin/load.rs"]
-mod load;
-#[path = "../membership/join.rs"]
-mod membership;
-#[path = "../membership/quorum_loss.rs"]
-mod outage;
-#[path = "write/streamed_leader.rs"]
-mod parts;
-#[path = "write/forward.rs"]
-mod pass;
-#[path = "../node/shutdown_marker.rs"]
-mod past;
-mod peer;
-#[path = "read/positions.rs"]
-mod positions;
-#[path = "write/mod.rs"]
-mod produce;
-#[path = "write/idempotence.rs"]
-mod producers;
-#[path = "../controller/peer_probe.rs"]
-mod reach;
-#[path = "../replica/reconcile.rs"]
-mod reconcile;
-#[path = "../replica/repair.rs"]
-mod repair;
-#[path = "write/retry_lookup.rs"]
-mod repetition;
-#[path = "../replica/replication_stream.rs"]
-mod replicate;
-#[path = "../replica/retention.rs"]
-mod retention;
-#[path = "../node/routing.rs"]
-mod route;
-#[path = "../replica/scrub.rs"]
-mod scrub;
-#[path = "read/follower.rs"]
-mod source;
-#[path = "write/batching.rs"]
-mod spread;
-#[path = "admin/status.rs"]
-mod status;
+mod peer_server;
+mod queues;
+mod read;
 #[cfg(test)]
 mod tests;
 mod topics;
-#[path = "../membership/addresses.rs"]
-mod whereabouts;
-#[path = "../replica/nonempty_marker.rs"]
-mod witness;
+mod transactions;
+mod write;
 
+pub use crate::node::{
+    ClusterOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError, UnknownPartition,
+};
+pub use crate::record::{DELIVER_AFTER, DELIVER_AT};
+pub use crate::replica::{DamageState, DamagedRange};
 pub use crate::tasks::Verdict;
 pub use crate::types::Acks;
+pub use admin::{
+    Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, Lags, ListedGroup,
+    ListedQueue, Load, MetadataReport, NodeDescription, NodeReport, OffsetReset, Page,
+    PartitionCounts, PartitionProgress, Process, Recovered, ReplicaMove, ResetOffsets, Severity,
+    Status,
+};
 pub use brokers::{BrokerError, Brokers, StartOptions};
-pub use cluster::{
-    Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, MetadataReport,
-    NodeDescription, NodeReport, PartitionCounts, PartitionProgress, Recovered, ReplicaMove,
-    Severity,
-};
+pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
-pub use error::{FetchError, OpenError, ProduceError, TopicError, UnknownPartition};
-pub use fatal::Fatal;
-pub use fetch::{Fetched, From};
+pub use error::{FetchError, ProduceError};
 pub use groups::{
-    Acquire, Consumer, ConsumerError, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT,
-    FinishedMessages, FinishedOffsets, GroupDescription, GroupError, GroupRecord, Lags, Listed,
-    ListedGroup, ListedQueue, Message, OffsetReset, Page, PartitionOffset, Place, Poll, Polled,
-    Portion, QueueDescription, QueuePartition, ResetOffsets, SESSION, Skipped, Transacted,
-    TransactionRequest, Worker,
+    Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
+    Place, Poll, Polled, Portion, SESSION, Skipped,
 };
-pub use lifecycle::{ClusterOptions, Options};
-pub use list::RecordList;
-pub use load::{Load, Process};
-pub use pass::{Elsewhere, Passed, PassedAnswer, PassedRequest};
-pub use positions::ConsumeError;
-pub use produce::{Placed, Produced};
-pub use producers::{Once, Produce};
-pub use repair::{DamageState, DamagedRange};
-pub use route::RouteError;
-pub use scrub::Scrub;
-pub use source::Source;
-pub use status::Status;
+pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
+pub use read::{ConsumeError, Fetched, From, Source};
 pub use topics::{PartitionStatus, TopicDescription};
+pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
+pub use write::{
+    Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,
+};
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use lifecycle::Inner;
+use tokio_util::sync::CancellationToken;
+
+use self::admin::load::LoadMeter;
+use self::coordinators::Coordinators;
+use self::groups::read_budget::Reading;
+use self::queues::waiters::Looking;
+use self::read::positions::Desks;
+use self::read::remote_watch::Watches;
+use self::write::forward::Passing;
+use crate::controller::Controller;
+use crate::membership::Membership;
+use crate::node::Node;
+use crate::replica::Replicas;
+use crate::telemetry::Stats;
+use crate::types::BrokerId;
 
 /// A broker: topics, their partitions and the positions of consumers, kept in one directory.
 ///
@@ -119,24 +71,78 @@ use lifecycle::Inner;
 /// directory; a broker that is only dropped loses nothing it acknowledged.
 #[derive(Clone)]
 pub struct Broker {
-    inner: Arc<Inner>,
+    parts: Arc<Parts>,
+}
+
+/// The layers below the broker, and the state of its own folders.
+struct Parts {
+    node: Arc<Node>,
+    replicas: Arc<Replicas>,
+    controller: Arc<Controller>,
+    membership: Membership,
+    coordinators: Coordinators,
+    passing: Passing,
+    watches: Watches,
+    positions: Desks,
+    reading: Reading,
+    looking: Looking,
+    load: LoadMeter,
+}
+
+/// Dropping the last [`Broker`] stops every task, and with them the logs close.
+impl Drop for Parts {
+    fn drop(&mut self) {
+        self.node.tasks().stop();
+    }
+}
+
+/// What a background task holds in place of a [`Broker`], which would keep it open.
+#[derive(Clone)]
+struct WeakBroker(Weak<Parts>);
+
+impl WeakBroker {
+    fn upgrade(&self) -> Option<Broker> {
+        self.0.upgrade().map(|parts| Broker { parts })
+    }
+
+    /// The token that stops the broker's tasks; none if the broker is gone.
+    fn stopping(&self) -> Option<CancellationToken> {
+        Some(self.upgrade()?.node().tasks().stopping())
+    }
 }
 
 impl Broker {
-    fn of(inner: &Arc<Inner>) -> Self {
-        Self {
-            inner: inner.clone(),
-        }
+    fn node(&self) -> &Arc<Node> {
+        &self.parts.node
+    }
+
+    fn replicas(&self) -> &Arc<Replicas> {
+        &self.parts.replicas
+    }
+
+    fn downgrade(&self) -> WeakBroker {
+        WeakBroker(Arc::downgrade(&self.parts))
+    }
+
+    /// The id by which people address it.
+    pub fn id(&self) -> &BrokerId {
+        &self.node().options().id
+    }
+
+    /// How it was opened.
+    pub fn options(&self) -> &Options {
+        self.node().options()
+    }
+
+    /// What it has done since it started.
+    pub fn stats(&self) -> &Stats {
+        self.node().stats()
     }
 }
 
 impl std::fmt::Debug for Broker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "Broker({} at {})",
-            self.inner.options.id,
-            self.inner.options.storage.display()
-        )
+        let Options { id, storage, .. } = self.options();
+        write!(f, "Broker({id} at {})", storage.display())
     }
 }

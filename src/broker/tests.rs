@@ -1,6 +1,7 @@
 //! What an embedded broker promises, on real files.
 
 mod brokers;
+mod consumers;
 mod endings;
 mod unmentioned;
 
@@ -510,7 +511,7 @@ async fn sealed_segments_are_recompressed_without_losing_a_record_and_old_ones_d
             .unwrap();
     }
     let sizes = || {
-        let topic = broker.find_topic(&topic("t")).unwrap();
+        let topic = broker.node().find_topic(&topic("t")).unwrap();
         topic.hosted().next().unwrap().reader().stats()
     };
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);

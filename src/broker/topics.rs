@@ -2,115 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::peer::wire::{Describe, NotLeader, PartitionKey, Trim, TrimError};
-use super::spread::Sticky;
-use super::{Broker, ProduceError, TopicError, UnknownPartition, copies};
-use crate::metadata::{Applied, ApplyError, Command, Rejected, TopicEntry};
+use super::{Broker, ProduceError};
+use crate::controller;
+use crate::metadata::{ApplyError, Command, Rejected};
+use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use crate::node::{Topic, TopicError};
 use crate::partition::{MaintainError, PartitionHandle, ReplicaProgress, State};
 use crate::storage::LogStats;
 use crate::types::{
-    InvalidSettings, NodeId, Offset, Partition, PartitionRecord, Timestamp, TopicId, TopicName,
-    TopicPartition, TopicPatch, TopicSettings,
+    InvalidSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp, TopicId,
+    TopicName, TopicPatch, TopicSettings,
 };
-
-/// A topic at work: its metadata, and what this node has of its partitions.
-pub(super) struct Topic {
-    pub(super) entry: Arc<TopicEntry>,
-    /// Index = partition.
-    pub(super) partitions: Vec<Place>,
-    /// Changes whenever readers may see more, here or elsewhere.
-    pub(super) progress: watch::Sender<u64>,
-    /// Changes whenever readers may see more of what this node leads.
-    pub(super) led: watch::Sender<u64>,
-    pub(super) sticky: Arc<Sticky>,
-    /// Somebody has had the idempotency keys read that are in the logs here.
-    pub(super) keys_read: Arc<AtomicBool>,
-}
-
-/// One partition, as the cluster agrees, and this node's copy of it.
-#[derive(Clone)]
-pub(super) struct Place {
-    pub(super) record: Arc<PartitionRecord>,
-    pub(super) hosted: Option<PartitionHandle>,
-    /// Why this node cannot open its copy.
-    pub(super) failed: Option<Arc<str>>,
-}
-
-impl Topic {
-    /// The partition's handle, if this node leads it now.
-    pub(super) fn leading(
-        &self,
-        partition: Partition,
-    ) -> Result<Option<&PartitionHandle>, UnknownPartition> {
-        let hosted = self.place(partition)?.hosted.as_ref();
-        Ok(hosted.filter(|handle| handle.role().leads))
-    }
-
-    pub(super) fn place(&self, partition: Partition) -> Result<&Place, UnknownPartition> {
-        self.partitions
-            .get(partition.0 as usize)
-            .ok_or_else(|| self.unknown(partition))
-    }
-
-    pub(super) fn check_partition(
-        &self,
-        partition: Partition,
-    ) -> Result<Partition, UnknownPartition> {
-        self.place(partition).map(|_| partition)
-    }
-
-    /// The partition's name for people.
-    pub(super) fn name_of(&self, partition: Partition) -> TopicPartition {
-        TopicPartition {
-            topic: self.entry.name.clone(),
-            partition,
-        }
-    }
-
-    /// The partitions that this node has a copy of.
-    pub(super) fn hosted(&self) -> impl Iterator<Item = &PartitionHandle> {
-        self.partitions
-            .iter()
-            .filter_map(|place| place.hosted.as_ref())
-    }
-
-    fn unknown(&self, partition: Partition) -> UnknownPartition {
-        let partitions = self.partitions.len() as u32;
-        UnknownPartition {
-            topic: self.entry.name.clone(),
-            partition,
-            partitions,
-        }
-    }
-
-    /// The topic with other partitions; readers and writers stay with it.
-    pub(super) fn with(&self, partitions: Vec<Place>) -> Self {
-        Self {
-            entry: self.entry.clone(),
-            partitions,
-            progress: self.progress.clone(),
-            led: self.led.clone(),
-            sticky: self.sticky.clone(),
-            keys_read: self.keys_read.clone(),
-        }
-    }
-
-    /// Wakes readers: there are other partitions, other leaders, or the topic is gone.
-    pub(super) fn wake(&self) {
-        for word in [&self.progress, &self.led] {
-            word.send_modify(|version| *version = version.wrapping_add(1));
-        }
-    }
-}
 
 /// A topic, its settings and its size.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,98 +71,110 @@ impl PartitionStatus {
     }
 }
 
+/// Delete the records below `before`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Trim {
+    pub(super) key: PartitionKey,
+    pub(super) before: Offset,
+}
+
+ask!(
+    Trim,
+    "/partition/trim",
+    Bulk,
+    Result<Result<Offset, TrimError>, NotLeader>
+);
+
+/// Why a partition was not trimmed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum TrimError {
+    BeyondEnd(Offset),
+    Maintain(MaintainError),
+}
+
+/// How the partitions of these topics stand that the node leads.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Describe {
+    pub(super) topics: Vec<TopicId>,
+}
+
+ask!(
+    Describe,
+    "/partition/describe",
+    Bulk,
+    Vec<(TopicId, Vec<PartitionStatus>)>
+);
+
 type Statuses = BTreeMap<(TopicId, Partition), PartitionStatus>;
 
-impl Topic {
-    fn describe(&self, partitions: &[PartitionStatus]) -> TopicDescription {
-        let mut description = TopicDescription {
-            name: self.entry.name.clone(),
-            id: self.entry.id,
-            created_at: self.entry.created_at,
-            settings: self.entry.settings.clone(),
-            records: 0,
-            bytes: 0,
-            unpacked_bytes: 0,
-            unknown: 0,
-        };
-        for status in partitions {
-            let is_known = !matches!(status.state, State::Offline(_));
-            description.unknown += u32::from(!is_known);
-            let records = status.high_watermark.0.saturating_sub(status.log_start.0);
-            description.records += records;
-            description.bytes += status.stats.bytes;
-            description.unpacked_bytes += status.stats.unpacked_bytes;
-        }
-        description
+fn describe(topic: &Topic, partitions: &[PartitionStatus]) -> TopicDescription {
+    let mut description = TopicDescription {
+        name: topic.entry.name.clone(),
+        id: topic.entry.id,
+        created_at: topic.entry.created_at,
+        settings: topic.entry.settings.clone(),
+        records: 0,
+        bytes: 0,
+        unpacked_bytes: 0,
+        unknown: 0,
+    };
+    for status in partitions {
+        let is_known = !matches!(status.state, State::Offline(_));
+        description.unknown += u32::from(!is_known);
+        let records = status.high_watermark.0.saturating_sub(status.log_start.0);
+        description.records += records;
+        description.bytes += status.stats.bytes;
+        description.unpacked_bytes += status.stats.unpacked_bytes;
     }
+    description
+}
 
-    /// How a partition stands whose leader does not say.
-    fn unheard(&self, partition: Partition, reason: &str) -> PartitionStatus {
-        let place = self.partitions.get(partition.0 as usize);
-        PartitionStatus {
-            partition,
-            record: place.map(|place| place.record.clone()).unwrap_or_default(),
-            log_start: Offset::ZERO,
-            high_watermark: Offset::ZERO,
-            log_end: Offset::ZERO,
-            stats: LogStats::default(),
-            state: State::Offline(reason.to_owned()),
-            replicas: Vec::new(),
-        }
-    }
-
-    /// How the partitions stand that are led here.
-    async fn led_here(&self) -> Vec<PartitionStatus> {
-        let mut led = Vec::new();
-        let until = Instant::now() + SETTLING;
-        for (index, place) in self.partitions.iter().enumerate() {
-            let Some(handle) = place.hosted.as_ref().filter(|handle| handle.role().leads) else {
-                continue;
-            };
-            // A new leader learns in a moment what is committed.
-            let mut roles = handle.roles();
-            let knows = roles.wait_for(|role| role.caught_up || !role.leads);
-            let _ = tokio::time::timeout_at(until, knows).await;
-            let replicas = match place.record.replicas.len() {
-                1 => Vec::new(),
-                _ => handle.replicas().await,
-            };
-            led.push(PartitionStatus {
-                partition: Partition(index as u32),
-                record: place.record.clone(),
-                log_start: handle.reader().log_start(),
-                high_watermark: handle.reader().high_watermark(),
-                log_end: handle.reader().log_end(),
-                stats: handle.reader().stats(),
-                state: handle.state(),
-                replicas,
-            });
-        }
-        led
+/// How a partition stands whose leader does not say.
+fn unheard(topic: &Topic, partition: Partition, reason: &str) -> PartitionStatus {
+    let place = topic.partitions.get(partition.0 as usize);
+    PartitionStatus {
+        partition,
+        record: place.map(|place| place.record.clone()).unwrap_or_default(),
+        log_start: Offset::ZERO,
+        high_watermark: Offset::ZERO,
+        log_end: Offset::ZERO,
+        stats: LogStats::default(),
+        state: State::Offline(reason.to_owned()),
+        replicas: Vec::new(),
     }
 }
 
+/// How the partitions stand that are led here.
+async fn led_here(topic: &Topic) -> Vec<PartitionStatus> {
+    let mut led = Vec::new();
+    let until = Instant::now() + SETTLING;
+    for (index, place) in topic.partitions.iter().enumerate() {
+        let Some(handle) = place.hosted.as_ref().filter(|handle| handle.role().leads) else {
+            continue;
+        };
+        // A new leader learns in a moment what is committed.
+        let mut roles = handle.roles();
+        let knows = roles.wait_for(|role| role.caught_up || !role.leads);
+        let _ = tokio::time::timeout_at(until, knows).await;
+        let replicas = match place.record.replicas.len() {
+            1 => Vec::new(),
+            _ => handle.replicas().await,
+        };
+        led.push(PartitionStatus {
+            partition: Partition(index as u32),
+            record: place.record.clone(),
+            log_start: handle.reader().log_start(),
+            high_watermark: handle.reader().high_watermark(),
+            log_end: handle.reader().log_end(),
+            stats: handle.reader().stats(),
+            state: handle.state(),
+            replicas,
+        });
+    }
+    led
+}
+
 impl Broker {
-    pub(super) fn find_topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
-        self.inner.topics.load().get(name).cloned()
-    }
-
-    pub(super) fn topic_by_id(&self, id: TopicId) -> Option<Arc<Topic>> {
-        let view = self.inner.store.view();
-        let name = view
-            .borrow()
-            .topic_by_id(id)
-            .map(|entry| entry.name.clone())?;
-        self.find_topic(&name).filter(|topic| topic.entry.id == id)
-    }
-
-    /// This node's copy of the partition.
-    pub(super) fn hosted(&self, key: PartitionKey) -> Option<PartitionHandle> {
-        let topic = self.topic_by_id(key.topic)?;
-        let place = topic.partitions.get(key.partition.0 as usize)?;
-        place.hosted.clone()
-    }
-
     /// The topic, created if need be and allowed. Never one that the broker keeps its own state in, whoever
     /// asks: a record that is not its own would be the end of that state.
     pub(super) async fn topic_for_produce(
@@ -263,27 +184,27 @@ impl Broker {
         if name.is_internal() {
             return Err(TopicError::Reserved(name.clone()).into());
         }
-        if let Some(topic) = self.find_topic(name) {
+        if let Some(topic) = self.node().find_topic(name) {
             return Ok(topic);
         }
-        if !self.inner.options.auto_create_topics {
-            return Ok(self.existing_topic(name).await?);
+        if !self.node().options().auto_create_topics {
+            return Ok(self.node().existing_topic(name).await?);
         }
         match self.put_topic(name, &TopicPatch::default()).await {
             // Somebody else was faster, with settings of their own.
             Ok(_) | Err(TopicError::Exists(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(self.existing_topic(name).await?)
+        Ok(self.node().existing_topic(name).await?)
     }
 
     /// Settings of a topic that is made now and says nothing else.
     fn defaults(&self) -> TopicSettings {
-        let options = &self.inner.options;
+        let options = self.node().options();
         let mut defaults = options.defaults.clone();
         if options.spread {
-            let view = self.inner.store.view().borrow().clone();
-            copies::spread(&mut defaults, &view, options.keeps_min_insync);
+            let view = self.node().view();
+            controller::spread(&mut defaults, &view, options.keeps_min_insync);
         }
         defaults
     }
@@ -305,9 +226,9 @@ impl Broker {
             name: name.clone(),
             id: TopicId(Uuid::now_v7()),
             settings: self.defaults().of_new_topic(patch)?,
-            at: self.inner.clock.now(),
+            at: self.node().now(),
         };
-        let created = match self.change(create).await {
+        let created = match self.node().change(create).await {
             Ok(_) => true,
             Err(ApplyError::Rejected(Rejected::TopicExists {
                 same_settings: true,
@@ -329,9 +250,9 @@ impl Broker {
         let alter = Command::AlterTopic {
             name: name.clone(),
             patch: patch.clone(),
-            at: self.inner.clock.now(),
+            at: self.node().now(),
         };
-        match self.change(alter).await {
+        match self.node().change(alter).await {
             Ok(_) => self.topic(name).await,
             Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => Err(error.into()),
             Err(ApplyError::Rejected(Rejected::FewerPartitions { current, asked })) => {
@@ -348,19 +269,19 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), TopicError> {
-        let topic = self.existing_topic(name).await?;
+        let topic = self.node().existing_topic(name).await?;
         let delete = Command::DeleteTopic {
             name: name.clone(),
             id: topic.entry.id,
-            at: self.inner.clock.now(),
+            at: self.node().now(),
         };
-        if let Err(error) = self.change(delete).await {
+        if let Err(error) = self.node().change(delete).await {
             return Err(TopicError::from_apply(name, &error));
         }
         // The disk has the room again when this returns; if it refuses, it is tried until it does.
-        let (id, node) = (topic.entry.id, self.inner.node);
+        let (id, node) = (topic.entry.id, self.node().id());
         drop(topic);
-        let mut views = self.inner.store.view();
+        let mut views = self.node().store().view();
         let gone = views.wait_for(|view| {
             let mut deleted = view.deleted();
             !deleted.any(|deleted| deleted.id == id && deleted.holders.contains(&node))
@@ -369,41 +290,15 @@ impl Broker {
         Ok(())
     }
 
-    /// Changes the metadata, and waits until this node works by it.
-    pub(super) async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
-        let applied = self.inner.store.apply(command).await;
-        // Who is refused is told of what others have changed, and acts on it.
-        if applied
-            .as_ref()
-            .is_err_and(|error| !matches!(error, ApplyError::Rejected(_)))
-        {
-            return applied;
-        }
-        self.settle().await;
-        applied
-    }
-
-    /// Waits until this node works by what it knows.
-    pub(super) async fn settle(&self) {
-        let now = self.inner.store.view().borrow().clone();
-        let mut settled = self.inner.settled.clone();
-        let reached = settled.wait_for(|settled| {
-            now.applied <= settled.applied
-                || (now.same_topics(settled) && now.same_partitions(settled))
-        });
-        // A broker that closes settles nothing any more; the change is made all the same.
-        let _ = tokio::time::timeout(SETTLE, reached).await;
-    }
-
     /// A topic, its settings and its size.
     ///
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn topic(&self, name: &TopicName) -> Result<TopicDescription, TopicError> {
-        let topic = self.existing_topic(name).await?;
+        let topic = self.node().existing_topic(name).await?;
         let statuses = self.statuses(std::slice::from_ref(&topic)).await;
         let partitions = statuses.first().map_or(&[][..], Vec::as_slice);
-        Ok(topic.describe(partitions))
+        Ok(describe(&topic, partitions))
     }
 
     /// Up to `limit` topics by name, those after `after` whose names begin with `prefix`, and
@@ -415,7 +310,7 @@ impl Broker {
         limit: usize,
     ) -> (Vec<TopicDescription>, bool) {
         use std::ops::Bound::{Excluded, Unbounded};
-        let topics = self.inner.topics.load_full();
+        let topics = self.node().topics();
         let from = after.map_or(Unbounded, Excluded);
         let mut matching = topics
             .range::<TopicName, _>((from, Unbounded))
@@ -430,7 +325,7 @@ impl Broker {
         let described = page.iter().zip(&statuses);
         (
             described
-                .map(|(topic, partitions)| topic.describe(partitions))
+                .map(|(topic, partitions)| describe(topic, partitions))
                 .collect(),
             more,
         )
@@ -441,17 +336,17 @@ impl Broker {
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn partitions(&self, name: &TopicName) -> Result<Vec<PartitionStatus>, TopicError> {
-        let topic = self.existing_topic(name).await?;
+        let topic = self.node().existing_topic(name).await?;
         let mut statuses = self.statuses(&[topic]).await;
         Ok(statuses.pop().unwrap_or_default())
     }
 
     /// How the partitions of these topics stand that are led here.
-    pub(super) async fn led(&self, topics: &[TopicId]) -> Vec<(TopicId, Vec<PartitionStatus>)> {
+    pub(super) async fn led(&self, topics: Vec<TopicId>) -> Vec<(TopicId, Vec<PartitionStatus>)> {
         let mut led = Vec::with_capacity(topics.len());
         for id in topics {
-            if let Some(topic) = self.topic_by_id(*id) {
-                led.push((*id, topic.led_here().await));
+            if let Some(topic) = self.node().topic_by_id(id) {
+                led.push((id, led_here(&topic).await));
             }
         }
         led
@@ -483,7 +378,7 @@ impl Broker {
                 .map(|partition| {
                     let heard = heard.remove(&(topic.entry.id, partition));
                     heard.unwrap_or_else(|| {
-                        topic.unheard(partition, "it has no leader that answers")
+                        unheard(topic, partition, "it has no leader that answers")
                     })
                 })
                 .collect()
@@ -496,21 +391,21 @@ impl Broker {
         let mut heard = Statuses::new();
         let mut elsewhere: BTreeMap<NodeId, BTreeSet<TopicId>> = BTreeMap::new();
         for topic in topics {
-            for status in topic.led_here().await {
+            for status in led_here(topic).await {
                 heard.insert((topic.entry.id, status.partition), status);
             }
             let leaders = topic
                 .partitions
                 .iter()
                 .filter_map(|place| place.record.leader);
-            for leader in leaders.filter(|leader| *leader != self.inner.node) {
+            for leader in leaders.filter(|leader| *leader != self.node().id()) {
                 elsewhere.entry(leader).or_default().insert(topic.entry.id);
             }
         }
         let asks = elsewhere.into_iter().map(|(node, topics)| async move {
             let topics = topics.into_iter().collect();
             let describe = Describe { topics };
-            let asked = self.inner.peering.ask(node, &describe, &[]);
+            let asked = self.node().peering().ask(node, &describe, &[]);
             // Who does not say how its partitions stand is shown so.
             match tokio::time::timeout(DESCRIBE, asked).await {
                 Ok(Ok((led, _))) => led,
@@ -537,8 +432,8 @@ impl Broker {
         partition: Partition,
         before: Offset,
     ) -> Result<Offset, TopicError> {
-        let found = self.existing_topic(topic).await?;
-        let trimmed = self.at_leader(
+        let found = self.node().existing_topic(topic).await?;
+        let trimmed = self.node().at_leader(
             &found,
             partition,
             |key| Trim { key, before },
@@ -557,7 +452,7 @@ impl Broker {
     }
 
     /// As [`trim`](Self::trim), of a partition that is led here.
-    pub(super) async fn trim_here(
+    async fn trim_here(
         &self,
         handle: &PartitionHandle,
         before: Offset,
@@ -577,10 +472,30 @@ impl Broker {
             trimmed => Ok(trimmed.map_err(TrimError::Maintain)),
         }
     }
+
+    /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
+    pub fn leader_elsewhere(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Option<(String, LeaderEpoch)> {
+        let topic = self.node().find_topic(topic)?;
+        let record = &topic.place(partition).ok()?.record;
+        let leader = record.leader?;
+        let view = self.node().view();
+        let node = view
+            .node(leader)
+            .filter(|node| node.id != self.node().id())?;
+        (!node.http.is_empty()).then(|| (node.http.clone(), record.leader_epoch))
+    }
+
+    /// Serves [`Trim`].
+    pub(super) async fn serve_trim(&self, ask: Trim) -> <Trim as Ask>::Answer {
+        let (_, handle) = self.node().led_partition(ask.key)?;
+        self.trim_here(&handle, ask.before).await
+    }
 }
 
-/// How long a change that is made may take to show on this node.
-const SETTLE: Duration = Duration::from_secs(10);
 /// How long a deletion waits for this node's files to go.
 const REMOVE: Duration = Duration::from_secs(5);
 /// How long it is waited for a new leader to know that it is one, and what is committed.

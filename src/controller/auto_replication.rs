@@ -23,7 +23,7 @@ fn copies_on(nodes: usize) -> u32 {
 
 /// Lets a topic that is made now have as many copies as there are nodes. Those that are away for a while count:
 /// they get theirs when they are back.
-pub(super) fn spread(settings: &mut TopicSettings, view: &View, keeps_min_insync: bool) {
+pub(crate) fn spread(settings: &mut TopicSettings, view: &View, keeps_min_insync: bool) {
     let copies = copies_on(view.nodes().filter(|node| stays(node)).count());
     // Who has chosen how many must be in sync has an opinion on how many there are.
     settings.auto_replication = !keeps_min_insync;

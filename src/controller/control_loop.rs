@@ -3,44 +3,25 @@
 //! metadata does not check again (PROTOCOL M6): a controller that was deposed without knowing it
 //! can only propose what is rejected.
 
-#[path = "rebalance.rs"]
-mod balance;
-#[path = "heartbeat.rs"]
-pub(super) mod beat;
-#[path = "leader_health.rs"]
-mod connectivity;
-#[path = "failure_detector.rs"]
-mod detector;
-#[path = "../replica/log_ends.rs"]
-mod fence;
-#[path = "node_removal.rs"]
-mod forget;
-#[path = "takeover.rs"]
-pub(super) mod succession;
-#[path = "leaderless.rs"]
-mod unled;
-#[path = "voters.rs"]
-mod voters;
-
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::lifecycle::Inner;
-use super::peer::wire::{Heartbeat, HeartbeatAnswer};
-use super::{Broker, copies, past, peer::Peering};
+use super::failure_detector::{Act, Detector, Known, Patience, Probed};
+use super::leader_health::{Connectivity, Report};
+use super::leaderless::Unled;
+use super::node_removal::Forgetting;
+use super::rebalance::Balance;
+use super::{Controller, auto_replication, voters};
 use crate::cluster::{Lane, Link, Live, Probe};
-use crate::metadata::{Applied, Command, NodeStatus, Store, View};
-use crate::partition::{self, Proposal};
-use crate::types::{Durability, Incarnation, NodeId, PartitionRecord, RoundTrip};
-use balance::Balance;
-use connectivity::{Connectivity, Report};
-use detector::{Act, Detector, Known, Patience, Probed};
-use forget::Forgetting;
-use unled::Unled;
+use crate::metadata::{Command, NodeStatus, Store, View};
+use crate::node::rpc::Peering;
+use crate::node::{Node, is_active};
+use crate::partition;
+use crate::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
 
 /// What the controller is told.
 #[derive(Debug)]
@@ -55,42 +36,14 @@ pub(super) enum News {
 const LOOK: Duration = Duration::from_millis(50);
 
 /// How long a probe may take (E4).
-fn probe_patience(inner: &Inner) -> Duration {
-    inner.options.cluster.round_trip.get() * 3 / 4
-}
-
-impl Broker {
-    /// A sign of life of another node.
-    pub(super) fn heard(&self, beat: &Heartbeat) -> HeartbeatAnswer {
-        if !self.inner.store.is_leader() {
-            return HeartbeatAnswer::NotController(*self.inner.store.leader().borrow());
-        }
-        let view = self.inner.store.view().borrow().clone();
-        let known = view.node(beat.node).map(|node| node.incarnation);
-        // An incarnation is the number of the command that began it: whoever has applied that, and does not find
-        // it, knows what came after it.
-        let has_begun = beat.incarnation.0 <= view.applied;
-        if has_begun && known.is_none_or(|known| beat.incarnation < known) {
-            return HeartbeatAnswer::Replaced;
-        }
-        let report = Report {
-            unreachable: beat.unreachable.clone(),
-            slow: beat.slow,
-            full: !beat.can_write,
-        };
-        let news = News::Heard(beat.node, beat.incarnation, report);
-        // Full means that the controller is far behind; the next one comes in a moment.
-        let _ = self.inner.news.try_send(news);
-        let alone = view.nodes().len() < 2;
-        HeartbeatAnswer::Heard(self.inner.clocks.told(beat.node, beat.wall, alone))
-    }
+pub(super) fn probe_patience(local: &Node) -> Duration {
+    local.options().cluster.round_trip.get() * 3 / 4
 }
 
 /// Works whenever this node leads the metadata.
-pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
-    let Some(tasks) = broker.upgrade().map(|inner| inner.tasks.clone()) else {
-        return;
-    };
+pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<News>) {
+    let local = &*controller.node;
+    let tasks = local.tasks().clone();
     let stop = tasks.stopping();
     let began = Instant::now();
     let mut every = tokio::time::interval(LOOK);
@@ -102,16 +55,13 @@ pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
             heard = news.recv() => heard,
             _ = every.tick() => None,
         };
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
         // M4: what its own metadata says is not to be acted on.
-        if !inner.store.is_leader() || !inner.store.is_sound() {
+        if !local.store().is_leader() || !local.store().is_sound() {
             reign = None;
             continue;
         }
         let now = began.elapsed().as_millis() as u64;
-        let reign = reign.get_or_insert_with(|| Reign::begin(inner.options.cluster.round_trip));
+        let reign = reign.get_or_insert_with(|| Reign::begin(local.options().cluster.round_trip));
         match heard {
             Some(News::Heard(node, incarnation, report)) => {
                 reign.detector.heard(node, incarnation, now);
@@ -131,103 +81,34 @@ pub(super) async fn run(broker: Weak<Inner>, mut news: mpsc::Receiver<News>) {
             }
             None => {}
         }
-        let view = inner.store.view().borrow().clone();
-        if let Some(gossip) = &inner.gossip {
+        let view = local.view();
+        if let Some(gossip) = local.gossip() {
             let heard = gossip.live();
-            reign.suspect_lost(&view, (&inner.peering, &heard.borrow()), inner.node, now);
+            reign.suspect_lost(&view, (local.peering(), &heard.borrow()), local.id(), now);
         }
         let acts = reign.detector.tick(&known(&view), now);
         for act in acts {
-            reign.carry_out(act, &inner, &view, now);
+            reign.carry_out(act, &controller, &view, now);
         }
         for command in reign.relieve(&view, now) {
-            reign.propose(command, &inner.store, &tasks);
+            reign.propose(command, local.store(), &tasks);
         }
         let full = reign.connectivity.full(now);
         for command in reign.balance.plan(&view, &full, now) {
             if reign.is_welcome(&command, &view, now) {
-                reign.propose(command, &inner.store, &tasks);
+                reign.propose(command, local.store(), &tasks);
             }
         }
         if reign.balance.is_settled(now) {
-            for command in copies::adapt(&view, inner.clock.now()) {
-                reign.propose(command, &inner.store, &tasks);
+            for command in auto_replication::adapt(&view, local.now()) {
+                reign.propose(command, local.store(), &tasks);
             }
         }
-        for (topic, partition) in reign.unled.due(&view, now) {
-            let broker = Broker::of(&inner);
-            begin(&tasks, "elect-by-policy", async move {
-                if let Err(error) = broker.elect_by_policy(&topic, partition).await {
-                    tracing::warn!(%topic, %partition, %error, "no leader is chosen");
-                }
-            });
+        for partition in reign.unled.due(&view, now) {
+            // What does not fit is due again later.
+            let _ = controller.elections.try_send(partition);
         }
-        reign.keep_voters(&view, &inner, &tasks, now);
-    }
-}
-
-/// Puts leaders' wishes for other in-sync sets to the controller, and brings back its answers.
-pub(super) async fn propose(broker: Weak<Inner>, mut proposals: mpsc::Receiver<Proposal>) {
-    let Some(tasks) = broker.upgrade().map(|inner| inner.tasks.clone()) else {
-        return;
-    };
-    let stop = tasks.stopping();
-    let turns = Arc::new(tokio::sync::Semaphore::new(PROPOSALS));
-    loop {
-        let proposal = tokio::select! {
-            () = stop.cancelled() => return,
-            proposal = proposals.recv() => proposal,
-        };
-        let (Some(proposal), Some(inner), Ok(turn)) = (
-            proposal,
-            broker.upgrade(),
-            turns.clone().acquire_owned().await,
-        ) else {
-            return;
-        };
-        let (store, storage) = (inner.store.clone(), inner.options.storage.clone());
-        let (node, incarnation) = (inner.node, inner.own.borrow().incarnation);
-        tasks.spawn("alter-partition", async move {
-            match proposal {
-                Proposal::Alter { from, request } => {
-                    let attempt = request.attempt;
-                    let command = Command::AlterPartition {
-                        topic: from.reader().topic_id(),
-                        partition: from.name().partition,
-                        alter: request,
-                    };
-                    // No answer is an answer, too: the leader asks again (I4).
-                    if let Ok(Applied::PartitionAltered(answer, _)) = store.apply(command).await {
-                        from.alter_answered(attempt, answer);
-                    }
-                }
-                Proposal::Resign { from, poisoned } => {
-                    let topic = from.reader().topic_id();
-                    let entry = store.view().borrow().topic_by_id(topic).cloned();
-                    // D1: what it has acknowledged from memory may never reach its disk now.
-                    let lossy = poisoned
-                        && entry.is_some_and(|entry| {
-                            entry.settings.durability == Durability::Replicated
-                        });
-                    let command = Command::ResignReplica {
-                        topic,
-                        partition: from.name().partition,
-                        node,
-                        incarnation,
-                        lossy,
-                    };
-                    if let Err(error) = store.apply(command).await {
-                        let error = partition::chain(&error);
-                        tracing::warn!(partition = %from.name(), error, "resigning");
-                    }
-                    // The disk may hang: nothing waits for it.
-                    drop(turn);
-                    if lossy {
-                        past::note_break(storage).await;
-                    }
-                }
-            }
-        });
+        reign.keep_voters(&view, local, &tasks, now);
     }
 }
 
@@ -316,15 +197,16 @@ impl Reign {
         }
     }
 
-    fn carry_out(&mut self, act: Act, inner: &Arc<Inner>, view: &View, now: u64) {
-        let tasks = &inner.tasks;
+    fn carry_out(&mut self, act: Act, controller: &Controller, view: &View, now: u64) {
+        let local = &*controller.node;
+        let tasks = local.tasks();
         match act {
             Act::Probe(node) => {
-                let Some(address) = inner.peering.address(node) else {
+                let Some(address) = local.peering().address(node) else {
                     return self.detector.probed(node, Probed::Silent);
                 };
-                let (peers, news) = (inner.peering.peers.clone(), inner.news.clone());
-                let patience = probe_patience(inner);
+                let (peers, news) = (local.peering().peers.clone(), controller.news.clone());
+                let patience = probe_patience(local);
                 tasks.spawn("probe", async move {
                     let found = match peers.probe(node, &address, patience).await {
                         Probe::Alive(_) => Probed::Alive,
@@ -342,14 +224,15 @@ impl Reign {
                 let name = view.node(id).map(|node| node.name.to_string());
                 tracing::warn!(node = %id, name, "a node is taken for dead");
                 metrics::counter!(crate::telemetry::NODES_FENCED).increment(1);
-                let (broker, held_down) = (Broker::of(inner), self.detector.held_down(now));
-                let command = async move { broker.fencing(id, incarnation, &held_down).await };
-                self.propose_once_known(command, &inner.store, tasks);
+                let (replicas, held_down) =
+                    (controller.replicas.clone(), self.detector.held_down(now));
+                let command = async move { replicas.fencing(id, incarnation, &held_down).await };
+                self.propose_once_known(command, local.store(), tasks);
             }
             Act::Activate(id, incarnation) => {
                 self.propose(
                     Command::ActivateNode { id, incarnation },
-                    &inner.store,
+                    local.store(),
                     tasks,
                 );
             }
@@ -418,7 +301,7 @@ impl Reign {
     }
 
     /// Lets nodes vote on the metadata, or no more, one at a time (M9).
-    fn keep_voters(&mut self, view: &View, inner: &Inner, tasks: &crate::tasks::Tasks, now: u64) {
+    fn keep_voters(&mut self, view: &View, local: &Node, tasks: &crate::tasks::Tasks, now: u64) {
         if now.saturating_sub(self.voters_at) < VOTERS {
             return;
         }
@@ -426,15 +309,15 @@ impl Reign {
             return;
         };
         self.voters_at = now;
-        let status = inner.store.status();
-        let store = inner.store.clone();
+        let status = local.store().status();
+        let store = local.store().clone();
         if !store.has_room() {
             // Nothing can be decided here, not even that a node is dead.
             let able = |id: &NodeId| {
                 let stays = view
                     .node(*id)
                     .is_some_and(|node| node.status.is_live() && !node.draining);
-                stays && *id != inner.node && self.roomy.contains(id)
+                stays && *id != local.id() && self.roomy.contains(id)
             };
             if let Some(heir) = status.voters.iter().copied().find(able) {
                 begin(tasks, "hand-over", async move {
@@ -448,7 +331,7 @@ impl Reign {
         let change = match status.is_changing {
             // A change whose driver went away half way: nothing else can begin before it ends.
             true => Some(voters::Change::Finish),
-            false => voters::change(view, &status.voters, &status.learners, inner.node),
+            false => voters::change(view, &status.voters, &status.learners, local.id()),
         };
         let Some(change) = change else {
             if let Some(forget) = self.forgetting.next(view, &status, now) {
@@ -460,7 +343,7 @@ impl Reign {
             return;
         };
         let address = match change {
-            voters::Change::Send(node) => inner.peering.address(node),
+            voters::Change::Send(node) => local.peering().address(node),
             _ => None,
         };
         begin(tasks, "voters", async move {
@@ -515,11 +398,6 @@ impl Reign {
             }
         });
     }
-}
-
-fn is_active(view: &View, id: NodeId) -> bool {
-    view.node(id)
-        .is_some_and(|node| node.status == NodeStatus::Active)
 }
 
 /// Begins what needs the other nodes. It is left when this one ends: they may have ended before it, and the

@@ -18,13 +18,13 @@ pub(super) struct Patience {
     /// Silence after which a node is probed.
     pub(super) suspect: Millis,
     /// Probes that must fail in a row.
-    pub(super) probes: u32,
+    probes: u32,
     /// Silence after which a node is fenced although it answers probes: it cannot do its work.
-    pub(super) silence: Millis,
+    silence: Millis,
     /// Silence after which a node that is starting counts as gone.
     pub(super) start: Millis,
     /// Fences within a minute after which a node is held down (E7).
-    pub(super) flaps: usize,
+    flaps: usize,
 }
 
 impl Patience {
@@ -44,7 +44,7 @@ const UNCLEAR: Millis = 2_000;
 
 /// What a probe found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::broker) enum Probed {
+pub(super) enum Probed {
     /// A process of that node answered.
     Alive,
     /// Nobody listens there: the process is gone.

@@ -1,17 +1,53 @@
 //! Signs of life, to whoever is the controller.
 
-use std::sync::Weak;
-use std::sync::atomic::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::broker::lifecycle::Inner;
-use crate::broker::past::note_older;
-use crate::broker::peer::wire::{Heartbeat, HeartbeatAnswer};
-use crate::broker::reach::Pace;
-use crate::broker::{Broker, Fatal};
-use crate::types::{Incarnation, NodeId};
+use super::Controller;
+use super::control_loop::News;
+use super::leader_health::Report;
+use super::peer_probe::Pace;
+use crate::node::rpc::ask;
+use crate::node::{Fatal, Node, note_older};
+use crate::types::{Incarnation, NodeId, Timestamp};
+
+/// A sign of life (PROTOCOL N4). The answer grants no lease.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    /// Number of metadata commands that the node has applied.
+    pub(crate) applied: u64,
+    /// Whether its disk takes records.
+    pub(crate) can_write: bool,
+    /// Nodes with copies of what it holds that it cannot reach (E5).
+    #[serde(default)]
+    pub(super) unreachable: BTreeSet<NodeId>,
+    /// Whether its disk takes seconds to sync (E6).
+    #[serde(default)]
+    pub(super) slow: bool,
+    /// What its clock says (C3).
+    #[serde(default)]
+    pub(crate) wall: Timestamp,
+}
+
+ask!(Heartbeat, "/cluster/heartbeat", Control, HeartbeatAnswer);
+
+/// Whether the node that was asked is the controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HeartbeatAnswer {
+    /// It is. The sender's clock is so many milliseconds behind the middle one of the cluster.
+    Heard(Option<i64>),
+    NotController(Option<NodeId>),
+    /// It is, and the cluster does not count on the sender any more: it was removed, or a later process has
+    /// its place.
+    Replaced,
+}
 
 /// How often a node gives a sign of life (N4).
 const BEAT: Duration = Duration::from_millis(200);
@@ -19,10 +55,9 @@ const BEAT: Duration = Duration::from_millis(200);
 const PACE: Duration = Duration::from_secs(1);
 
 /// Tells whoever is the controller that this node lives.
-pub(in crate::broker) async fn run(broker: Weak<Inner>) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+pub(super) async fn run(own: Arc<Controller>, unreachable: watch::Receiver<BTreeSet<NodeId>>) {
+    let local = &*own.node;
+    let stop = local.tasks().stopping();
     let mut every = tokio::time::interval(BEAT);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut pace, mut slow, mut looked) = (Pace::default(), false, Instant::now());
@@ -32,55 +67,52 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>) {
             () = stop.cancelled() => return,
             _ = every.tick() => {}
         }
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
         if PACE <= looked.elapsed() {
             looked = Instant::now();
-            slow = pace.look(&inner.stats);
+            slow = pace.look(local.stats());
         }
-        if inner.store.has_reverted() {
-            let cluster = inner.store.identity().cluster_id;
-            note_older(inner.options.storage.clone(), cluster).await;
-            inner.fatal.send_replace(Some(Fatal::Older));
+        if local.store().has_reverted() {
+            let cluster = local.store().identity().cluster_id;
+            note_older(local.options().storage.clone(), cluster).await;
+            local.fail(Fatal::Older);
             return;
         }
-        let incarnation = inner.own.borrow().incarnation;
+        let incarnation = local.incarnation();
         // M4: who cannot trust its metadata leads nothing.
-        let silent = inner.leaving.load(Ordering::Relaxed) || !inner.store.is_sound();
+        let silent = local.is_leaving() || !local.store().is_sound();
         if incarnation == Incarnation::default() || silent {
             continue;
         }
         let beat = Heartbeat {
-            node: inner.node,
+            node: local.id(),
             incarnation,
-            applied: inner.store.view().borrow().applied,
-            can_write: !inner.space.is_short(),
-            unreachable: inner.unreachable.borrow().clone(),
+            applied: local.store().view().borrow().applied,
+            can_write: !local.space().is_short(),
+            unreachable: unreachable.borrow().clone(),
             slow,
-            wall: inner.clock.now(),
+            wall: local.now(),
         };
-        let Some(controller) = whom.next(&inner) else {
+        let Some(controller) = whom.next(local) else {
             continue;
         };
-        let answer = if controller == inner.node {
-            Broker::of(&inner).heard(&beat)
+        let answer = if controller == local.id() {
+            own.heard(&beat)
         } else {
-            let asked = inner.peering.ask(controller, &beat, &[]);
-            let patience = inner.options.cluster.round_trip.get() * 5 / 2;
+            let asked = local.peering().ask(controller, &beat, &[]);
+            let patience = local.options().cluster.round_trip.get() * 5 / 2;
             match tokio::time::timeout(patience, asked).await {
                 Ok(Ok((answer, _))) => answer,
                 Ok(Err(_)) | Err(_) => {
-                    whom.told = whom.another(&inner);
+                    whom.told = whom.another(local);
                     continue;
                 }
             }
         };
         match answer {
-            HeartbeatAnswer::Heard(behind) => inner.cluster_time.learn(beat.wall, behind),
+            HeartbeatAnswer::Heard(behind) => local.cluster_time().learn(beat.wall, behind),
             HeartbeatAnswer::NotController(other) => whom.told = other,
             HeartbeatAnswer::Replaced => {
-                inner.fatal.send_replace(Some(Fatal::Replaced));
+                local.fail(Fatal::Replaced);
                 return;
             }
         }
@@ -99,20 +131,47 @@ struct Whom {
 }
 
 impl Whom {
-    fn next(&mut self, inner: &Inner) -> Option<NodeId> {
-        let leader = *inner.store.leader().borrow();
+    fn next(&mut self, local: &Node) -> Option<NodeId> {
+        let leader = *local.store().leader().borrow();
         if self.leader != leader {
             (self.leader, self.told) = (leader, None);
         }
-        let known = self.told.filter(|told| *told != inner.node).or(leader);
-        known.or_else(|| self.another(inner))
+        let known = self.told.filter(|told| *told != local.id()).or(leader);
+        known.or_else(|| self.another(local))
     }
 
-    fn another(&mut self, inner: &Inner) -> Option<NodeId> {
-        let view = inner.store.view().borrow().clone();
+    fn another(&mut self, local: &Node) -> Option<NodeId> {
+        let view = local.view();
         let nodes: Vec<NodeId> = view.nodes().map(|node| node.id).collect();
         self.turn = self.turn.wrapping_add(1);
         let next = nodes.get(self.turn % nodes.len().max(1)).copied();
-        next.filter(|next| *next != inner.node)
+        next.filter(|next| *next != local.id())
+    }
+}
+
+impl Controller {
+    /// A sign of life of another node.
+    pub(crate) fn heard(&self, beat: &Heartbeat) -> HeartbeatAnswer {
+        if !self.node.store().is_leader() {
+            return HeartbeatAnswer::NotController(*self.node.store().leader().borrow());
+        }
+        let view = self.node.view();
+        let known = view.node(beat.node).map(|node| node.incarnation);
+        // An incarnation is the number of the command that began it: whoever has applied that, and does not find
+        // it, knows what came after it.
+        let has_begun = beat.incarnation.0 <= view.applied;
+        if has_begun && known.is_none_or(|known| beat.incarnation < known) {
+            return HeartbeatAnswer::Replaced;
+        }
+        let report = Report {
+            unreachable: beat.unreachable.clone(),
+            slow: beat.slow,
+            full: !beat.can_write,
+        };
+        let news = News::Heard(beat.node, beat.incarnation, report);
+        // Full means that the controller is far behind; the next one comes in a moment.
+        let _ = self.news.try_send(news);
+        let alone = view.nodes().len() < 2;
+        HeartbeatAnswer::Heard(self.clocks.told(beat.node, beat.wall, alone))
     }
 }

@@ -4,18 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::detector::Millis;
+use super::failure_detector::Millis;
 use crate::types::{NodeId, PartitionRecord};
 
 /// What a node says of itself with each sign of life.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::broker) struct Report {
+pub(super) struct Report {
     /// Nodes that it shares partitions with and cannot reach.
-    pub(in crate::broker) unreachable: BTreeSet<NodeId>,
+    pub(super) unreachable: BTreeSet<NodeId>,
     /// Its disk has taken more than a second to sync for a while.
-    pub(in crate::broker) slow: bool,
+    pub(super) slow: bool,
     /// Its disk has no room left.
-    pub(in crate::broker) full: bool,
+    pub(super) full: bool,
 }
 
 /// How long something is reported before it counts: one lost message is no cut cable.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::detector::Millis;
+use super::failure_detector::Millis;
 use crate::metadata::View;
 use crate::types::{Partition, TopicId, TopicName, UncleanElection};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::detector::Millis;
+use super::failure_detector::Millis;
 use crate::metadata::{Command, NodeStatus, RaftStatus, Store, View};
 use crate::partition;
 use crate::types::NodeId;

@@ -2,17 +2,25 @@
 //! E6).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::lifecycle::Inner;
-use super::peer::wire::Greet;
 use crate::metadata::View;
+use crate::node::Node;
+use crate::node::rpc::ask;
 use crate::telemetry::Stats;
 use crate::types::NodeId;
+
+/// Are you there?
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Greet {}
+
+ask!(Greet, "/cluster/greet", Control, ());
 
 /// How often the nodes that share partitions with this one are greeted, while they are few.
 const EVERY: Duration = Duration::from_millis(500);
@@ -22,13 +30,8 @@ const FEW: usize = 8;
 const MISSED: u32 = 2;
 
 /// Greets the neighbours again and again, and shows who does not answer.
-pub(super) async fn run(broker: Weak<Inner>) {
-    let Some((stop, mut views)) = broker
-        .upgrade()
-        .map(|inner| (inner.tasks.stopping(), inner.store.view()))
-    else {
-        return;
-    };
+pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<BTreeSet<NodeId>>) {
+    let (stop, mut views) = (local.tasks().stopping(), local.store().view());
     let mut missed: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut near = BTreeSet::new();
     views.mark_changed();
@@ -38,17 +41,14 @@ pub(super) async fn run(broker: Weak<Inner>) {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(pause) => {}
         }
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
         if views.has_changed().unwrap_or(false) {
-            near = neighbours(&views.borrow_and_update(), inner.node);
+            near = neighbours(&views.borrow_and_update(), local.id());
             missed.retain(|node, _| near.contains(node));
         }
-        let patience = 2 * inner.options.cluster.round_trip.get();
+        let patience = 2 * local.options().cluster.round_trip.get();
         let mut greetings = JoinSet::new();
         for node in near.iter().copied() {
-            let peering = inner.peering.clone();
+            let peering = local.peering().clone();
             greetings.spawn(async move {
                 let greeting = peering.ask(node, &Greet {}, &[]);
                 let answered = tokio::time::timeout(patience, greeting).await;
@@ -65,7 +65,7 @@ pub(super) async fn run(broker: Weak<Inner>) {
         }
         let unreachable = missed.iter().filter(|(_, missed)| MISSED <= **missed);
         let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();
-        inner.unreachable.send_if_modified(|known| {
+        shown.send_if_modified(|known| {
             let changed = *known != unreachable;
             *known = unreachable;
             changed

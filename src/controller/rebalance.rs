@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::failure_detector::Millis;
 use crate::metadata::{Command, NodeStatus, Successor, View};
 use crate::placement::{self, Node, Placed, Role};
 use crate::types::{NodeId, Partition, TopicId};
-
-use super::detector::Millis;
 
 /// Partitions whose replicas are moved at once, over the whole cluster: what is copied competes
 /// with what producers send.

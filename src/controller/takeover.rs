@@ -1,26 +1,22 @@
 //! A controller that was killed is succeeded at once: who sees its connection break looks whether
 //! anybody listens at its address (PROTOCOL E4), and if not, does not wait for its lease to run out.
 
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::lifecycle::Inner;
-use crate::broker::peer::Peering;
+use super::control_loop::probe_patience;
 use crate::cluster::{Lane, Link, Probe};
+use crate::node::Node;
+use crate::node::rpc::Peering;
 use crate::types::NodeId;
 
 /// How long until a controller is looked for again that was not heard.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// Watches the connection to whoever leads the metadata.
-pub(in crate::broker) async fn watch(broker: Weak<Inner>) {
-    let Some((node, store, peering, patience, stop)) = broker.upgrade().map(|inner| {
-        let (store, peering) = (inner.store.clone(), inner.peering.clone());
-        let patience = super::probe_patience(&inner);
-        (inner.node, store, peering, patience, inner.tasks.stopping())
-    }) else {
-        return;
-    };
+pub(super) async fn watch(local: Arc<Node>) {
+    let (node, store, peering) = (local.id(), local.store(), local.peering());
+    let (patience, stop) = (probe_patience(&local), local.tasks().stopping());
     let mut leader = store.leader();
     let mut told = None;
     loop {
@@ -32,9 +28,9 @@ pub(in crate::broker) async fn watch(broker: Weak<Inner>) {
                 Ok(()) => continue,
                 Err(_) => return,
             },
-            lost = lost(&peering, controller) => lost,
+            lost = lost(peering, controller) => lost,
         };
-        if has_ended(&peering, lost, patience).await {
+        if has_ended(peering, lost, patience).await {
             // Without a majority nobody succeeds it, and this comes again and again.
             if told.replace(lost) != Some(lost) {
                 tracing::warn!(node = %lost, "the controller's process has ended");

@@ -1,70 +1,18 @@
 //! Where the other nodes are: as gossip says, and as they say when they register.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
 
-use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use super::lifecycle::Inner;
-use super::peer::Peering;
-use super::{OpenError, Options};
-use crate::cluster::{ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions};
+use crate::cluster::{GOSSIP_INTERVAL, Gossip, Live};
 use crate::metadata::View;
-use crate::partition;
-use crate::tasks::Tasks;
-use crate::types::{Incarnation, NodeId, Timestamp};
-
-/// Begins to gossip, on the port of `listener`.
-pub(super) async fn start_gossip(
-    listener: &TcpListener,
-    options: &Options,
-    secret: &ClusterSecret,
-    node: NodeId,
-    peer_address: &str,
-    generation: Timestamp,
-    tasks: &Tasks,
-) -> Result<Gossip, OpenError> {
-    let failed = |reason: String| OpenError::Gossip { reason };
-    let listen = listener
-        .local_addr()
-        .map_err(|error| failed(error.to_string()))?;
-    let advertise = match &options.cluster.advertise {
-        None => None,
-        Some(advertise) => {
-            let found = tokio::net::lookup_host(advertise.as_str()).await;
-            let found = found.map_err(|error| failed(format!("{advertise}: {error}")))?;
-            found.into_iter().next()
-        }
-    };
-    let started = Gossip::start(
-        GossipOptions {
-            node,
-            name: options.id.clone(),
-            generation: generation.0.max(0) as u64,
-            listen,
-            advertise,
-            seeds: options.cluster.join.clone(),
-            secret: secret.clone(),
-            interval: GOSSIP_INTERVAL,
-            http: options.cluster.http.clone(),
-            peer: peer_address.to_owned(),
-        },
-        tasks,
-    );
-    started
-        .await
-        .map_err(|error| failed(partition::chain(&error)))
-}
+use crate::node::rpc::Peering;
+use crate::types::{Incarnation, NodeId};
 
 /// Greets the nodes that the metadata knows and gossip does not hear of, one in each round. Gossip keeps nothing
 /// over a restart: nodes that all begin without seeds would never meet in it again.
-pub(super) async fn seek(broker: Weak<Inner>) {
-    let Some((gossip, peering, stop)) = broker.upgrade().and_then(|inner| {
-        let gossip = inner.gossip.clone()?;
-        Some((gossip, inner.peering.clone(), inner.tasks.stopping()))
-    }) else {
-        return;
-    };
+pub(super) async fn seek(gossip: Gossip, peering: Peering, stop: CancellationToken) {
     let (live, own) = (gossip.live(), gossip.address());
     let seeking = async {
         for turn in 0_usize.. {
@@ -85,14 +33,11 @@ pub(super) async fn seek(broker: Weak<Inner>) {
 }
 
 /// Keeps it in mind.
-pub(super) async fn run(broker: Weak<Inner>) {
-    let heard = broker.upgrade().and_then(|inner| {
-        let live = inner.gossip.as_ref()?.live();
-        Some((live, inner.peering.clone(), inner.tasks.stopping()))
-    });
-    let Some((mut live, peering, stop)) = heard else {
-        return;
-    };
+pub(super) async fn run(
+    mut live: watch::Receiver<Live>,
+    peering: Peering,
+    stop: CancellationToken,
+) {
     let mut view = peering.view.clone();
     let registered = |view: &View| -> BTreeMap<NodeId, (Incarnation, String)> {
         let nodes = view.nodes();
@@ -136,18 +81,3 @@ pub(super) async fn run(broker: Weak<Inner>) {
 
 /// Addresses by node.
 type Addresses = BTreeMap<NodeId, String>;
-
-impl Peering {
-    /// Nodes were heard to be at these addresses.
-    pub(super) fn hear(&self, nodes: impl IntoIterator<Item = (NodeId, String)>) {
-        let nodes: Addresses = nodes
-            .into_iter()
-            .filter(|(_, address)| !address.is_empty())
-            .collect();
-        self.heard.rcu(|heard| {
-            let mut heard = Addresses::clone(heard);
-            heard.extend(nodes.clone());
-            heard
-        });
-    }
-}

@@ -2,15 +2,14 @@
 //! tells it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::lifecycle::Inner;
-use super::membership::{AGAIN, DOUBT, SEARCH, STRANGER, Silence};
+use super::join::{AGAIN, DOUBT, SEARCH, STRANGER, Silence};
 use crate::cluster::Probe;
 use crate::metadata::{Command, Registration};
+use crate::node::Node;
 use crate::partition;
 use crate::types::{Incarnation, NodeId};
 
@@ -20,17 +19,17 @@ use crate::types::{Incarnation, NodeId};
 /// has nobody who would have told it, fences those that are not there before it registers; the others
 /// register after it. Who has a copy in sync that this node could not replace is left to the detector: it
 /// may only be late.
-pub(super) async fn see_who_is_there(inner: &Arc<Inner>, asked: &Registration) {
-    let mut leader = inner.store.leader();
+pub(super) async fn see_who_is_there(local: &Node, asked: &Registration) {
+    let mut leader = local.store().leader();
     let elected = async { *leader.wait_for(Option::is_some).await.ok()? };
     let elected = tokio::time::timeout(ELECTION, elected).await;
     let Ok(Some(leader)) = elected else {
         return;
     };
-    let view = inner.store.view().borrow().clone();
-    let peers = &inner.peering.peers;
-    if let Some(node) = view.node(leader).filter(|_| leader != inner.node) {
-        let address = inner.peering.address(leader);
+    let view = local.view();
+    let peers = &local.peering().peers;
+    if let Some(node) = view.node(leader).filter(|_| leader != local.id()) {
+        let address = local.peering().address(leader);
         let address = address.unwrap_or_else(|| node.peer.clone());
         let is_registered = async {
             while let Probe::Alive(hello) = peers.probe(leader, &address, PROBE).await
@@ -47,17 +46,17 @@ pub(super) async fn see_who_is_there(inner: &Arc<Inner>, asked: &Registration) {
     let in_doubt = view.partitions().filter(|(topic, partition, record)| {
         let entry = view.topic_by_id(*topic);
         let durability = entry.map_or_else(Default::default, |entry| entry.settings.durability);
-        record.replica(inner.node).is_some()
+        record.replica(local.id()).is_some()
             && doubts.include((*topic, *partition), durability, record.replicas.len())
     });
     let needed: BTreeSet<NodeId> = in_doubt
         .flat_map(|(_, _, record)| record.isr.iter().copied())
         .collect();
     let others = view.nodes().filter(|node| {
-        node.status.is_live() && node.id != inner.node && !needed.contains(&node.id)
+        node.status.is_live() && node.id != local.id() && !needed.contains(&node.id)
     });
     let looks = others.map(|node| async move {
-        let address = inner.peering.address(node.id);
+        let address = local.peering().address(node.id);
         let address = address.unwrap_or_else(|| node.peer.clone());
         for _ in 0..PROBES {
             match peers.probe(node.id, &address, PROBE).await {
@@ -72,7 +71,7 @@ pub(super) async fn see_who_is_there(inner: &Arc<Inner>, asked: &Registration) {
             incarnation: node.incarnation,
             heirs: Vec::new(),
         };
-        if let Err(error) = inner.store.apply(fence).await {
+        if let Err(error) = local.store().apply(fence).await {
             tracing::warn!(node = %node.name, error = partition::chain(&error), "fencing");
         }
     });
@@ -107,18 +106,18 @@ impl Default for Vigil {
 impl Vigil {
     /// Looks who is there, and tells what is waited for; `reason` is why the node could not begin yet. An
     /// error says why waiting is no use.
-    pub(super) async fn look(&mut self, inner: &Inner, reason: &str) -> Result<(), String> {
-        let voters = inner.store.status().voters;
-        let looks = voters.iter().filter(|id| **id != inner.node).map(|id| {
-            let address = inner.peering.address(*id).unwrap_or_default();
+    pub(super) async fn look(&mut self, local: &Node, reason: &str) -> Result<(), String> {
+        let voters = local.store().status().voters;
+        let looks = voters.iter().filter(|id| **id != local.id()).map(|id| {
+            let address = local.peering().address(*id).unwrap_or_default();
             async move {
-                let found = inner.peering.peers.probe(*id, &address, PROBE).await;
+                let found = local.peering().peers.probe(*id, &address, PROBE).await;
                 (*id, address, found)
             }
         });
         let looked = futures_util::future::join_all(looks).await;
-        let view = inner.store.view().borrow().clone();
-        let mut there = usize::from(voters.contains(&inner.node));
+        let view = local.view();
+        let mut there = usize::from(voters.contains(&local.id()));
         let (mut missing, mut strangers) = (Vec::new(), Vec::new());
         for (id, address, found) in looked {
             match found {
@@ -131,7 +130,7 @@ impl Vigil {
             }
         }
         let missing = missing.join(", ");
-        inner.options.waits.send_replace(match missing.as_str() {
+        local.options().waits.send_replace(match missing.as_str() {
             "" => String::new(),
             missing => format!("it waits for other nodes of its cluster: {missing}"),
         });
@@ -172,13 +171,13 @@ impl Vigil {
 }
 
 /// Ends when so many voters have ended that the metadata cannot change any more.
-pub(super) async fn nobody_decides(inner: &Inner) {
+pub(super) async fn nobody_decides(local: &Node) {
     loop {
-        let voters = inner.store.status().voters;
-        let looks = voters.iter().filter(|id| **id != inner.node).map(|id| {
-            let address = inner.peering.address(*id).unwrap_or_default();
+        let voters = local.store().status().voters;
+        let looks = voters.iter().filter(|id| **id != local.id()).map(|id| {
+            let address = local.peering().address(*id).unwrap_or_default();
             async move {
-                let found = inner.peering.peers.probe(*id, &address, PROBE).await;
+                let found = local.peering().peers.probe(*id, &address, PROBE).await;
                 found == Probe::Refused
             }
         });
@@ -193,13 +192,13 @@ pub(super) async fn nobody_decides(inner: &Inner) {
 
 /// Whether this node is to leave the cluster for good, and those that stay could decide nothing without
 /// those that leave.
-pub(super) fn follows_the_end_of(inner: &Inner) -> bool {
-    let view = inner.store.view().borrow().clone();
-    let voters = inner.store.status().voters;
+pub(super) fn follows_the_end_of(local: &Node) -> bool {
+    let view = local.view();
+    let voters = local.store().status().voters;
     let has_heir = view
         .nodes()
         .any(|node| node.status.is_live() && !node.draining && !node.http.is_empty());
     let leaves = |id| view.node(id).is_some_and(|node| node.draining);
     let staying = voters.iter().filter(|id| !leaves(**id)).count();
-    leaves(inner.node) && has_heir && voters.contains(&inner.node) && 2 * staying <= voters.len()
+    leaves(local.id()) && has_heir && voters.contains(&local.id()) && 2 * staying <= voters.len()
 }

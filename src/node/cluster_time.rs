@@ -28,7 +28,7 @@ fn counted() -> i64 {
 }
 
 /// The cluster's time, as this node knows it.
-pub(super) struct ClusterTime {
+pub(crate) struct ClusterTime {
     wall: Arc<dyn Clock>,
     /// Wall time minus counted time, at the start.
     anchor: i64,
@@ -40,7 +40,7 @@ pub(super) struct ClusterTime {
 }
 
 impl ClusterTime {
-    pub(super) fn new(wall: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(wall: Arc<dyn Clock>) -> Self {
         let anchor = wall.now().0.saturating_sub(counted());
         Self {
             wall,
@@ -53,7 +53,7 @@ impl ClusterTime {
 
     /// The controller says how far this node's clock, which showed `sent`, was behind the middle one (ahead:
     /// negative), if it knows.
-    pub(super) fn learn(&self, sent: Timestamp, behind: Option<i64>) {
+    pub(crate) fn learn(&self, sent: Timestamp, behind: Option<i64>) {
         let Some(behind) = behind else { return };
         self.ahead.store(behind, Ordering::Relaxed);
         let cluster = sent.0.saturating_add(behind);
@@ -62,7 +62,7 @@ impl ClusterTime {
     }
 
     /// The time by which this node may delete, or none while its clock cannot be believed: nothing is old then.
-    pub(super) fn deletes_by(&self) -> Option<Timestamp> {
+    pub(crate) fn deletes_by(&self) -> Option<Timestamp> {
         let wall = self.wall.now();
         let ahead = Some(self.ahead.load(Ordering::Relaxed)).filter(|ahead| *ahead != NONE);
         let time = time_to_delete_by(wall, self.anchor, counted(), ahead);
@@ -109,13 +109,13 @@ fn time_to_delete_by(
 /// What the controller knows of the nodes' clocks: wall time minus its own counted time, and when
 /// it was told.
 #[derive(Default)]
-pub(super) struct ClusterClocks(ArcSwap<BTreeMap<NodeId, (i64, i64)>>);
+pub(crate) struct ClusterClocks(ArcSwap<BTreeMap<NodeId, (i64, i64)>>);
 
 impl ClusterClocks {
     /// A node says what time it is; answers how far it is behind the middle one of all clocks. None as long as
     /// no other clock is known, unless it is `alone`: a controller that has just begun would take the first one
     /// that it hears for right.
-    pub(super) fn told(&self, node: NodeId, wall: Timestamp, alone: bool) -> Option<i64> {
+    pub(crate) fn told(&self, node: NodeId, wall: Timestamp, alone: bool) -> Option<i64> {
         let now = counted();
         let own = wall.0.saturating_sub(now);
         self.0.rcu(|known| {

@@ -4,7 +4,7 @@ use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::OpenError;
+use super::error::OpenError;
 use crate::metadata::make_room_to_start;
 use crate::storage::{StdDisk, create_dirs};
 

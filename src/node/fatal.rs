@@ -1,10 +1,6 @@
 //! What ends a broker that nobody told to end.
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-
-use super::Broker;
-use crate::metadata::Store;
+use super::Node;
 
 /// Why a broker cannot go on. Its process should end before it acknowledges more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -33,30 +29,21 @@ pub enum Fatal {
     Older,
 }
 
-impl Broker {
-    /// Returns when the broker cannot go on. Never returns because of [`close`](Self::close).
-    pub async fn failed(&self) -> Fatal {
-        let inner = &self.inner;
-        Self::failure(
-            inner.fatal.subscribe(),
-            inner.store.clone(),
-            &inner.tasks.stopping(),
-        )
-        .await
+impl Node {
+    /// Reports that the node cannot continue.
+    pub(crate) fn fail(&self, fatal: Fatal) {
+        self.fatal.send_replace(Some(fatal));
     }
 
-    /// The same without holding the broker.
-    pub(super) async fn failure(
-        mut told: watch::Receiver<Option<Fatal>>,
-        store: Store,
-        closing: &CancellationToken,
-    ) -> Fatal {
+    /// Returns when the node cannot continue; never because it is closing.
+    pub(crate) async fn failed(&self) -> Fatal {
+        let mut reported = self.fatal.subscribe();
         let failed = tokio::select! {
-            told = told.wait_for(Option::is_some) => told.ok().and_then(|told| *told),
-            () = store.stopped() => Some(Fatal::Metadata),
+            fatal = reported.wait_for(Option::is_some) => fatal.ok().and_then(|fatal| *fatal),
+            () = self.store.stopped() => Some(Fatal::Metadata),
         };
         match failed {
-            Some(fatal) if !closing.is_cancelled() => fatal,
+            Some(fatal) if !self.is_closing() => fatal,
             _ => std::future::pending().await,
         }
     }

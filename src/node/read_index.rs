@@ -6,37 +6,38 @@
 //! of them are in sync; the metadata can be asked in every case, and one round serves everybody
 //! who waits, whichever partition they ask about.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
-use super::lifecycle::Inner;
-use super::peer::wire::NotLeader;
-use super::route::RouteError;
+use super::Node;
+use super::error::TopicError;
+use super::routing::RouteError;
+use super::rpc::NotLeader;
 use super::topics::Topic;
-use super::{Broker, TopicError};
-use crate::metadata::ApplyError;
+use crate::metadata::{ApplyError, Store};
 use crate::partition::{PartitionHandle, Role};
 use crate::types::TopicName;
 
 /// Waits for the next round.
 pub(super) type Waiting = oneshot::Sender<()>;
+
 /// The end of a round.
-pub(super) type Round = oneshot::Receiver<()>;
+pub(crate) type Round = oneshot::Receiver<()>;
+
 /// Those that may wait for a round to begin.
 pub(super) const WAITING: usize = 4096;
 /// How long a new leader may take to learn how far its predecessors had come.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Asks the metadata, once for all who wait, again and again.
-pub(super) async fn run(broker: Weak<Inner>, mut waiting: mpsc::Receiver<Waiting>) {
-    let Some((store, stop)) = broker
-        .upgrade()
-        .map(|inner| (inner.store.clone(), inner.tasks.stopping()))
-    else {
-        return;
-    };
+pub(super) async fn run(
+    store: Store,
+    stop: CancellationToken,
+    mut waiting: mpsc::Receiver<Waiting>,
+) {
     let mut all = Vec::new();
     loop {
         tokio::select! {
@@ -56,13 +57,13 @@ pub(super) async fn run(broker: Weak<Inner>, mut waiting: mpsc::Receiver<Waiting
     }
 }
 
-impl Broker {
+impl Node {
     /// The topic, if there is one. Another node may have made it a moment ago: before nobody knows of it, the
     /// metadata is asked, in a round that begins after the question.
     ///
     /// # Errors
     /// While nobody can tell.
-    pub(super) async fn known_topic(
+    pub(crate) async fn known_topic(
         &self,
         name: &TopicName,
     ) -> Result<Option<Arc<Topic>>, TopicError> {
@@ -70,10 +71,10 @@ impl Broker {
             return Ok(Some(topic));
         }
         let (reply, round) = oneshot::channel();
-        let asked = async { self.inner.confirms.send(reply).await.is_ok() && round.await.is_ok() };
+        let asked = async { self.confirms.send(reply).await.is_ok() && round.await.is_ok() };
         let is_told = tokio::time::timeout(CATCH_UP, asked).await == Ok(true);
         // Closing takes every topic off the map, and none of them is gone.
-        if self.inner.tasks.stopping().is_cancelled() {
+        if self.is_closing() {
             return Err(TopicError::Closing);
         }
         if !is_told {
@@ -87,16 +88,16 @@ impl Broker {
     ///
     /// # Errors
     /// [`TopicError::NotFound`], and as [`known_topic`](Self::known_topic).
-    pub(super) async fn existing_topic(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+    pub(crate) async fn existing_topic(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
         let known = self.known_topic(name).await?;
         known.ok_or_else(|| TopicError::NotFound(name.clone()))
     }
 
     /// A round that begins after this call.
-    pub(super) async fn next_round(&self) -> Round {
+    pub(crate) async fn next_round(&self) -> Round {
         let (reply, round) = oneshot::channel();
         // Without anybody to ask it fails.
-        let _ = self.inner.confirms.send(reply).await;
+        let _ = self.confirms.send(reply).await;
         round
     }
 
@@ -106,7 +107,7 @@ impl Broker {
     ///
     /// # Errors
     /// The outer one if another leads; the inner one if nobody can tell.
-    pub(super) async fn confirm_end(
+    pub(crate) async fn confirm_end(
         &self,
         handle: &PartitionHandle,
     ) -> Result<Result<(), RouteError>, NotLeader> {
@@ -119,7 +120,7 @@ impl Broker {
     ///
     /// # Errors
     /// As there.
-    pub(super) async fn confirm_by(
+    pub(crate) async fn confirm_by(
         &self,
         round: Round,
         handle: &PartitionHandle,
@@ -136,17 +137,16 @@ impl Broker {
             return unknown();
         }
         let record = self
-            .inner
-            .store
+            .store()
             .view()
             .borrow()
             .partition(topic, partition)
             .cloned();
         let epoch = record.as_ref().map(|record| record.leader_epoch);
         let leader = record.and_then(|record| record.leader);
-        if !role.leads || leader != Some(self.inner.node) || epoch != Some(role.epoch) {
+        if !role.leads || leader != Some(self.id()) || epoch != Some(role.epoch) {
             return Err(NotLeader {
-                leader: leader.filter(|leader| *leader != self.inner.node),
+                leader: leader.filter(|leader| *leader != self.id()),
                 epoch: epoch.unwrap_or_default(),
             });
         }

@@ -7,16 +7,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::FetchError;
-use super::peer::AskError;
-use super::peer::wire::{Ask, NotLeader, PartitionKey};
+use super::Node;
+use super::error::UnknownPartition;
+use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
-use super::{Broker, UnknownPartition};
 use crate::partition::PartitionHandle;
-use crate::types::{Code, LeaderEpoch, NodeId, Partition, TopicName, TopicPartition};
+use crate::types::{Code, LeaderEpoch, NodeId, Partition, TopicPartition};
 
 /// Where a partition is led.
-pub(super) enum Site {
+pub(crate) enum Site {
     Here(PartitionHandle),
     There(NodeId),
 }
@@ -89,19 +88,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a node that says it does not lead is believed before it is asked again.
 const AGAIN: Duration = Duration::from_millis(20);
 
-impl Broker {
-    /// Whether this node leads every partition of the topic: what is appended one after another without
-    /// waiting then stands so in the log.
-    pub fn leads_all(&self, name: &TopicName) -> bool {
-        let topic = self.find_topic(name);
-        topic.is_some_and(|topic| {
-            let mut places = topic.partitions.iter();
-            places.all(|place| place.hosted.as_ref().is_some_and(|at| at.role().leads))
-        })
-    }
-
+impl Node {
     /// Where the partition is led, waiting a little while nobody leads it.
-    pub(super) async fn site(
+    pub(crate) async fn site(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
@@ -120,7 +109,7 @@ impl Broker {
         if let Some(handle) = topic.leading(partition)? {
             return Ok(Site::Here(handle.clone()));
         }
-        let mut changes = self.inner.settled.clone();
+        let mut changes = self.settled();
         let mut topic = topic.clone();
         loop {
             changes.borrow_and_update();
@@ -129,7 +118,7 @@ impl Broker {
             {
                 topic = newer;
             }
-            let view = self.inner.store.view().borrow().clone();
+            let view = self.view();
             if view.topic_by_id(topic.entry.id).is_none() {
                 return Err(RouteError::Partition(UnknownPartition {
                     topic: topic.entry.name.clone(),
@@ -140,7 +129,7 @@ impl Broker {
             let place = topic.place(partition)?;
             let mut roles = None;
             match place.record.leader {
-                Some(leader) if leader == self.inner.node => match &place.hosted {
+                Some(leader) if leader == self.id() => match &place.hosted {
                     Some(handle) if handle.role().leads => {
                         return Ok(Site::Here(handle.clone()));
                     }
@@ -174,41 +163,9 @@ impl Broker {
         }
     }
 
-    /// What is done with a partition, as long as somebody leads it: for those who have others to go on with, and
-    /// do not wait until somebody does again.
-    ///
-    /// # Errors
-    /// Those of `work`, [`RouteError::NoLeader`] and [`RouteError::DataLost`].
-    pub(super) async fn while_led<T>(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        work: impl Future<Output = Result<T, FetchError>>,
-    ) -> Result<T, FetchError> {
-        let abandoned = async {
-            let mut views = self.inner.store.view();
-            let abandoned = views.wait_for(|view| {
-                let topic = view.topic(topic);
-                let record = topic.and_then(|topic| view.partition(topic.id, partition));
-                record.is_none_or(|record| record.leader.is_none())
-            });
-            if abandoned.await.is_err() {
-                std::future::pending().await
-            }
-        };
-        tokio::select! {
-            biased;
-            done = work => done,
-            () = abandoned => Err(FetchError::Route(self.unled(TopicPartition {
-                topic: topic.clone(),
-                partition,
-            }))),
-        }
-    }
-
     /// What it means that a partition has no leader.
-    pub(super) fn unled(&self, partition: TopicPartition) -> RouteError {
-        let view = self.inner.store.view().borrow().clone();
+    pub(crate) fn unled(&self, partition: TopicPartition) -> RouteError {
+        let view = self.view();
         let is_lost = view.topic(&partition.topic).is_some_and(|topic| {
             let record = view.partition(topic.id, partition.partition);
             record.is_some_and(|record| view.has_lost(topic.id, record))
@@ -219,25 +176,9 @@ impl Broker {
         }
     }
 
-    /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
-    pub fn leader_elsewhere(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-    ) -> Option<(String, LeaderEpoch)> {
-        let topic = self.find_topic(topic)?;
-        let record = &topic.place(partition).ok()?.record;
-        let leader = record.leader?;
-        let view = self.inner.store.view().borrow().clone();
-        let node = view
-            .node(leader)
-            .filter(|node| node.id != self.inner.node)?;
-        (!node.http.is_empty()).then(|| (node.http.clone(), record.leader_epoch))
-    }
-
     /// Waits until `node` does not lead the partition any more, or it is gone.
     async fn replaced(&self, topic: &Topic, partition: Partition, node: NodeId) {
-        let mut views = self.inner.store.view();
+        let mut views = self.store().view();
         let replaced = views.wait_for(|view| {
             let record = view.partition(topic.entry.id, partition);
             record.is_none_or(|record| record.leader != Some(node))
@@ -250,7 +191,7 @@ impl Broker {
 
     /// Asks the partition's leader, wherever it is: `here` answers if that is this node. Asks anew
     /// while the answer is that the leadership is elsewhere.
-    pub(super) async fn at_leader<A, T, F>(
+    pub(crate) async fn at_leader<A, T, F>(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
@@ -273,7 +214,7 @@ impl Broker {
                 Site::Here(handle) => here(handle).await,
                 Site::There(node) => {
                     let question = ask(key);
-                    let asking = question.at(&self.inner.peering, node, bytes);
+                    let asking = question.at(self.peering(), node, bytes);
                     let asked = tokio::select! {
                         biased;
                         asked = asking => asked,

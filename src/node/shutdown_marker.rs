@@ -12,7 +12,7 @@ use crate::types::Incarnation;
 /// node is an older copy of the node's disk: its Raft log has lost what it had promised to keep, and must not
 /// vote (PROTOCOL M3, N2).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Past {
+pub(crate) struct Past {
     /// Of the last one of which an answer came.
     incarnation: Incarnation,
     /// That process and those after it: the cluster may have heard of each.
@@ -28,7 +28,7 @@ const PAST: &str = "registrations.json";
 const PROCESSES: usize = 1000;
 
 impl Past {
-    pub(super) fn read(storage: &Path) -> Self {
+    pub(crate) fn read(storage: &Path) -> Self {
         // What cannot be read proves nothing.
         let read = std::fs::read(storage.join(PAST)).ok();
         let past = read.and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -36,7 +36,7 @@ impl Past {
     }
 
     /// Notes a process before the cluster can hear of it.
-    pub(super) fn begin(mut self, storage: &Path, process: Uuid) -> std::io::Result<()> {
+    pub(crate) fn begin(mut self, storage: &Path, process: Uuid) -> std::io::Result<()> {
         if PROCESSES <= self.processes.len() {
             self.incarnation = Incarnation::default();
             self.processes.clear();
@@ -46,7 +46,7 @@ impl Past {
     }
 
     /// Notes that the cluster has registered it.
-    pub(super) fn registered(
+    pub(crate) fn registered(
         mut self,
         storage: &Path,
         process: Uuid,
@@ -70,13 +70,13 @@ impl Past {
 
     /// Whether that was noted of this cluster: another one, or the same after all its copies were put back, goes on
     /// from what is there.
-    pub(super) fn was_older(&self, cluster: Uuid) -> bool {
+    pub(crate) fn was_older(&self, cluster: Uuid) -> bool {
         self.older == Some(cluster)
     }
 
     /// Whether the cluster knows of a later process of the node that did not run on this storage. Where no
     /// registration was ever answered, or too many were not, nobody can tell.
-    pub(super) fn lacks(&self, process: Uuid, incarnation: Incarnation) -> bool {
+    pub(crate) fn lacks(&self, process: Uuid, incarnation: Incarnation) -> bool {
         self.incarnation != Incarnation::default()
             && self.incarnation < incarnation
             && !self.processes.contains(&process)
@@ -84,7 +84,7 @@ impl Past {
 }
 
 /// Notes that the cluster has shown the storage to be an older copy.
-pub(super) async fn note_older(storage: PathBuf, cluster: Uuid) {
+pub(crate) async fn note_older(storage: PathBuf, cluster: Uuid) {
     let note = move || Past::read(&storage).mark_older(&storage, cluster);
     if let Ok(Err(error)) = tokio::task::spawn_blocking(note).await {
         tracing::error!(%error, "cannot note that this storage is an older copy");
@@ -105,7 +105,7 @@ const ENDED: &str = "ended";
 /// # Errors
 /// When it cannot be noted that another process has begun: the next one would take this one's end for one
 /// in order.
-pub(super) fn is_whole(storage: &Path) -> std::io::Result<bool> {
+pub(crate) fn is_whole(storage: &Path) -> std::io::Result<bool> {
     let boot = boot();
     let noted = match std::fs::read(storage.join(NOTE)) {
         Ok(noted) => String::from_utf8_lossy(&noted).into_owned(),
@@ -121,12 +121,12 @@ pub(super) fn is_whole(storage: &Path) -> std::io::Result<bool> {
 }
 
 /// Notes this run of the machine; not before the cluster has heard of the break, if there was one.
-pub(super) fn note_boot(storage: &Path) -> std::io::Result<()> {
+pub(crate) fn note_boot(storage: &Path) -> std::io::Result<()> {
     note(storage, &boot())
 }
 
 /// Notes that the page cache may have lost what the disk lacks, though the machine runs on: a flush has failed (D1).
-pub(super) async fn note_break(storage: PathBuf) {
+pub(crate) async fn note_break(storage: PathBuf) {
     // The disk may take nothing any more; the cluster is told as well.
     let _ = tokio::task::spawn_blocking(move || note(&storage, "broken")).await;
 }
@@ -147,7 +147,7 @@ fn note(storage: &Path, what: &str) -> std::io::Result<()> {
 }
 
 /// Puts a file in the place of another, durably and as a whole.
-pub(super) fn replace_file(storage: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+pub(crate) fn replace_file(storage: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let new = storage.join(format!("{name}.new"));
     let mut file = std::fs::File::create(&new)?;
     file.write_all(bytes)?;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, mpsc};
 
-use super::OpenError;
 use super::repair::{DamageState, Discovery};
-use super::topics::Topic;
 use crate::metadata::{TopicEntry, View};
+use crate::node::{OpenError, Topic};
 use crate::partition::{self, Hosted, PartitionHandle, Proposal};
 use crate::storage::{self, Disk, FileCache, KnownKeys, LogOptions, PartitionLog, Recovery};
 use crate::tasks::Tasks;
@@ -39,7 +38,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn topic_dir(&self, id: TopicId) -> PathBuf {
+    fn topic_dir(&self, id: TopicId) -> PathBuf {
         self.root.join(id.to_string())
     }
 
@@ -149,13 +148,6 @@ impl Host {
                 reason: error.to_string(),
             })
     }
-}
-
-/// Whether there is any copy of a partition below `root`.
-pub(super) fn has_copies(root: &Path) -> bool {
-    let topics = std::fs::read_dir(root).into_iter().flatten().flatten();
-    let mut copies = topics.flat_map(|topic| std::fs::read_dir(topic.path()).into_iter().flatten());
-    copies.next().is_some()
 }
 
 impl Host {

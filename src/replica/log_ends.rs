@@ -1,23 +1,57 @@
 //! Fencing a node: what it leads goes to the in-sync copies that have most of it (PROTOCOL E1).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 
-use super::is_active;
-use crate::broker::Broker;
-use crate::broker::peer::wire::{FollowerEnds, PartitionKey};
+use super::Replicas;
 use crate::metadata::{Command, Heirs};
-use crate::replication::{control, heir};
-use crate::types::{Durability, Incarnation, NodeId, Offset};
+use crate::node::is_active;
+use crate::node::rpc::{PartitionKey, ask};
+use crate::record::Header;
+use crate::replication::control::{self, Extent};
+use crate::replication::heir;
+use crate::storage::ReadError;
+use crate::types::{
+    Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, TopicId,
+};
 
+/// How far the node's copies go of the partitions that `leader` leads.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct FollowerEnds {
+    pub(crate) leader: NodeId,
+}
+
+ask!(
+    FollowerEnds,
+    "/partition/follower-ends",
+    Control,
+    Vec<(PartitionKey, Offset)>
+);
+
+/// How far the node's copy goes, whoever leads; none if it cannot say.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct AskExtent {
+    pub(crate) key: PartitionKey,
+    /// The reign of which nobody is the leader. Who has not heard of it may still follow one that cuts its
+    /// log.
+    #[serde(default)]
+    pub(crate) epoch: LeaderEpoch,
+}
+
+ask!(AskExtent, "/partition/extent", Control, Option<Extent>);
+
+/// How long another node may take to say how far its copy goes.
+const EXTENT: Duration = Duration::from_secs(2);
 /// Heirs that one command names, so that it stays a command that can be proposed. Only a partition whose followers
 /// differ just then needs one.
 const HEIRS: usize = 4_096;
 
-impl Broker {
+impl Replicas {
     /// The command that fences a node; for `held_down` see [`heirs_of`](Self::heirs_of).
-    pub(in crate::broker) async fn fencing(
+    pub(crate) async fn fencing(
         &self,
         id: NodeId,
         incarnation: Incarnation,
@@ -33,8 +67,8 @@ impl Broker {
     /// Who shall lead what a node leads, where that is not the next in order of preference. Its followers are
     /// asked how far they are, all in one round; who does not answer within a round trip is not waited for.
     /// Nodes that are `held_down` lead only where no other answers (E7).
-    pub(in crate::broker) async fn heirs_of(&self, id: NodeId, held_down: &[NodeId]) -> Heirs {
-        let view = self.inner.store.view().borrow().clone();
+    pub(crate) async fn heirs_of(&self, id: NodeId, held_down: &[NodeId]) -> Heirs {
+        let view = self.node.view();
         let may_lead = |node: NodeId| node != id && is_active(&view, node);
         let has_choice = view.partitions().filter(|(_, _, record)| {
             let able = record.isr.iter().filter(|node| may_lead(**node));
@@ -69,23 +103,20 @@ impl Broker {
         leader: NodeId,
     ) -> Option<Vec<(PartitionKey, Offset)>> {
         let asked = async {
-            if node == self.inner.node {
+            if node == self.node.id() {
                 return Some(self.follower_ends(leader).await);
             }
             let question = FollowerEnds { leader };
-            let asked = self.inner.peering.ask(node, &question, &[]).await;
+            let asked = self.node.peering().ask(node, &question, &[]).await;
             asked.ok().map(|(ends, _)| ends)
         };
-        let patience = self.inner.options.cluster.round_trip.get();
+        let patience = self.node.options().cluster.round_trip.get();
         tokio::time::timeout(patience, asked).await.ok()?
     }
 
     /// How far this node's copies go of what `leader` leads, as an acknowledgement would count them (F5).
-    pub(in crate::broker) async fn follower_ends(
-        &self,
-        leader: NodeId,
-    ) -> Vec<(PartitionKey, Offset)> {
-        let topics = self.inner.topics.load_full();
+    pub(crate) async fn follower_ends(&self, leader: NodeId) -> Vec<(PartitionKey, Offset)> {
+        let topics = self.node.topics();
         let mut asked = Vec::new();
         for topic in topics.values() {
             let durability = topic.entry.settings.durability;
@@ -100,5 +131,74 @@ impl Broker {
             }));
         }
         join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// How far the copies go, of those that say so: a log that is not open may have anything.
+    pub(crate) async fn extents(
+        &self,
+        topic: TopicId,
+        partition: Partition,
+        record: &PartitionRecord,
+    ) -> BTreeMap<NodeId, Extent> {
+        let key = PartitionKey { topic, partition };
+        let question = AskExtent {
+            key,
+            epoch: record.leader_epoch,
+        };
+        let view = self.node.view();
+        let is_live = |id| view.node(id).is_some_and(|node| node.status.is_live());
+        let replicas = record
+            .replicas
+            .iter()
+            .filter(|replica| is_live(replica.node));
+        let asked = replicas.map(|replica| async move {
+            let extent = match replica.node == self.node.id() {
+                true => self.extent(question).await,
+                false => {
+                    let peering = self.node.peering();
+                    let asked = peering.ask(replica.node, &question, &[]);
+                    let asked = tokio::time::timeout(EXTENT, asked).await;
+                    asked.ok()?.ok()?.0
+                }
+            };
+            Some((replica.node, extent?))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// How far this node's copy of a partition goes: the epoch of its last batch and its end.
+    pub(crate) async fn extent(&self, question: AskExtent) -> Option<Extent> {
+        let handle = self.node.hosted(question.key)?;
+        let mut roles = handle.roles();
+        let follows_nobody =
+            roles.wait_for(|role| role.leader.is_none() && role.epoch == question.epoch);
+        tokio::time::timeout(EXTENT / 2, follows_nobody)
+            .await
+            .ok()?
+            .ok()?;
+        let reader = handle.reader();
+        let end = reader.log_end();
+        let Some(last) = end.0.checked_sub(1) else {
+            return Some(Extent::default());
+        };
+        let last_epoch = match handle.read_replica(Offset(last), 1, false).await {
+            Ok(read) => Header::parse(&read.batches).ok()?.leader_epoch,
+            // Retention has deleted everything.
+            Err(ReadError::Trimmed { .. }) => handle.last_epoch().await.unwrap_or_default(),
+            // It goes on behind what it has lost: others keep what they have of that, and mend it.
+            Err(ReadError::Corrupt { .. }) => handle.last_epoch().await?,
+            Err(_) => return None,
+        };
+        // Who has led since its last record may have committed something else in the place of its end.
+        let is_alone = question.epoch.0 <= last_epoch.0.saturating_add(1);
+        Some(Extent {
+            last_epoch,
+            end,
+            shared: if is_alone {
+                end
+            } else {
+                end.min(reader.high_watermark())
+            },
+        })
     }
 }

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::lifecycle::TopicMap;
-use super::past::replace_file;
+use crate::node::{TopicMap, replace_file};
 use crate::tasks::Tasks;
 use crate::types::{Durability, NodeId, Offset, Partition, PartitionRecord, TopicId};
 

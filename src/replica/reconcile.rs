@@ -10,17 +10,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::OpenError;
-use super::host::{Host, log_options};
-use super::lifecycle::TopicMap;
-use super::peer::wire::PartitionKey;
-use super::replicate::Following;
-use super::topics::{Place, Topic};
-use super::witness::{self, Witness};
+use super::log_dirs::{Host, log_options};
+use super::nonempty_marker::{self, Witness};
+use super::replication_stream::Following;
 use crate::cluster::Hello;
 use crate::metadata::{
     ApplyError, Command, NodeEntry, NodeStatus, Rejected, Store, TopicEntry, View,
 };
+use crate::node::rpc::PartitionKey;
+use crate::node::{OpenError, Place, Topic, TopicMap};
 use crate::partition::{self, Assignment, PartitionHandle};
 use crate::replication::{PartitionView, Standing};
 use crate::storage::{PartitionLog, Recovery};
@@ -113,7 +111,7 @@ impl Reconciler {
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut views = self.store.view();
-        let mut looks = tokio::time::interval(witness::LOOK);
+        let mut looks = tokio::time::interval(nonempty_marker::LOOK);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         'run: loop {
             let view = views.borrow_and_update().clone();
@@ -508,9 +506,7 @@ impl Told {
 }
 
 /// What the metadata says of every node, as leaders need it.
-pub(super) fn standings<'a>(
-    nodes: impl Iterator<Item = &'a Arc<NodeEntry>>,
-) -> BTreeMap<NodeId, Standing> {
+fn standings<'a>(nodes: impl Iterator<Item = &'a Arc<NodeEntry>>) -> BTreeMap<NodeId, Standing> {
     let standing = |node: &Arc<NodeEntry>| Standing {
         incarnation: node.incarnation,
         unfenced: node.status.is_live(),

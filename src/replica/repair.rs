@@ -8,17 +8,18 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::Broker;
-use super::lifecycle::Inner;
-use super::peer::wire::{Lacking, PartitionKey};
+use super::Replicas;
+use super::repair_source::Lacking;
+use crate::node::Node;
+use crate::node::rpc::PartitionKey;
 use crate::partition::{self, PartitionHandle, Proposal};
 use crate::record::Header;
 use crate::storage::{Damage, Gap, ReadError, Survey};
@@ -112,10 +113,10 @@ const RETRY_MAX: Duration = Duration::from_secs(3600);
 /// The same at most, while somebody waits for records of which it is not known whether they are lost.
 const RETRY_WANTED: Duration = Duration::from_secs(10);
 
-impl Broker {
+impl Replicas {
     /// Records of this node's copies that are, or were, damaged.
-    pub fn damaged(&self) -> Damaged {
-        self.inner.damaged.borrow().clone()
+    pub(crate) fn damaged(&self) -> Damaged {
+        self.damaged.borrow().clone()
     }
 
     /// Has damage seen to. Returns once all that can be done is done: where reading can go on.
@@ -126,7 +127,7 @@ impl Broker {
             at,
             reply: Some(reply),
         };
-        let _ = self.inner.discoveries.send(found).await;
+        let _ = self.discoveries.send(found).await;
         seen_to.await.ok()
     }
 
@@ -138,9 +139,9 @@ impl Broker {
         let range = open_range(&damaged, partition.name(), at)?;
         let end = range.offsets.end;
         // Who was not waited for may be back.
-        let is_lost = range.state == DamageState::Lost && are_given_up(&self.inner, &range.unheard);
+        let is_lost = range.state == DamageState::Lost && are_given_up(&self.node, &range.unheard);
         let key = PartitionKey::of(partition);
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node.view();
         let record = view.partition(key.topic, key.partition)?;
         let min = record.min_insync(view.topic_by_id(key.topic)?.settings.min_insync_replicas);
         let is_needed = record.elr.is_empty() && record.isr.len() < min as usize;
@@ -152,15 +153,15 @@ impl Broker {
     }
 
     /// A read of `at` has failed. If that is for damage, it is seen to.
-    pub(super) fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
+    pub(crate) fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
         let at = match error {
             ReadError::Corrupt { offset } => *offset,
             ReadError::Io(_) => at,
             _ => return,
         };
-        let reads = &self.inner.stats.corrupt_reads;
+        let reads = &self.node.stats().corrupt_reads;
         reads.fetch_add(1, Ordering::Relaxed);
-        let _ = self.inner.discoveries.try_send(Discovery::Unreadable {
+        let _ = self.discoveries.try_send(Discovery::Unreadable {
             partition: partition.clone(),
             at,
             reply: None,
@@ -169,7 +170,7 @@ impl Broker {
 }
 
 /// The open range in which a record lies.
-pub(super) fn open_range<'a>(
+pub(crate) fn open_range<'a>(
     damaged: &'a [DamagedRange],
     partition: &TopicPartition,
     at: Offset,
@@ -181,17 +182,13 @@ pub(super) fn open_range<'a>(
 
 /// Sees to everything that is found, one segment at a time.
 pub(super) async fn run(
-    broker: Weak<Inner>,
+    replicas: Arc<Replicas>,
     mut discoveries: mpsc::Receiver<Discovery>,
     proposals: mpsc::Sender<Proposal>,
     shown: watch::Sender<Damaged>,
 ) {
-    let Some(inner) = broker.upgrade() else {
-        return;
-    };
-    let stop = inner.tasks.stopping();
-    let mut ledger = Ledger::read(inner.options.storage.join(FILE), proposals, shown);
-    drop(inner);
+    let stop = replicas.node.tasks().stopping();
+    let mut ledger = Ledger::read(replicas.node.options().storage.join(FILE), proposals, shown);
     loop {
         let open = ledger
             .shown
@@ -203,13 +200,9 @@ pub(super) async fn run(
             discovery = discoveries.recv() => discovery,
             () = tokio::time::sleep_until(ledger.again), if open => None,
         };
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
-        let broker = Broker { inner };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = ledger.take(&broker, discovery) => {}
+            () = ledger.take(&replicas, discovery) => {}
         }
         ledger.write().await;
     }
@@ -285,7 +278,7 @@ impl Ledger {
     }
 
     /// Sees to a discovery; without one, to everything that is open.
-    async fn take(&mut self, broker: &Broker, discovery: Option<Discovery>) {
+    async fn take(&mut self, replicas: &Replicas, discovery: Option<Discovery>) {
         match discovery {
             Some(Discovery::Noted {
                 partition,
@@ -296,7 +289,7 @@ impl Ledger {
                 partition: partition.name().clone(),
                 offsets,
                 bytes,
-                found_at: broker.inner.clock.now(),
+                found_at: replicas.node.now(),
                 state,
                 unheard: BTreeSet::new(),
             }),
@@ -311,9 +304,9 @@ impl Ledger {
                 let known = behind(&self.shown.borrow());
                 if known.is_none() {
                     (self.again, self.pause) = (Instant::now() + RETRY, RETRY);
-                    self.mend(broker, &partition, at).await;
+                    self.mend(replicas, &partition, at).await;
                 } else if self.stuck.contains(partition.name()) {
-                    give_way(broker, &partition);
+                    give_way(replicas, &partition);
                 }
                 let shown = self.shown.borrow().clone();
                 if open_range(&shown, partition.name(), at).is_some_and(|of| !of.unheard.is_empty())
@@ -330,7 +323,7 @@ impl Ledger {
                 self.pause = RETRY_MAX.min(2 * self.pause);
                 self.again = Instant::now() + self.pause;
                 let is_gone = |range: &DamagedRange| {
-                    let topic = broker.find_topic(&range.partition.topic);
+                    let topic = replicas.node.find_topic(&range.partition.topic);
                     let place =
                         topic.and_then(|t| t.place(range.partition.partition).ok().cloned());
                     let hosted = place.and_then(|place| place.hosted);
@@ -346,10 +339,10 @@ impl Ledger {
                     if open_range(&self.shown.borrow(), name, at).is_none() {
                         continue;
                     }
-                    let topic = broker.find_topic(&name.topic);
+                    let topic = replicas.node.find_topic(&name.topic);
                     let place = topic.and_then(|t| t.place(name.partition).ok().cloned());
                     match place.and_then(|place| place.hosted) {
-                        Some(partition) => self.mend(broker, &partition, at).await,
+                        Some(partition) => self.mend(replicas, &partition, at).await,
                         // It is elsewhere by now, or gone.
                         None => self.change(|damaged| damaged.retain(|of| of.partition != *name)),
                     }
@@ -359,20 +352,20 @@ impl Ledger {
     }
 
     /// Does what can be done about the segment in which `at` lies.
-    async fn mend(&mut self, broker: &Broker, partition: &PartitionHandle, at: Offset) {
+    async fn mend(&mut self, replicas: &Replicas, partition: &PartitionHandle, at: Offset) {
         let name = partition.name();
         loop {
-            let seen = match look_and_mend(broker, partition, at).await {
+            let seen = match look_and_mend(replicas, partition, at).await {
                 Ok(Some(seen)) => seen,
                 // The log has changed meanwhile: if it is still damaged, that is found again.
                 Ok(None) => return,
                 Err(reason) => {
                     tracing::error!(partition = %name, reason, "damaged records are not looked at");
                     self.stuck.insert(name.clone());
-                    return give_way(broker, partition);
+                    return give_way(replicas, partition);
                 }
             };
-            self.note(broker, name, &seen);
+            self.note(replicas, name, &seen);
             let committed = partition.reader().high_watermark();
             let uncommitted = |left: &Damage| committed < left.offsets().end;
             if partition.role().leads && seen.left.iter().any(uncommitted) {
@@ -383,7 +376,7 @@ impl Ledger {
             self.stuck.remove(name);
             if seen.unwritten {
                 self.stuck.insert(name.clone());
-                give_way(broker, partition);
+                give_way(replicas, partition);
             }
             if !seen.more {
                 return;
@@ -402,8 +395,8 @@ impl Ledger {
     }
 
     /// Notes how a segment is now.
-    fn note(&self, broker: &Broker, name: &TopicPartition, seen: &Seen) {
-        let (stats, now) = (&broker.inner.stats, broker.inner.clock.now());
+    fn note(&self, replicas: &Replicas, name: &TopicPartition, seen: &Seen) {
+        let (stats, now) = (replicas.node.stats(), replicas.node.now());
         let left = match seen.lost {
             true => DamageState::Lost,
             false => DamageState::Damaged,
@@ -459,11 +452,11 @@ impl Ledger {
 }
 
 /// E6, D5: a leader that cannot make its copy whole has the controller told that its disk fails it.
-fn give_way(broker: &Broker, partition: &PartitionHandle) {
+fn give_way(replicas: &Replicas, partition: &PartitionHandle) {
     let failures = u64::from(partition.role().leads);
-    broker
-        .inner
-        .stats
+    replicas
+        .node
+        .stats()
         .unmended_reads
         .fetch_add(failures, Ordering::Relaxed);
 }
@@ -471,7 +464,7 @@ fn give_way(broker: &Broker, partition: &PartitionHandle) {
 /// Looks at the segment in which `at` lies, and mends it as far as other copies have what it lacks.
 /// None when the log has changed meanwhile.
 async fn look_and_mend(
-    broker: &Broker,
+    replicas: &Replicas,
     partition: &PartitionHandle,
     at: Offset,
 ) -> Result<Option<Seen>, String> {
@@ -481,7 +474,7 @@ async fn look_and_mend(
         return Ok(None);
     };
     let key = PartitionKey::of(partition);
-    let others = others(&broker.inner, key);
+    let others = others(&replicas.node, key);
     let mut seen = Seen {
         all: survey.all(),
         repaired: Vec::new(),
@@ -493,13 +486,13 @@ async fn look_and_mend(
     };
     let mut room = FOUND_BYTES;
     for damage in survey.damages() {
-        let unheard = gather(&broker.inner, key, &others, damage, room).await;
+        let unheard = gather(&replicas.node, key, &others, damage, room).await;
         seen.unheard.extend(unheard);
         seen.more |= !damage.wanted().is_empty();
         room = room.saturating_sub(damage.found());
     }
     // Nobody was asked for the rest yet.
-    seen.lost = !seen.more && are_given_up(&broker.inner, &seen.unheard);
+    seen.lost = !seen.more && are_given_up(&replicas.node, &seen.unheard);
     let mended = match blocking(move || Survey::mend(survey)).await {
         Ok(Some(mended)) => mended,
         Ok(None) => return Ok(Some(seen)),
@@ -534,27 +527,27 @@ async fn blocking<T: Send + 'static>(
 
 /// Whether all of them were away when they were replaced, or are gone. Their word is not waited for: they go when their
 /// successors have everything.
-fn are_given_up(inner: &Inner, nodes: &BTreeSet<NodeId>) -> bool {
-    let view = inner.store.view().borrow().clone();
+fn are_given_up(local: &Node, nodes: &BTreeSet<NodeId>) -> bool {
+    let view = local.view();
     let mut known = nodes.iter().filter_map(|node| view.node(*node));
     known.all(|node| node.written_off)
 }
 
 /// The nodes with other copies: the leader, those in sync, the others.
-fn others(inner: &Inner, key: PartitionKey) -> Vec<NodeId> {
-    let view = inner.store.view().borrow().clone();
+fn others(local: &Node, key: PartitionKey) -> Vec<NodeId> {
+    let view = local.view();
     let Some(record) = view.partition(key.topic, key.partition) else {
         return Vec::new();
     };
     let nodes = record.replicas.iter().map(|replica| replica.node);
-    let mut others: Vec<NodeId> = nodes.filter(|node| *node != inner.node).collect();
+    let mut others: Vec<NodeId> = nodes.filter(|node| *node != local.id()).collect();
     others.sort_by_key(|node| (record.leader != Some(*node), !record.isr.contains(node)));
     others
 }
 
 /// Asks one copy after the other for what is missing. Returns those that did not say whether they have it.
 async fn gather(
-    inner: &Inner,
+    local: &Node,
     key: PartitionKey,
     others: &[NodeId],
     damage: &mut Damage,
@@ -569,7 +562,7 @@ async fn gather(
         };
         let mut later = wanted.end;
         for node in others {
-            let asked = inner.peering.ask(*node, &lacking, &[]);
+            let asked = local.peering().ask(*node, &lacking, &[]);
             let Ok(Ok((true, batches))) = tokio::time::timeout(PATIENCE, asked).await else {
                 unheard.insert(*node);
                 continue;

@@ -5,24 +5,23 @@
 //! else. A leader answers when there is something to tell: an idle partition costs nothing.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Weak;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::Broker;
-use super::lifecycle::Inner;
-use super::peer::frames::{Messages, body, frame};
-use super::peer::wire::{FetchRequest, FetchResponse, PartitionKey, REPLICATE};
-use super::status::Space;
+use super::Replicas;
 use crate::cluster::{Body, Lane};
+use crate::node::Space;
+use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::partition::{PartitionHandle, Ready, Request, Upstream};
 use crate::replication::{Fetch, FetchAnswer};
-use crate::storage::{ReadError, ReplicaBatches};
+use crate::storage::{Gap, ReadError, ReplicaBatches};
 use crate::types::NodeId;
 
 /// Bytes of records in one answer.
@@ -35,15 +34,39 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
 /// How often a follower without room looks whether there is some.
 const ROOM: Duration = Duration::from_millis(250);
+/// A follower's requests flow one way and the leader's answers the other.
+pub(crate) const REPLICATE: &str = "/partition/replicate";
+
+/// One follower's request in the stream.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct FetchRequest {
+    key: PartitionKey,
+    fetch: Fetch,
+    /// Whether an answer is wanted.
+    wants: bool,
+}
+
+/// One answer in the stream; batches follow.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct FetchResponse {
+    key: PartitionKey,
+    fetch: Fetch,
+    answer: FetchAnswer,
+    /// Whether the first batch is not chained to the one before it.
+    begins_chain: bool,
+    /// Bytes before the batches that tell what is remembered of producers.
+    producers: u32,
+    /// In the place of batches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gap: Option<Gap>,
+}
 
 /// Which partitions follow a leader on which node. Published by the task that owns the topics.
 pub(super) type Following = BTreeMap<NodeId, BTreeMap<PartitionKey, PartitionHandle>>;
 
 /// Keeps a stream to each node that leads something this one follows.
-pub(super) async fn run(broker: Weak<Inner>, mut following: watch::Receiver<Following>) {
-    let Some(tasks) = broker.upgrade().map(|inner| inner.tasks.clone()) else {
-        return;
-    };
+pub(super) async fn run(replicas: Arc<Replicas>, mut following: watch::Receiver<Following>) {
+    let tasks = replicas.node.tasks().clone();
     let stop = tasks.stopping();
     let mut streams: BTreeMap<NodeId, watch::Sender<BTreeMap<PartitionKey, PartitionHandle>>> =
         BTreeMap::new();
@@ -53,7 +76,7 @@ pub(super) async fn run(broker: Weak<Inner>, mut following: watch::Receiver<Foll
         for (node, partitions) in wanted {
             let stream = streams.entry(node).or_insert_with(|| {
                 let (partitions, seen) = watch::channel(BTreeMap::new());
-                tasks.spawn("replicate", follow(broker.clone(), node, seen));
+                tasks.spawn("replicate", follow(replicas.clone(), node, seen));
                 partitions
             });
             stream.send_replace(partitions);
@@ -67,17 +90,15 @@ pub(super) async fn run(broker: Weak<Inner>, mut following: watch::Receiver<Foll
 
 /// Connects to one leader's node, again and again, until nothing here follows it.
 async fn follow(
-    broker: Weak<Inner>,
+    replicas: Arc<Replicas>,
     node: NodeId,
     mut partitions: watch::Receiver<BTreeMap<PartitionKey, PartitionHandle>>,
 ) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+    let stop = replicas.node.tasks().stopping();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            ended = stream(&broker, node, &mut partitions) => if ended { return },
+            ended = stream(&replicas, node, &mut partitions) => if ended { return },
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -88,17 +109,14 @@ async fn follow(
 
 /// One connection's life. Returns whether nothing here follows that node any more.
 async fn stream(
-    broker: &Weak<Inner>,
+    replicas: &Replicas,
     node: NodeId,
     partitions: &mut watch::Receiver<BTreeMap<PartitionKey, PartitionHandle>>,
 ) -> bool {
-    let found = broker.upgrade().and_then(|inner| {
-        let peer = inner.peering.peer(node)?;
-        Some((peer, inner.copying.clone(), inner.space.clone()))
-    });
-    let Some((peer, copying, space)) = found else {
+    let Some(peer) = replicas.node.peering().peer(node) else {
         return partitions.has_changed().is_err();
     };
+    let (copying, space) = (&replicas.copying, replicas.node.space().clone());
     let (outgoing, messages) = mpsc::channel(WAITING);
     let opened = peer.stream(Lane::Copies, REPLICATE, body(messages), PATIENCE);
     let mut answers = match opened.await {
@@ -218,27 +236,13 @@ async fn put(outgoing: &mpsc::Sender<Bytes>, request: Request) -> bool {
     }
 }
 
-/// The leader's end of a stream: requests come in `incoming`, answers go out in the body.
-pub(super) fn serve(broker: &Broker, incoming: Incoming) -> Body {
-    let (outgoing, messages) = mpsc::channel(WAITING);
-    let (session, ready) = mpsc::unbounded_channel();
-    let weak = std::sync::Arc::downgrade(&broker.inner);
-    let tasks = &broker.inner.tasks;
-    let requests = hear(weak.clone(), incoming, session, outgoing.clone());
-    tasks.spawn("replicate-requests", requests);
-    tasks.spawn("replicate-answers", tell(weak, ready, outgoing));
-    body(messages)
-}
-
 async fn hear(
-    broker: Weak<Inner>,
+    replicas: Arc<Replicas>,
     incoming: Incoming,
     session: mpsc::UnboundedSender<Ready>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+    let stop = replicas.node.tasks().stopping();
     let mut requests = Messages::new(incoming);
     loop {
         let request = tokio::select! {
@@ -246,11 +250,10 @@ async fn hear(
             () = session.closed() => return,
             request = requests.next::<FetchRequest>() => request,
         };
-        let (Ok(Some((request, _))), Some(inner)) = (request, broker.upgrade()) else {
+        let Ok(Some((request, _))) = request else {
             return;
         };
-        let broker = Broker { inner };
-        if let Some(handle) = broker.hosted(request.key) {
+        if let Some(handle) = replicas.node.hosted(request.key) {
             handle.fetch(request.fetch, request.wants, session.clone());
             continue;
         }
@@ -274,13 +277,11 @@ async fn hear(
 }
 
 async fn tell(
-    broker: Weak<Inner>,
+    replicas: Arc<Replicas>,
     mut ready: mpsc::UnboundedReceiver<Ready>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+    let stop = replicas.node.tasks().stopping();
     let mut turns = Turns::default();
     loop {
         let next = tokio::select! {
@@ -297,10 +298,7 @@ async fn tell(
         else {
             return;
         };
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
-        let (answer, batches) = Broker { inner }.read_for(&from, &fetch, answer).await;
+        let (answer, batches) = replicas.read_for(&from, &fetch, answer).await;
         // Read while another took the lead, the batches may be another reign's.
         let role = from.role();
         let (answer, batches) = match role.leads && role.epoch == fetch.leader_epoch {
@@ -326,18 +324,15 @@ async fn tell(
         if outgoing.send(message).await.is_err() {
             return;
         }
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
         match in_sync {
-            true if has_records => inner.live.note(),
-            false => turns.answered(inner.live.is_recent()),
+            true if has_records => replicas.live.note(),
+            false => turns.answered(replicas.live.is_recent()),
             _ => {}
         }
     }
 }
 
-impl Broker {
+impl Replicas {
     /// What goes to a follower with its answer; another answer if that cannot be read.
     async fn read_for(
         &self,
@@ -377,6 +372,17 @@ impl Broker {
                 (FetchAnswer::Unreadable, nothing())
             }
         }
+    }
+
+    /// The leader's end of a stream: requests come in `incoming`, answers go out in the body.
+    pub(crate) fn serve_follower(self: &Arc<Self>, incoming: Incoming) -> Body {
+        let (outgoing, messages) = mpsc::channel(WAITING);
+        let (session, ready) = mpsc::unbounded_channel();
+        let tasks = self.node.tasks();
+        let requests = hear(self.clone(), incoming, session, outgoing.clone());
+        tasks.spawn("replicate-requests", requests);
+        tasks.spawn("replicate-answers", tell(self.clone(), ready, outgoing));
+        body(messages)
     }
 }
 

@@ -5,39 +5,31 @@
 //! piece comes to on their disks: so each copy is read once.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Broker;
-use super::lifecycle::Inner;
-use super::peer::wire::{Compare, PartitionKey};
+use super::Replicas;
 use super::repair::{DamageState, Discovery};
+use crate::node::Scrub;
+use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
 use crate::storage::{Digest, ReadError};
 use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
 
-/// How records are read again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scrub {
-    /// Within which time each record is read once.
-    pub every: Duration,
-    /// Bytes that each node reads in a second for it; 0 = none.
-    pub bytes_per_second: u64,
+/// What these records of a follower's copy come to.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Compare {
+    pub(crate) key: PartitionKey,
+    pub(crate) offsets: Range<Offset>,
 }
 
-impl Default for Scrub {
-    fn default() -> Self {
-        Self {
-            every: Duration::from_secs(7 * 24 * 3600),
-            bytes_per_second: 20_000_000,
-        }
-    }
-}
+ask!(Compare, "/partition/compare", Bulk, Option<Digest>);
 
 /// Bytes that are read at once.
 const PIECE: usize = 1024 * 1024;
@@ -59,7 +51,7 @@ struct Progress {
 }
 
 struct Scrubber {
-    broker: Weak<Inner>,
+    replicas: Arc<Replicas>,
     scrub: Scrub,
     file: PathBuf,
     progress: BTreeMap<TopicPartition, Progress>,
@@ -67,13 +59,10 @@ struct Scrubber {
 }
 
 /// Reads again what is led here, for as long as the broker is open.
-pub(super) async fn run(broker: Weak<Inner>) {
-    let Some(inner) = broker.upgrade() else {
-        return;
-    };
-    let (stop, scrub) = (inner.tasks.stopping(), inner.options.scrub);
-    let file = inner.options.storage.join(FILE);
-    drop(inner);
+pub(super) async fn run(replicas: Arc<Replicas>) {
+    let local = &replicas.node;
+    let (stop, scrub) = (local.tasks().stopping(), local.options().scrub);
+    let file = local.options().storage.join(FILE);
     if scrub.bytes_per_second == 0 {
         return;
     }
@@ -81,7 +70,7 @@ pub(super) async fn run(broker: Weak<Inner>) {
     let known = std::fs::read(&file).unwrap_or_default();
     let known: Vec<_> = serde_json::from_slice(&known).unwrap_or_default();
     let scrubber = Scrubber {
-        broker,
+        replicas,
         scrub,
         file,
         progress: known.into_iter().collect(),
@@ -95,7 +84,8 @@ pub(super) async fn run(broker: Weak<Inner>) {
 
 impl Scrubber {
     async fn run(mut self) {
-        while let Some(due) = self.due() {
+        loop {
+            let due = self.due();
             let is_done = due.is_empty();
             for partition in due {
                 self.go_through(partition).await;
@@ -108,20 +98,14 @@ impl Scrubber {
         }
     }
 
-    /// The partitions whose turn it is, those first that have waited longest. None when the broker
-    /// is gone.
-    fn due(&mut self) -> Option<Vec<PartitionHandle>> {
-        let inner = self.broker.upgrade()?;
-        let now = inner.clock.now();
+    /// The partitions whose turn it is, those first that have waited longest.
+    fn due(&mut self) -> Vec<PartitionHandle> {
+        let local = &self.replicas.node;
+        let now = local.now();
         let every = i64::try_from(self.scrub.every.as_millis()).unwrap_or(i64::MAX);
         let mut due = Vec::new();
         let mut known = BTreeMap::new();
-        for partition in inner
-            .topics
-            .load()
-            .values()
-            .flat_map(|topic| topic.hosted())
-        {
+        for partition in local.topics().values().flat_map(|topic| topic.hosted()) {
             let name = partition.name();
             if !partition.role().leads || partition.reader().stats().bytes == 0 {
                 // It goes on there when the lead is back, as after every restart.
@@ -141,7 +125,7 @@ impl Scrubber {
         }
         self.progress = known;
         due.sort_by_key(|(began, _)| *began);
-        Some(due.into_iter().map(|(_, partition)| partition).collect())
+        due.into_iter().map(|(_, partition)| partition).collect()
     }
 
     async fn go_through(&mut self, partition: PartitionHandle) {
@@ -149,10 +133,7 @@ impl Scrubber {
         let end = reader.high_watermark();
         let (mut piece, mut last) = (PIECE, None);
         loop {
-            let Some(inner) = self.broker.upgrade() else {
-                return;
-            };
-            let now = inner.clock.now();
+            let now = self.replicas.node.now();
             let Some(progress) = self.progress.get_mut(partition.name()) else {
                 return;
             };
@@ -170,7 +151,8 @@ impl Scrubber {
                 progress.next = None;
                 break;
             }
-            let (next, bytes) = Broker { inner }
+            let (next, bytes) = self
+                .replicas
                 .read_again(&partition, at, end, &mut piece)
                 .await;
             // What cannot be read, and is no damage, has its turn next time.
@@ -211,7 +193,7 @@ impl Scrubber {
     }
 }
 
-impl Broker {
+impl Replicas {
     /// Reads one more piece of a partition, here and on its followers. Returns what comes next, and
     /// how many bytes were read in all.
     async fn read_again(
@@ -230,7 +212,7 @@ impl Broker {
             Err(ReadError::Trimmed { start }) => return (start, 0),
             Err(_) => return (at, 0),
         };
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node.view();
         let key = PartitionKey::of(partition);
         let record = view.partition(key.topic, key.partition);
         let in_sync = record.map(|record| record.isr.clone()).unwrap_or_default();
@@ -238,10 +220,10 @@ impl Broker {
             key,
             offsets: at..own.end,
         };
-        let followers = in_sync.into_iter().filter(|node| *node != self.inner.node);
+        let followers = in_sync.into_iter().filter(|node| *node != self.node.id());
         let followers: Vec<NodeId> = followers.collect();
         let asks = followers.iter().map(|node| async {
-            let asked = self.inner.peering.ask(*node, &compare, &[]);
+            let asked = self.node.peering().ask(*node, &compare, &[]);
             let told = tokio::time::timeout(PATIENCE, asked).await;
             // Who has not heard yet that all of it is committed has nothing to compare.
             let told = told.ok()?.ok()?.0.filter(|told| told.end == own.end)?;
@@ -265,13 +247,13 @@ impl Broker {
                 bytes: own.bytes,
                 state: DamageState::Differs(node),
             };
-            let _ = self.inner.discoveries.send(found).await;
+            let _ = self.discoveries.send(found).await;
         }
         (own.end, read)
     }
 
     /// What records of this node's copy come to.
-    pub(super) async fn digest(
+    async fn digest(
         &self,
         partition: &PartitionHandle,
         from: Offset,
@@ -281,8 +263,28 @@ impl Broker {
         let reader = partition.reader().clone();
         let digest = tokio::task::spawn_blocking(move || reader.digest(from, to, max_bytes));
         let digest = digest.await.unwrap_or(Err(ReadError::Closed))?;
-        let scrubbed = &self.inner.stats.scrubbed_bytes;
+        let scrubbed = &self.node.stats().scrubbed_bytes;
         scrubbed.fetch_add(digest.bytes, Ordering::Relaxed);
         Ok(digest)
+    }
+
+    pub(crate) async fn compare(&self, ask: Compare) -> Option<Digest> {
+        let handle = self.node.hosted(ask.key)?;
+        let (from, to) = (ask.offsets.start, ask.offsets.end);
+        let mut mended = None;
+        loop {
+            match self.digest(&handle, from, to, usize::MAX).await {
+                Ok(digest) => return Some(digest),
+                // One segment after the other: who is not waited for any longer has mended them all the same.
+                Err(ReadError::Corrupt { offset }) if mended < Some(offset) => {
+                    self.see_to(&handle, offset).await;
+                    mended = Some(offset);
+                }
+                Err(error) => {
+                    self.read_failed(&handle, from, &error);
+                    return None;
+                }
+            }
+        }
     }
 }

@@ -24,12 +24,16 @@ const LAYERS: &[(&str, u8)] = &[
     ("partition", 4),
     ("coordinator", 4),
     ("client", 4),
-    ("broker", 5),
-    ("http", 6),
-    ("push", 6),
-    ("autoscale", 6),
-    ("config", 7),
-    ("server", 7),
+    ("node", 5),
+    ("replica", 6),
+    ("controller", 7),
+    ("membership", 7),
+    ("broker", 8),
+    ("http", 9),
+    ("push", 9),
+    ("autoscale", 9),
+    ("config", 10),
+    ("server", 10),
 ];
 
 /// Imports between siblings that are meant: from, to, why.
@@ -130,9 +134,9 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // A snapshot that is being written: of those that are made here and those that come, one at a time.
     ("src/metadata/raft/snapshot.rs", 1),
     // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
-    ("src/broker/peer/appends.rs", 1),
+    ("src/node/rpc/append_batcher.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
-    ("src/broker/groups/reading.rs", 1),
+    ("src/broker/queues/waiters.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("src/storage/segment.rs", 2),
 ];

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::offsets::{AT_ONCE, lag, places};
-use super::questions::question;
-use super::{Denial, GroupError, Question, QueuePartition};
-use crate::broker::Broker;
-use crate::coordinator::{self, Desk, Held};
+use crate::broker::coordinators::question;
+use crate::broker::groups::offsets::{AT_ONCE, lag, places};
+use crate::broker::{Broker, Listed, QueuePartition};
+use crate::coordinator::Held;
 use crate::group::{Description, Phase};
 use crate::queue::Standing;
 use crate::types::{GroupName, Offset, Partition, TopicId, TopicName};
@@ -46,6 +44,7 @@ impl Page {
 /// What groups the coordinator has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(in crate::broker) struct ListGroups(Page);
+
 question!(
     ListGroups,
     "/group/list",
@@ -63,6 +62,7 @@ question!(
 /// What queues the coordinator has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(in crate::broker) struct ListQueues(Page);
+
 question!(
     ListQueues,
     "/queue/list",
@@ -100,17 +100,6 @@ pub struct ListedQueue {
     pub partitions: Vec<QueuePartition>,
 }
 
-/// What the coordinators have, as far as they can be asked.
-#[derive(Debug)]
-pub struct Listed<T> {
-    /// What there is, by name.
-    pub all: Vec<T>,
-    /// Why some are not among them; none if these are all.
-    pub missing: Option<GroupError>,
-    /// Whether others come after the last one.
-    pub more: bool,
-}
-
 /// By how many records groups are behind, by topic.
 pub type Lags = BTreeMap<(GroupName, TopicName), u64>;
 
@@ -124,7 +113,7 @@ impl Broker {
             missing,
             more,
         } = page.cut(self.consult_all(ListGroups(page.clone())).await);
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let all = groups
             .iter()
             .flat_map(|(_, group)| places(group, &view).into_keys());
@@ -149,7 +138,7 @@ impl Broker {
     /// How far the groups are behind that are coordinated here. Each group is, on one node.
     pub async fn lags(&self) -> Lags {
         let groups = self.consult_each(ListGroups::default(), true).await.all;
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let all = groups
             .iter()
             .flat_map(|(_, group)| places(group, &view).into_keys());
@@ -212,48 +201,14 @@ impl Broker {
         }
     }
 
-    /// Asks every coordinator, and puts what they have in the order of names.
-    pub(super) async fn consult_all<T, Q>(&self, question: Q) -> Listed<(GroupName, T)>
-    where
-        Q: Question<Answer = Vec<(GroupName, T)>>,
-    {
-        self.consult_each(question, false).await
-    }
-
-    async fn consult_each<T, Q>(&self, question: Q, only_here: bool) -> Listed<(GroupName, T)>
-    where
-        Q: Question<Answer = Vec<(GroupName, T)>>,
-    {
-        let mut listed = Listed {
-            all: Vec::new(),
-            missing: None,
-            more: false,
-        };
-        let topic = TopicName::try_from(coordinator::TOPIC).ok();
-        let Some(topic) = topic.and_then(|name| self.find_topic(&name)) else {
-            return listed;
-        };
-        let partitions = (0..topic.entry.settings.partitions).map(Partition);
-        let is_here = |at: &Partition| matches!(topic.leading(*at), Ok(Some(_)));
-        let partitions = partitions.filter(|at| !only_here || is_here(at));
-        let asked =
-            partitions.map(|partition| self.consult_at(&topic, partition, question.clone()));
-        for answer in join_all(asked).await {
-            match answer {
-                Ok(of_one) => listed.all.extend(of_one),
-                Err(error) => listed.missing = Some(error),
-            }
-        }
-        listed.all.sort_by(|(a, _), (b, _)| a.cmp(b));
-        listed
-    }
-
     /// Names of the topics, and the bounds of the partitions as far as their leaders say.
     async fn bounds_of(
         &self,
         partitions: BTreeSet<(TopicId, Partition)>,
     ) -> (BTreeMap<TopicId, TopicName>, Bounds) {
-        let names = self.names(partitions.iter().map(|(topic, _)| *topic));
+        let names = self
+            .node()
+            .names(partitions.iter().map(|(topic, _)| *topic));
         let asked = partitions.into_iter().filter_map(|key| {
             let topic = names.get(&key.0)?;
             let bounds = self.bounds(topic, key.1);

@@ -1,15 +1,16 @@
 //! How busy a node is: rates over the last seconds, and what its process takes.
 
 use std::collections::VecDeque;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Broker;
-use super::lifecycle::Inner;
+use crate::broker::Broker;
+use crate::node::Node;
 use crate::telemetry::Stats;
 
 /// What a node does in a second, as the mean of the last few.
@@ -120,11 +121,19 @@ fn rates(before: &Counters, now: &Counters, seconds: f64) -> Load {
     }
 }
 
+/// The rates that [`measure`] computed last.
+#[derive(Clone, Default)]
+pub(in crate::broker) struct LoadMeter(Arc<ArcSwap<Load>>);
+
+impl LoadMeter {
+    pub(super) fn current(&self) -> Load {
+        **self.0.load()
+    }
+}
+
 /// Looks at the counters for as long as the broker is open.
-pub(super) async fn measure(broker: Weak<Inner>) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+pub(in crate::broker) async fn measure(local: Arc<Node>, meter: LoadMeter) {
+    let stop = local.tasks().stopping();
     let mut every = tokio::time::interval(LOOK);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut seen: VecDeque<(Instant, Counters)> = VecDeque::with_capacity(LOOKS + 1);
@@ -133,13 +142,10 @@ pub(super) async fn measure(broker: Weak<Inner>) {
             () = stop.cancelled() => return,
             _ = every.tick() => {}
         }
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
-        let (at, now) = (Instant::now(), counters(&inner.stats));
+        let (at, now) = (Instant::now(), counters(local.stats()));
         if let Some((since, before)) = seen.front() {
             let seconds = at.duration_since(*since).as_secs_f64();
-            inner.load.store(rates(before, &now, seconds).into());
+            meter.0.store(rates(before, &now, seconds).into());
         }
         if seen.len() == LOOKS {
             seen.pop_front();

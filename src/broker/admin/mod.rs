@@ -1,31 +1,35 @@
 //! The cluster as people see it, and what they may ask of it.
 
-#[path = "reassign.rs"]
-mod change;
-#[path = "health/mod.rs"]
+pub(super) mod consumers;
 mod health;
-#[path = "recover.rs"]
+pub(super) mod load;
+pub(super) mod reassign;
 mod recover;
-#[path = "report.rs"]
-mod report;
+pub(super) mod report;
+mod reset;
+mod status;
+
+pub use consumers::{Lags, ListedGroup, ListedQueue, Page};
+pub use health::{Finding, Severity};
+pub use load::{Load, Process};
+pub use recover::Recovered;
+pub use report::{MetadataReport, NodeReport, PartitionProgress};
+pub use reset::{OffsetReset, ResetOffsets};
+pub use status::Status;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::lifecycle::Inner;
-use super::peer::wire::PartitionKey;
-use super::{Broker, UnknownPartition};
+use self::health::Ailing;
+use super::Broker;
 use crate::metadata::{ApplyError, NodeEntry, NodeStatus, View};
-use crate::partition;
-use crate::telemetry;
+use crate::node::rpc::PartitionKey;
+use crate::node::{Node, UnknownPartition, name_of};
 use crate::types::{BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition};
-use health::Ailing;
-pub use health::{Finding, Severity};
-pub use recover::Recovered;
-pub use report::{MetadataReport, NodeReport, PartitionProgress};
+use crate::{partition, telemetry};
 
 /// The cluster, as the node knows it that was asked.
 #[derive(Debug, Clone, PartialEq)]
@@ -189,15 +193,15 @@ pub struct Asked {
 impl Broker {
     /// The cluster, as this node knows it and as the others say when they are asked now.
     pub async fn cluster(&self) -> ClusterStatus {
-        let inner = &self.inner;
-        let view = inner.store.view().borrow().clone();
-        let raft = inner.store.status();
-        let heard: BTreeSet<NodeId> = match &inner.gossip {
+        let local = self.node();
+        let view = local.view();
+        let raft = local.store().status();
+        let heard: BTreeSet<NodeId> = match local.gossip() {
             Some(gossip) => gossip.live().borrow().keys().copied().collect(),
             None => BTreeSet::new(),
         };
-        let hears = |node: NodeId| node == inner.node || heard.contains(&node);
-        let lost = inner.lost(&view);
+        let hears = |node: NodeId| node == local.id() || heard.contains(&node);
+        let lost = lost_nodes(local, &view);
         let (partitions, ailing, moving) = survey(&view, &lost);
         // Whoever is neither at work nor heard of would only be waited for.
         let asked = view.nodes().map(|entry| (entry.id, entry.status.is_live()));
@@ -266,8 +270,8 @@ impl Broker {
             }
         });
         let mut status = ClusterStatus {
-            cluster_id: inner.store.identity().cluster_id,
-            node: inner.node,
+            cluster_id: local.store().identity().cluster_id,
+            node: local.id(),
             controller: raft.leader,
             term: raft.term,
             applied: view.applied,
@@ -290,7 +294,7 @@ impl Broker {
         asked: &Asked,
     ) -> Result<(Vec<HeldPartition>, bool), ClusterError> {
         let node = self.node_named(name)?;
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let (page, more) = held(&view, node, asked);
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
         for (key, _, record) in &page {
@@ -311,9 +315,7 @@ impl Broker {
 
     /// What people call a node: its name, or its number if another node has taken the name since.
     pub fn name_of(&self, node: NodeId) -> String {
-        let view = self.inner.store.view();
-        let view = view.borrow();
-        name_of(&view, node)
+        self.node().name_of(node)
     }
 
     /// A refusal of the metadata, which knows nodes by their numbers, for people.
@@ -321,7 +323,7 @@ impl Broker {
         let ApplyError::Rejected(rejected) = &error else {
             return error.into();
         };
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let told = view.nodes().fold(rejected.to_string(), |text, node| {
             let number = format!("node {}", node.id);
             text.replace(&number, &format!("node {}", name_of(&view, node.id)))
@@ -334,7 +336,7 @@ impl Broker {
     /// # Errors
     /// [`ClusterError::NodeNotFound`].
     pub fn node_named(&self, name: &BrokerId) -> Result<NodeId, ClusterError> {
-        let view = self.inner.store.view();
+        let view = self.node().store().view();
         let view = view.borrow();
         let named = view.node_by_name(name).map(|node| node.id);
         let numbered = || {
@@ -343,16 +345,6 @@ impl Broker {
         };
         let found = named.or_else(numbered);
         found.ok_or_else(|| ClusterError::NodeNotFound(name.clone()))
-    }
-}
-
-fn name_of(view: &View, node: NodeId) -> String {
-    match view.node(node) {
-        Some(entry) if view.node_by_name(&entry.name).is_some_and(|n| n.id == node) => {
-            entry.name.to_string()
-        }
-        // Its name is another's now, or it was removed and something still names it.
-        _ => node.to_string(),
     }
 }
 
@@ -388,21 +380,14 @@ type Shown = (PartitionKey, TopicPartition, Arc<PartitionRecord>);
 
 /// Counts partitions, and picks those of which something is to be said and those that are moved.
 /// Keeps the gauges of the whole cluster, as this node knows it.
-pub(super) async fn watch(broker: Weak<Inner>) {
-    let Some(inner) = broker.upgrade() else {
-        return;
-    };
-    let (stop, mut views) = (inner.tasks.stopping(), inner.store.view());
-    drop(inner);
+pub(super) async fn publish_gauges(node: Arc<Node>) {
+    let local = &*node;
+    let (stop, mut views) = (local.tasks().stopping(), local.store().view());
     let mut seen = None;
     loop {
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
-        metrics::gauge!(telemetry::CONTROLLER).set(f64::from(inner.store.leads_majority()));
+        metrics::gauge!(telemetry::CONTROLLER).set(f64::from(local.store().leads_majority()));
         let view = views.borrow_and_update().clone();
-        let lost = inner.lost(&view);
-        drop(inner);
+        let lost = lost_nodes(local, &view);
         let looked = Some((view.applied, lost.clone()));
         if seen != looked {
             seen = looked;
@@ -429,36 +414,21 @@ pub(super) async fn watch(broker: Weak<Inner>) {
 /// How often the gauges are brought up to date.
 const LOOK: Duration = Duration::from_secs(1);
 
-impl Inner {
-    /// Whether anybody can change the metadata, as far as this node hears.
-    pub(super) fn has_majority(&self) -> bool {
-        let leader = *self.store.leader().borrow();
-        let hears = |node| {
-            let gossip = self.gossip.as_ref();
-            gossip.is_some_and(|gossip| gossip.live().borrow().contains_key(&node))
-        };
-        match leader {
-            Some(leader) if leader == self.node => self.store.leads_majority(),
-            leader => leader.is_some_and(hears),
-        }
+/// Nodes that the metadata has at work and of which nothing is heard, while there is no majority
+/// that could agree on it: nobody else will ever say so.
+fn lost_nodes(local: &Node, view: &View) -> BTreeSet<NodeId> {
+    let Some(gossip) = local.gossip() else {
+        return BTreeSet::new();
+    };
+    if local.has_majority() {
+        return BTreeSet::new();
     }
-
-    /// Nodes that the metadata has at work and of which nothing is heard, while there is no majority
-    /// that could agree on it: nobody else will ever say so.
-    fn lost(&self, view: &View) -> BTreeSet<NodeId> {
-        let Some(gossip) = &self.gossip else {
-            return BTreeSet::new();
-        };
-        if self.has_majority() {
-            return BTreeSet::new();
-        }
-        let live = gossip.live();
-        let live = live.borrow();
-        let lost = view.nodes().filter(|node| {
-            node.status.is_live() && node.id != self.node && !live.contains_key(&node.id)
-        });
-        lost.map(|node| node.id).collect()
-    }
+    let live = gossip.live();
+    let live = live.borrow();
+    let lost = view.nodes().filter(|node| {
+        node.status.is_live() && node.id != local.id() && !live.contains_key(&node.id)
+    });
+    lost.map(|node| node.id).collect()
 }
 
 /// The record as it would be if the cluster knew that these nodes are gone.

@@ -1,26 +1,26 @@
 //! What people may ask of the cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 
 use super::ClusterError;
-use crate::broker::peer::wire::{AskExtent, End, PartitionKey};
-use crate::broker::topics::Topic;
-use crate::broker::{Broker, TopicError};
+use crate::broker::{Broker, WeakBroker};
 use crate::metadata::{Applied, ApplyError, Command, NodeEntry, NodeStatus};
+use crate::node::rpc::ask;
+use crate::node::{Topic, TopicError};
 use crate::partition;
-use crate::record::Header;
 use crate::replication::control::{self, Extent};
-use crate::storage::ReadError;
 use crate::types::{
     BrokerId, Code, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, TopicId, TopicName,
 };
 
-/// How long another node may take to say how far its copy goes.
-const EXTENT: Duration = Duration::from_secs(2);
+/// End in order, as somebody has asked this node for.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct End {}
+
+ask!(End, "/node/end", Control, ());
 
 impl Broker {
     /// Makes a node give everything away, or keep what it has.
@@ -45,7 +45,7 @@ impl Broker {
         let id = self.node_named(name)?;
         self.order(Command::RemoveNode { id }).await?;
         // The controller sends it nothing any more. Elsewhere that is found out in time.
-        if let Err(error) = self.inner.store.remove_learner(id).await {
+        if let Err(error) = self.node().store().remove_learner(id).await {
             tracing::debug!(error = partition::chain(&error), "a node that is removed");
         }
         Ok(())
@@ -66,7 +66,7 @@ impl Broker {
         let mut id = self.node_named(name)?;
         let mut by = by.map(|by| self.node_named(by)).transpose()?;
         let (older, is_live) = {
-            let view = self.inner.store.view();
+            let view = self.node().store().view();
             let view = view.borrow();
             let is_live = view.node(id).is_some_and(|node| node.status.is_live());
             let namesakes = view
@@ -106,8 +106,8 @@ impl Broker {
         let (found, _) = self.known_partition(topic, partition)?;
         let active = |node: &&Arc<NodeEntry>| node.status == NodeStatus::Active;
         let nodes = self
-            .inner
-            .store
+            .node()
+            .store()
             .view()
             .borrow()
             .nodes()
@@ -218,13 +218,16 @@ impl Broker {
 
     /// Chooses a leader for a partition that has none, if its topic leaves that to the cluster, and if
     /// all groups and queues can be told.
-    pub(in crate::broker) async fn elect_by_policy(
+    async fn elect_by_policy(
         &self,
         topic: &TopicName,
         partition: Partition,
     ) -> Result<(), ClusterError> {
         let (found, record) = self.known_partition(topic, partition)?;
-        let extents = self.extents(found.entry.id, partition, &record).await;
+        let extents = self
+            .replicas()
+            .extents(found.entry.id, partition, &record)
+            .await;
         let policy = found.entry.settings.unclean_election;
         let leader = control::unclean_candidate(&record, policy, &extents);
         let Some((leader, end)) = leader.and_then(|id| Some((id, *extents.get(&id)?))) else {
@@ -264,7 +267,10 @@ impl Broker {
     /// # Errors
     /// [`ClusterError::NodeNotFound`]; [`ClusterError::Refused`] if it does not answer.
     pub async fn stop_node(&self, name: &BrokerId) -> Result<(), ClusterError> {
-        let asked = self.inner.peering.ask(self.node_named(name)?, &End {}, &[]);
+        let asked = self
+            .node()
+            .peering()
+            .ask(self.node_named(name)?, &End {}, &[]);
         let asked = asked.await.map(drop);
         asked.map_err(|error| {
             ClusterError::Refused(format!("node {name}: {error}"), Code::NodeUnreachable)
@@ -273,7 +279,7 @@ impl Broker {
 
     /// Changes the metadata as somebody has asked for it.
     pub(super) async fn order(&self, command: Command) -> Result<Applied, ClusterError> {
-        let changed = self.change(command).await;
+        let changed = self.node().change(command).await;
         changed.map_err(|error| self.in_names(error))
     }
 
@@ -295,7 +301,10 @@ impl Broker {
             };
             return Ok((record, end));
         }
-        let extents = self.extents(found.entry.id, partition, &record).await;
+        let extents = self
+            .replicas()
+            .extents(found.entry.id, partition, &record)
+            .await;
         let Some(own) = extents.get(&chosen) else {
             let node = self.name_of(chosen);
             let text = format!("node {node} does not say how far its copy goes; try again");
@@ -317,86 +326,17 @@ impl Broker {
         topic: &TopicName,
         partition: Partition,
     ) -> Result<(Arc<Topic>, Arc<PartitionRecord>), ClusterError> {
-        let found = self.find_topic(topic);
+        let found = self.node().find_topic(topic);
         let found = found.ok_or_else(|| ClusterError::TopicNotFound(topic.clone()))?;
         let record = found.place(partition)?.record.clone();
         Ok((found, record))
-    }
-
-    /// How far the copies go, of those that say so: a log that is not open may have anything.
-    pub(super) async fn extents(
-        &self,
-        topic: TopicId,
-        partition: Partition,
-        record: &PartitionRecord,
-    ) -> BTreeMap<NodeId, Extent> {
-        let key = PartitionKey { topic, partition };
-        let question = AskExtent {
-            key,
-            epoch: record.leader_epoch,
-        };
-        let view = self.inner.store.view().borrow().clone();
-        let is_live = |id| view.node(id).is_some_and(|node| node.status.is_live());
-        let replicas = record
-            .replicas
-            .iter()
-            .filter(|replica| is_live(replica.node));
-        let asked = replicas.map(|replica| async move {
-            let extent = match replica.node == self.inner.node {
-                true => self.extent(question).await,
-                false => {
-                    let peering = &self.inner.peering;
-                    let asked = peering.ask(replica.node, &question, &[]);
-                    let asked = tokio::time::timeout(EXTENT, asked).await;
-                    asked.ok()?.ok()?.0
-                }
-            };
-            Some((replica.node, extent?))
-        });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// How far this node's copy of a partition goes: the epoch of its last batch and its end.
-    pub(in crate::broker) async fn extent(&self, question: AskExtent) -> Option<Extent> {
-        let handle = self.hosted(question.key)?;
-        let mut roles = handle.roles();
-        let follows_nobody =
-            roles.wait_for(|role| role.leader.is_none() && role.epoch == question.epoch);
-        tokio::time::timeout(EXTENT / 2, follows_nobody)
-            .await
-            .ok()?
-            .ok()?;
-        let reader = handle.reader();
-        let end = reader.log_end();
-        let Some(last) = end.0.checked_sub(1) else {
-            return Some(Extent::default());
-        };
-        let last_epoch = match handle.read_replica(Offset(last), 1, false).await {
-            Ok(read) => Header::parse(&read.batches).ok()?.leader_epoch,
-            // Retention has deleted everything.
-            Err(ReadError::Trimmed { .. }) => handle.last_epoch().await.unwrap_or_default(),
-            // It goes on behind what it has lost: others keep what they have of that, and mend it.
-            Err(ReadError::Corrupt { .. }) => handle.last_epoch().await?,
-            Err(_) => return None,
-        };
-        // Who has led since its last record may have committed something else in the place of its end.
-        let is_alone = question.epoch.0 <= last_epoch.0.saturating_add(1);
-        Some(Extent {
-            last_epoch,
-            end,
-            shared: if is_alone {
-                end
-            } else {
-                end.min(reader.high_watermark())
-            },
-        })
     }
 
     pub(super) async fn topic_to_change(
         &self,
         topic: &TopicName,
     ) -> Result<Arc<Topic>, ClusterError> {
-        let found = self.existing_topic(topic).await;
+        let found = self.node().existing_topic(topic).await;
         found.map_err(|error| match error {
             TopicError::NotFound(name) => ClusterError::TopicNotFound(name),
             TopicError::Apply(error) => ClusterError::Apply(error),
@@ -415,7 +355,31 @@ impl Broker {
         let command = command(found.entry.id, partition, &*record(&found)?);
         match self.order(command).await? {
             Applied::PartitionChanged(record) | Applied::PartitionAltered(_, record) => Ok(record),
-            _ => Ok(record(&self.existing_topic(topic).await.unwrap_or(found))?),
+            _ => Ok(record(
+                &self.node().existing_topic(topic).await.unwrap_or(found),
+            )?),
         }
+    }
+}
+
+/// Runs the elections that the controller finds due, each in a task of its own.
+pub(in crate::broker) async fn run_elections(
+    broker: WeakBroker,
+    mut leaderless: mpsc::Receiver<(TopicName, Partition)>,
+) {
+    let Some(stop) = broker.stopping() else {
+        return;
+    };
+    while let Some(Some((topic, partition))) = stop.run_until_cancelled(leaderless.recv()).await
+        && let Some(broker) = broker.upgrade()
+    {
+        let (tasks, stop) = (broker.node().tasks().clone(), stop.clone());
+        tasks.spawn("elect-by-policy", async move {
+            // Abandoned on shutdown: the next controller decides again.
+            let elected = stop.run_until_cancelled(broker.elect_by_policy(&topic, partition));
+            if let Some(Err(error)) = elected.await {
+                tracing::warn!(%topic, %partition, %error, "no leader is chosen");
+            }
+        });
     }
 }

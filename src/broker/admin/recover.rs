@@ -41,7 +41,7 @@ impl Broker {
     /// of the records; [`ClusterError::Partly`] if some go on and others do not; see [`ClusterError`].
     pub async fn recover_topic(&self, topic: &TopicName) -> Result<Vec<Recovered>, ClusterError> {
         let id = self.topic_to_change(topic).await?.entry.id;
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let (mut lost, mut waiting) = (Vec::new(), None);
         for (partition, record) in view.partitions_of(id) {
             if view.has_lost(id, record) {
@@ -99,7 +99,7 @@ impl Broker {
         let until = Instant::now() + PATIENCE;
         loop {
             let (found, record) = self.known_partition(topic, partition)?;
-            let (id, view) = (found.entry.id, self.inner.store.view().borrow().clone());
+            let (id, view) = (found.entry.id, self.node().view());
             if !view.has_lost(id, &record) {
                 return Ok(None);
             }
@@ -141,7 +141,10 @@ impl Broker {
         left: &[NodeId],
     ) -> Result<Option<Recovered>, ClusterError> {
         let (found, record) = self.known_partition(topic, partition)?;
-        let extents = self.extents(found.entry.id, partition, &record).await;
+        let extents = self
+            .replicas()
+            .extents(found.entry.id, partition, &record)
+            .await;
         let leader = control::unclean_candidate(&record, UncleanElection::Aggressive, &extents);
         let leader = leader.filter(|_| left.iter().all(|node| extents.contains_key(node)));
         let Some((leader, end)) = leader.and_then(|id| Some((id, *extents.get(&id)?))) else {

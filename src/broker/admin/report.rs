@@ -4,15 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 
-use crate::broker::controller::News;
-use crate::broker::load::Load;
-use crate::broker::peer::wire::{PartitionKey, Progress, Report};
-use crate::broker::status::kept_free;
-use crate::broker::{Broker, DamagedRange, Status};
+use super::load::Load;
+use super::status::Status;
+use crate::broker::Broker;
+use crate::node::kept_free;
+use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::ReplicaProgress;
+use crate::replica::DamagedRange;
 use crate::types::{NodeId, Offset};
+
+/// How the node is.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct Report {}
+
+ask!(Report, "/node/report", Control, NodeReport);
+
+/// How far the copies are of those of these partitions that the node leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct Progress {
+    pub(in crate::broker) keys: Vec<PartitionKey>,
+}
+
+ask!(
+    Progress,
+    "/partition/progress",
+    Control,
+    Vec<(PartitionKey, PartitionProgress)>
+);
 
 /// How a node is, in its own words.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -106,18 +125,18 @@ const PROGRESS: Duration = Duration::from_millis(500);
 impl Broker {
     /// How this node is.
     pub(in crate::broker) async fn report(&self) -> NodeReport {
-        let inner = &self.inner;
+        let local = self.node();
         let status: Status = self.status();
-        let raft = inner.store.status();
-        let mut hears = BTreeSet::from([inner.node]);
-        if let Some(gossip) = &inner.gossip {
+        let raft = local.store().status();
+        let mut hears = BTreeSet::from([local.id()]);
+        if let Some(gossip) = local.gossip() {
             hears.extend(gossip.live().borrow().keys());
         }
-        let uptime = inner.clock.now().0.saturating_sub(status.started_at.0);
+        let uptime = local.now().0.saturating_sub(status.started_at.0);
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: uptime.max(0) as u64,
-            load: **inner.load.load(),
+            load: self.parts.load.current(),
             memory: self.process().memory,
             bytes: status.bytes,
             disk_free: status.disk_free,
@@ -132,30 +151,21 @@ impl Broker {
                 applied: raft.applied,
                 snapshot: raft.snapshot,
             },
-            damage: self.damaged().to_vec(),
-            silent: self.silent().await,
+            damage: self.replicas().damaged().to_vec(),
+            silent: self.parts.controller.silences().await,
         }
-    }
-
-    /// What the controller has heard, if this node is it.
-    async fn silent(&self) -> BTreeMap<NodeId, u64> {
-        if !self.inner.store.is_leader() {
-            return BTreeMap::new();
-        }
-        let (reply, answer) = oneshot::channel();
-        // A controller that is far behind, or is none any more, says nothing.
-        let _ = self.inner.news.try_send(News::Silences(reply));
-        let answer = tokio::time::timeout(PROGRESS, answer).await;
-        answer.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     /// How far the copies are of those of these partitions that this node leads.
     pub(in crate::broker) async fn copied(
         &self,
-        keys: &[PartitionKey],
+        keys: Vec<PartitionKey>,
     ) -> Vec<(PartitionKey, PartitionProgress)> {
         let led = keys.iter().filter_map(|key| {
-            let handle = self.hosted(*key).filter(|handle| handle.role().leads)?;
+            let handle = self
+                .node()
+                .hosted(*key)
+                .filter(|handle| handle.role().leads)?;
             Some(async move {
                 let replicas = handle.replicas().await;
                 let progress = PartitionProgress {
@@ -175,15 +185,12 @@ impl Broker {
     }
 
     /// What these nodes say of themselves. Who does not answer in time is left out.
-    pub(in crate::broker) async fn reports(
-        &self,
-        nodes: Vec<NodeId>,
-    ) -> BTreeMap<NodeId, NodeReport> {
+    pub(super) async fn reports(&self, nodes: Vec<NodeId>) -> BTreeMap<NodeId, NodeReport> {
         let asks = nodes.into_iter().map(|node| async move {
-            if node == self.inner.node {
+            if node == self.node().id() {
                 return Some((node, self.report().await));
             }
-            let asked = self.inner.peering.ask(node, &Report {}, &[]);
+            let asked = self.node().peering().ask(node, &Report {}, &[]);
             let (report, _) = tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()?;
             Some((node, report))
         });
@@ -197,11 +204,11 @@ impl Broker {
         by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
     ) -> BTreeMap<PartitionKey, PartitionProgress> {
         let asks = by_leader.into_iter().map(|(leader, keys)| async move {
-            if leader == self.inner.node {
-                return self.copied(&keys).await;
+            if leader == self.node().id() {
+                return self.copied(keys).await;
             }
             let ask = Progress { keys };
-            let asked = self.inner.peering.ask(leader, &ask, &[]);
+            let asked = self.node().peering().ask(leader, &ask, &[]);
             match tokio::time::timeout(PATIENCE, asked).await {
                 Ok(Ok((progress, _))) => progress,
                 _ => Vec::new(),

@@ -1,10 +1,14 @@
 //! Setting how far groups and queues are, as people say it.
 
-use super::offsets::Place;
-use super::questions::Reset;
-use super::queues::ResetQueue;
-use super::{Denial, GroupDescription, GroupError};
-use crate::broker::{Broker, From, TopicError};
+use futures_util::future::join_all;
+
+use super::consumers::{ListGroups, ListQueues};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::groups::requests::Reset;
+use crate::broker::queues::{CutQueue, ResetQueue};
+use crate::broker::{Broker, From, GroupDescription, GroupError, Place};
+use crate::group::Offsets;
+use crate::node::TopicError;
 use crate::queue::Position;
 use crate::types::{GroupName, Offset, Partition, TopicName};
 
@@ -123,7 +127,7 @@ impl Broker {
         if !reset.dry_run && !resets.is_empty() {
             let mut positions = Vec::with_capacity(resets.len());
             for place in places(&resets) {
-                let topic = self.existing_topic(&place.topic).await?;
+                let topic = self.node().existing_topic(&place.topic).await?;
                 positions.push(Position {
                     topic: topic.entry.id,
                     partition: topic
@@ -179,5 +183,77 @@ impl Broker {
             });
         }
         Ok(resets)
+    }
+
+    /// The partition will end at `end`, before places that groups and queues have reached: they go back
+    /// there, or they would pass over what comes next. Whoever cannot be told now is left as it is; answers
+    /// whether there is nobody.
+    pub(in crate::broker) async fn set_back(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        end: Offset,
+    ) -> bool {
+        let Some(id) = self.node().find_topic(topic).map(|topic| topic.entry.id) else {
+            return true;
+        };
+        let (groups, queues) = tokio::join!(
+            self.consult_all(ListGroups::default()),
+            self.consult_all(ListQueues::default())
+        );
+        let missing = groups.missing.as_ref().or(queues.missing.as_ref());
+        if let Some(error) = missing {
+            tracing::error!(%topic, %partition, %end, %error, "some groups and queues cannot be set back to where the records end: reset them");
+        }
+        let mut all = missing.is_none();
+        let ahead = groups.all.into_iter().filter(|(_, group)| {
+            let at = group
+                .offsets
+                .get(&id)
+                .and_then(|offsets| offsets.get(&partition));
+            at.is_some_and(|at| end < *at)
+        });
+        let groups = ahead.map(|(group, _)| async move {
+            let offsets = Offsets::from([(id, [(partition, end)].into())]);
+            let reset = Reset {
+                group: group.clone(),
+                offsets,
+                seen: None,
+            };
+            (group.clone(), self.consult(&group, reset).await)
+        });
+        let queues = queues.all.into_iter().filter_map(|(queue, standings)| {
+            let mut here = standings.into_iter();
+            let here = here.find(|at| at.topic == id && at.partition == partition)?;
+            if here.seen <= end {
+                return None;
+            }
+            Some(async move {
+                let position = Position {
+                    topic: id,
+                    partition,
+                    offset: end,
+                };
+                let cut = CutQueue {
+                    queue: queue.clone(),
+                    positions: vec![position],
+                };
+                (queue.clone(), self.consult(&queue, cut).await)
+            })
+        });
+        let mut told = join_all(groups).await;
+        told.extend(join_all(queues).await);
+        for (name, told) in told {
+            match told {
+                Ok(()) => {
+                    tracing::warn!(group = %name, %topic, %partition, %end, "set back to where the records end")
+                }
+                Err(error) => {
+                    all = false;
+                    tracing::error!(group = %name, %topic, %partition, %end, %error, "not set back to where the records end: reset it")
+                }
+            }
+        }
+        all
     }
 }

@@ -1,12 +1,12 @@
 //! How a broker is.
 
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::Broker;
+use crate::broker::Broker;
 use crate::metadata::NodeStatus;
 use crate::partition::State;
-use crate::storage::Disk;
+use crate::replica::DamagedRange;
 use crate::types::{BrokerId, Partition, Timestamp};
 
 /// How a broker is, in numbers and in words.
@@ -30,53 +30,6 @@ pub struct Status {
     pub problems: Vec<String>,
 }
 
-/// Room on the disk, as last looked at.
-#[derive(Debug, Default)]
-pub(super) struct Space {
-    pub(super) free: AtomicU64,
-    pub(super) total: AtomicU64,
-}
-
-/// Bytes of a disk that stay free: 8 % but at most 2 GiB (PROTOCOL D3), so that deletes, metadata and
-/// retention still work when producers have filled the rest.
-pub(super) fn kept_free(total: u64) -> u64 {
-    (total / 100 * 8).min(2 << 30)
-}
-
-impl Space {
-    /// Whether only what is kept free is left.
-    pub(super) fn is_short(&self) -> bool {
-        let (free, total) = (
-            self.free.load(Ordering::Relaxed),
-            self.total.load(Ordering::Relaxed),
-        );
-        free < kept_free(total)
-    }
-
-    /// Whether what is kept free is being used up: copies come in after producers here are refused.
-    pub(super) fn is_used_up(&self) -> bool {
-        let total = self.total.load(Ordering::Relaxed);
-        self.free.load(Ordering::Relaxed) < kept_free(total) / 8 * 3
-    }
-
-    /// Takes `bytes` off what is free until the next look, so that a burst between two looks does
-    /// not take the room that deletes need.
-    pub(super) fn spend(&self, bytes: usize) {
-        let spent = |free: u64| Some(free.saturating_sub(bytes as u64));
-        let _ = self
-            .free
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
-    }
-
-    pub(super) fn look(&self, disk: &dyn Disk, storage: &Path) {
-        // A disk that cannot be asked is not called full: the append itself will tell.
-        if let Ok((free, total)) = disk.space(storage) {
-            self.free.store(free, Ordering::Relaxed);
-            self.total.store(total, Ordering::Relaxed);
-        }
-    }
-}
-
 impl Status {
     /// The problems without what names files: that is for the log.
     pub fn problems_for_all(&self) -> Vec<String> {
@@ -95,15 +48,15 @@ impl Status {
 impl Broker {
     /// Whether the cluster can change its topics, leaders and nodes, as far as this node hears.
     pub fn has_majority(&self) -> bool {
-        self.inner.has_majority()
+        self.node().has_majority()
     }
 
     /// How it is.
     pub fn status(&self) -> Status {
-        let topics = self.inner.topics.load();
-        let space = &self.inner.space;
+        let topics = self.node().topics();
+        let space = self.node().space();
         let mut status = Status {
-            started_at: self.inner.started_at,
+            started_at: self.node().started_at(),
             topics: topics.len() as u64,
             partitions: 0,
             bytes: 0,
@@ -112,7 +65,7 @@ impl Broker {
             disk_total: space.total.load(Ordering::Relaxed),
             problems: Vec::new(),
         };
-        if self.inner.tasks.stopping().is_cancelled() {
+        if self.node().is_closing() {
             status.problems.push("the broker is closing".into());
         }
         if space.is_short() {
@@ -147,17 +100,17 @@ impl Broker {
 
     /// Whether a node of that name is at work in the cluster.
     pub fn has_node(&self, id: &BrokerId) -> bool {
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let mut nodes = view.nodes();
         nodes.any(|node| node.name == *id && node.status == NodeStatus::Active)
     }
 
     /// Whether the broker of that id, which may be another node of the cluster, is there and takes records.
     pub async fn takes_records(&self, id: &BrokerId) -> bool {
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         match view
             .node_by_name(id)
-            .filter(|node| node.id != self.inner.node)
+            .filter(|node| node.id != self.node().id())
         {
             None => self.can_write(),
             Some(node) => {
@@ -169,22 +122,11 @@ impl Broker {
 
     /// Whether it takes records.
     pub fn can_write(&self) -> bool {
-        !self.inner.tasks.stopping().is_cancelled() && !self.inner.space.is_short()
+        !self.node().is_closing() && !self.node().space().is_short()
     }
 
-    /// Refuses what no node could take. Where there are others, those say it that lead.
-    pub(super) fn check_space_anywhere(&self) -> Result<(), super::ProduceError> {
-        match self.inner.store.view().borrow().nodes().len() {
-            0 | 1 => self.check_space(),
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn check_space(&self) -> Result<(), super::ProduceError> {
-        if self.inner.space.is_short() {
-            let free = self.inner.space.free.load(Ordering::Relaxed);
-            return Err(super::ProduceError::DiskFull { free });
-        }
-        Ok(())
+    /// Records of this node's replicas that are, or were, corrupt.
+    pub fn damaged(&self) -> Arc<Vec<DamagedRange>> {
+        self.replicas().damaged()
     }
 }

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::broker::route::RouteError;
-use crate::broker::{Broker, FetchError, ProduceError, TopicError};
+use crate::broker::{Broker, FetchError, ProduceError};
 use crate::coordinator::Lost;
+use crate::node::{RouteError, TopicError};
 use crate::types::{
     Code, GroupName, InvalidName, Partition, TopicId, TopicName, TopicPartition, limits,
 };
@@ -152,7 +152,7 @@ impl Broker {
     /// The same for people, who know topics by their names.
     pub(super) fn explain(&self, denial: Denial) -> GroupError {
         let name = |topic: TopicId, partition: Partition| {
-            let view = self.inner.store.view().borrow().clone();
+            let view = self.node().view();
             let topic = view.topic_by_id(topic)?.name.clone();
             Some(TopicPartition { topic, partition })
         };

@@ -1,88 +1,65 @@
 //! Consumer groups and queues: finding the coordinator of one, wherever it is, and asking it.
 
-#[path = "../queues/acquire.rs"]
-mod acquire;
-#[path = "../groups/consumer.rs"]
-mod consumer;
-#[path = "../queues/dead_letters.rs"]
-mod dead_letters;
-#[path = "../transactions/requests.rs"]
-mod decisions;
-#[path = "error.rs"]
-mod error;
-#[path = "../queues/dead_letter_list.rs"]
-mod letters;
-#[path = "../admin/consumers.rs"]
-mod list;
-#[path = "../groups/offsets.rs"]
-mod offsets;
-#[path = "stable_offset.rs"]
-pub(super) mod parts;
-#[path = "../groups/poll.rs"]
-mod poll;
-#[path = "../groups/poll_response.rs"]
-mod polled;
-#[path = "../transactions/two_phase.rs"]
-mod prepare;
-#[path = "../groups/requests.rs"]
-mod questions;
-#[path = "../queues/mod.rs"]
-mod queues;
-#[path = "../groups/read_budget.rs"]
-mod reading;
-#[path = "../admin/reset.rs"]
-mod reset;
-#[cfg(test)]
-#[path = "../tests/consumers.rs"]
-mod tests;
-#[path = "../transactions/mod.rs"]
-mod transactions;
-#[path = "../queues/worker.rs"]
-mod worker;
+pub(super) mod error;
+pub(super) mod stable_offset;
 
-pub use crate::record::{DELIVER_AFTER, DELIVER_AT};
-pub use acquire::{Acquire, Message};
-pub use consumer::{Consumer, ConsumerError, GroupRecord};
-pub use dead_letters::DEAD_LETTER_HEADERS;
-use error::Denial;
 pub use error::GroupError;
-pub use list::{Lags, Listed, ListedGroup, ListedQueue, Page};
-pub use offsets::{GroupDescription, PartitionOffset, Place};
-pub use poll::{Poll, SESSION};
-pub use polled::{Polled, Portion, Skipped};
-pub use queues::{QueueDescription, QueuePartition};
-pub(super) use reading::{Looking, Reading};
-pub use reset::{OffsetReset, ResetOffsets};
-pub use transactions::{FinishedMessages, FinishedOffsets, Transacted, TransactionRequest};
-pub use worker::Worker;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::confirm::Round;
-use super::lifecycle::Inner;
-use super::peer::answer::{bare, on};
-use super::peer::wire::{Ask, NotLeader, PartitionKey};
-use super::topics::Topic;
-use super::{Broker, TopicError};
-use crate::cluster::{Body, Lane};
-use crate::coordinator::{self, Coordinator, DeletesBy, Desk, Keeping, Lost};
+use self::error::Denial;
+use super::Broker;
+use crate::cluster::Lane;
+use crate::coordinator::{self, Coordinator, Desk, Keeping, Lost};
 use crate::metadata::{ApplyError, Command, NodeStatus, Rejected};
+use crate::node::rpc::{Ask, NotLeader, PartitionKey};
+use crate::node::{Node, Round, Topic, TopicError};
 use crate::partition::{PartitionHandle, Role};
 use crate::record::partition_for_key;
 use crate::types::{
     COPIES, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
 
-/// The coordinators of this node, by the partition of [`coordinator::TOPIC`] that they own.
-pub(super) type Coordinators = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
+/// Coordinators by their partition of `__groups`.
+pub(super) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
+
+/// The coordinators on this node.
+pub(super) struct Coordinators {
+    hosted: ArcSwap<Hosted>,
+    table: coordinator::Table,
+}
+
+impl Coordinators {
+    pub(super) fn start(node: &Node) -> Self {
+        Self {
+            hosted: ArcSwap::default(),
+            table: coordinator::Table::start(&node.options().storage, node.tasks()),
+        }
+    }
+
+    pub(super) fn hosted(&self) -> Arc<Hosted> {
+        self.hosted.load_full()
+    }
+
+    pub(super) fn replace(&self, hosted: Hosted) {
+        self.hosted.store(Arc::new(hosted));
+    }
+
+    /// Their materialised state in SQLite.
+    pub(super) fn table(&self) -> &coordinator::Table {
+        &self.table
+    }
+}
 
 /// What is asked of a coordinator, and answered by the owner of its state.
 pub(super) trait Question:
@@ -97,11 +74,36 @@ pub(super) trait Question:
     fn answer(self, desk: &mut Desk<'_>) -> Result<Self::Answer, Denial>;
 }
 
+/// Ties a question to its path and its answer.
+macro_rules! question {
+    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr) => {
+        question!($question, $path, $answer, |$asked, $desk| $body, false);
+    };
+    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, confirmed) => {
+        question!($question, $path, $answer, |$asked, $desk| $body, true);
+    };
+    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, $confirmed:literal) => {
+        impl $crate::broker::coordinators::Question for $question {
+            const PATH: &'static str = $path;
+            const CONFIRMED: bool = $confirmed;
+            type Answer = $answer;
+            fn answer(
+                self,
+                $desk: &mut $crate::coordinator::Desk<'_>,
+            ) -> Result<$answer, $crate::broker::coordinators::error::Denial> {
+                let $asked = self;
+                $body
+            }
+        }
+    };
+}
+pub(super) use question;
+
 /// Nodes answer one another such a question: only the list that they answer by gives it to a [`Question`].
 pub(super) trait Carried {}
 
 /// What an answer that was given ahead counts by.
-struct Standing {
+pub(super) struct Standing {
     keeping: Keeping,
     /// Where and when this node must still have led.
     confirms: Option<(Round, PartitionHandle, Role, Coordinator)>,
@@ -126,7 +128,7 @@ impl<Q: Question> Ask for ToCoordinator<Q> {
 
 impl Broker {
     /// Asks the coordinator of `group`, wherever it is.
-    async fn consult<Q: Question>(
+    pub(super) async fn consult<Q: Question>(
         &self,
         group: &GroupName,
         question: Q,
@@ -137,14 +139,14 @@ impl Broker {
 
     /// As [`consult`](Self::consult); if `early` and the coordinator is on this node, the answer comes
     /// ahead of what it counts by.
-    async fn consult_ahead<Q: Question>(
+    pub(super) async fn consult_ahead<Q: Question>(
         &self,
         group: &GroupName,
         question: Q,
         early: bool,
     ) -> Result<(Q::Answer, Option<Standing>), GroupError> {
         let (topic, partition) = self.coordinator_of(group).await?;
-        let here = self.inner.coordinators.load().get(&partition).cloned();
+        let here = self.parts.coordinators.hosted().get(&partition).cloned();
         if let Some((handle, coordinator)) = here.filter(|(handle, _)| early && handle.role().leads)
         {
             let lost = match self.begin(&handle, &coordinator, question.clone()).await {
@@ -175,7 +177,7 @@ impl Broker {
         let (answer, keeping) = asked.await?;
         let confirms = match Q::CONFIRMED && !keeping.changes() {
             true => {
-                let round = self.next_round().await;
+                let round = self.node().next_round().await;
                 Some((round, handle.clone(), role, coordinator.clone()))
             }
             false => None,
@@ -187,7 +189,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`Lost`]: it does not.
-    async fn stands(&self, standing: Option<Standing>) -> Result<(), Lost> {
+    pub(super) async fn stands(&self, standing: Option<Standing>) -> Result<(), Lost> {
         let Some(Standing { keeping, confirms }) = standing else {
             return Ok(());
         };
@@ -195,7 +197,7 @@ impl Broker {
         let Some((round, handle, role, coordinator)) = confirms else {
             return Ok(());
         };
-        let confirmed = self.confirm_by(round, &handle, role);
+        let confirmed = self.node().confirm_by(round, &handle, role);
         match tokio::time::timeout(CONFIRM, confirmed).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Err(_)) => return Err(Lost::NotHere),
@@ -209,7 +211,7 @@ impl Broker {
     }
 
     /// The partition whose leader coordinates `group`.
-    async fn coordinator_of(
+    pub(super) async fn coordinator_of(
         &self,
         group: &GroupName,
     ) -> Result<(Arc<Topic>, Partition), GroupError> {
@@ -219,13 +221,13 @@ impl Broker {
         Ok((topic, partition))
     }
 
-    async fn consult_at<Q: Question>(
+    pub(super) async fn consult_at<Q: Question>(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
         question: Q,
     ) -> Result<Q::Answer, GroupError> {
-        let asked = self.at_leader(
+        let asked = self.node().at_leader(
             topic,
             partition,
             |key| ToCoordinator {
@@ -247,7 +249,7 @@ impl Broker {
         partition: Partition,
         question: Q,
     ) -> Result<Result<Q::Answer, Denial>, NotLeader> {
-        let here = self.inner.coordinators.load();
+        let here = self.parts.coordinators.hosted();
         let Some((handle, coordinator)) = here.get(&partition) else {
             return Err(NotLeader::default());
         };
@@ -266,25 +268,25 @@ impl Broker {
     }
 
     /// Word of what others do to the group, if its coordinator is on this node.
-    fn stirred(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
-        let here = self.inner.coordinators.load();
+    pub(super) fn stirred(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
+        let here = self.parts.coordinators.hosted();
         let name = TopicName::try_from(coordinator::TOPIC).ok()?;
-        let partitions = self.find_topic(&name)?.entry.settings.partitions;
+        let partitions = self.node().find_topic(&name)?.entry.settings.partitions;
         let partition = Partition(partition_for_key(group.as_str().as_bytes(), partitions));
         let (handle, coordinator) = here.get(&partition)?;
         handle.role().leads.then(|| coordinator.stirred())
     }
 
     /// Whether anybody has ever made a group or a queue.
-    fn has_groups(&self) -> bool {
+    pub(super) fn has_groups(&self) -> bool {
         let name = TopicName::try_from(coordinator::TOPIC);
-        name.is_ok_and(|name| self.find_topic(&name).is_some())
+        name.is_ok_and(|name| self.node().find_topic(&name).is_some())
     }
 
     /// The topic that holds the state of groups, made when it is first needed.
-    async fn groups_topic(&self) -> Result<Arc<Topic>, GroupError> {
+    pub(super) async fn groups_topic(&self) -> Result<Arc<Topic>, GroupError> {
         let name = TopicName::try_from(coordinator::TOPIC).map_err(TopicError::from)?;
-        if let Some(topic) = self.find_topic(&name) {
+        if let Some(topic) = self.node().find_topic(&name) {
             return Ok(topic);
         }
         let patch = TopicPatch {
@@ -303,20 +305,20 @@ impl Broker {
             settings: TopicSettings::default()
                 .with(&patch)
                 .map_err(TopicError::from)?,
-            at: self.inner.clock.now(),
+            at: self.node().now(),
         };
-        match self.change(create).await {
+        match self.node().change(create).await {
             // Somebody else was faster.
             Ok(_) | Err(ApplyError::Rejected(Rejected::TopicExists { .. })) => {}
             Err(error) => return Err(TopicError::from_apply(&name, &error).into()),
         }
-        Ok(self.existing_topic(&name).await?)
+        Ok(self.node().existing_topic(&name).await?)
     }
 
     /// How many copies must have a change of a group before it counts: two as soon as there are
     /// three nodes to hold them, one once fewer are to stay. None while some of three are away.
     fn majority(&self) -> Option<u32> {
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let stay = || view.nodes().filter(|node| !node.draining);
         let active = stay().filter(|node| node.status == NodeStatus::Active);
         match COPIES as usize {
@@ -327,7 +329,7 @@ impl Broker {
     }
 
     /// Asks for as many copies as the cluster has grown or shrunk to.
-    async fn keep_majority(&self, topic: &Topic) {
+    pub(super) async fn keep_majority(&self, topic: &Topic) {
         let leads_first = matches!(topic.leading(Partition(0)), Ok(Some(_)));
         let asked = topic.entry.settings.min_insync_replicas;
         // More than that is an operator's wish.
@@ -345,135 +347,64 @@ impl Broker {
         let alter = Command::AlterTopic {
             name: topic.entry.name.clone(),
             patch,
-            at: self.inner.clock.now(),
+            at: self.node().now(),
         };
-        if let Err(error) = self.inner.store.apply(alter).await {
+        if let Err(error) = self.node().store().apply(alter).await {
             tracing::warn!(%error, "the groups' topic asks for another number of copies than it should");
         }
     }
-}
 
-macro_rules! carried {
-    ($($question:ty),* $(,)?) => {
-        $(impl Carried for $question {})*
+    /// Asks every coordinator, and puts what they have in the order of names.
+    pub(super) async fn consult_all<T, Q>(&self, question: Q) -> Listed<(GroupName, T)>
+    where
+        Q: Question<Answer = Vec<(GroupName, T)>>,
+    {
+        self.consult_each(question, false).await
+    }
 
-        impl Broker {
-            /// Answers what another node asks a coordinator of this one; none if nothing goes by that path.
-            pub(super) async fn consulted(
-                &self,
-                path: &str,
-                bytes: Bytes,
-            ) -> Option<Result<Body, String>> {
-                Some(match path {
-                    $(<$question as Question>::PATH => {
-                        on(bytes, |asked: ToCoordinator<$question>, _| async move {
-                            bare(self.consult_here(asked.key.partition, asked.question).await)
-                        })
-                        .await
-                    })*
-                    _ => return None,
-                })
+    pub(super) async fn consult_each<T, Q>(
+        &self,
+        question: Q,
+        only_here: bool,
+    ) -> Listed<(GroupName, T)>
+    where
+        Q: Question<Answer = Vec<(GroupName, T)>>,
+    {
+        let mut listed = Listed {
+            all: Vec::new(),
+            missing: None,
+            more: false,
+        };
+        let topic = TopicName::try_from(coordinator::TOPIC).ok();
+        let Some(topic) = topic.and_then(|name| self.node().find_topic(&name)) else {
+            return listed;
+        };
+        let partitions = (0..topic.entry.settings.partitions).map(Partition);
+        let is_here = |at: &Partition| matches!(topic.leading(*at), Ok(Some(_)));
+        let partitions = partitions.filter(|at| !only_here || is_here(at));
+        let asked =
+            partitions.map(|partition| self.consult_at(&topic, partition, question.clone()));
+        for answer in join_all(asked).await {
+            match answer {
+                Ok(of_one) => listed.all.extend(of_one),
+                Err(error) => listed.missing = Some(error),
             }
         }
-    };
+        listed.all.sort_by(|(a, _), (b, _)| a.cmp(b));
+        listed
+    }
 }
-carried!(
-    questions::PollGroup,
-    questions::Commit,
-    questions::Leave,
-    questions::Reset,
-    questions::DescribeGroup,
-    questions::Forget,
-    list::ListGroups,
-    list::ListQueues,
-    queues::Configure,
-    queues::Reserve,
-    queues::Take,
-    queues::Acknowledge,
-    queues::CutQueue,
-    queues::ResetQueue,
-    queues::DescribeQueue,
-    queues::DeleteQueue,
-    queues::Needs,
-    parts::Incomplete,
-    decisions::Judge,
-    decisions::Decide,
-    decisions::Finish,
-    prepare::Prepare,
-    prepare::Settle,
-    prepare::Told,
-);
 
 /// Small, so that what was trimmed soon leaves the disk.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// How long the owners of groups are left alone between two looks at what this node hosts.
-const LOOK: Duration = Duration::from_secs(5);
 
-/// Gives every partition of [`coordinator::TOPIC`] that this node hosts a coordinator.
-pub(super) async fn run(broker: Weak<Inner>) {
-    let Some(inner) = broker.upgrade() else {
-        return;
-    };
-    let (stop, mut settled) = (inner.tasks.stopping(), inner.settled.clone());
-    drop(inner);
-    loop {
-        settled.borrow_and_update();
-        let Some(inner) = broker.upgrade() else {
-            return;
-        };
-        let broker = Broker { inner };
-        if let Ok(name) = TopicName::try_from(coordinator::TOPIC)
-            && let Some(topic) = broker.find_topic(&name)
-        {
-            broker.host_coordinators(&topic);
-            broker.keep_majority(&topic).await;
-        }
-        drop(broker);
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = settled.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK) => {}
-        }
-    }
-}
-
-impl Broker {
-    fn host_coordinators(&self, topic: &Topic) {
-        let inner = &self.inner;
-        let before = inner.coordinators.load_full();
-        let hosted = topic.hosted().map(|handle| {
-            let partition = handle.name().partition;
-            let known = before
-                .get(&partition)
-                .filter(|(known, _)| known.is_same(handle));
-            let coordinator = known.map(|(_, coordinator)| coordinator.clone());
-            let coordinator = coordinator.unwrap_or_else(|| {
-                let views = inner.store.view();
-                let clock = inner.cluster_time.clone();
-                let table = inner.consumers.clone();
-                let tasks = &inner.tasks;
-                let time = inner.cluster_time.clone();
-                let deletes_by: DeletesBy = Arc::new(move || time.deletes_by());
-                let coordinator =
-                    coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
-                let burying = dead_letters::run(Arc::downgrade(inner), coordinator.clone());
-                inner.tasks.spawn("dead-letters", burying);
-                let finishing = transactions::run(Arc::downgrade(inner), coordinator.clone());
-                inner.tasks.spawn("transactions", finishing);
-                let settling = prepare::run(Arc::downgrade(inner), coordinator.clone());
-                inner.tasks.spawn("undecided", settling);
-                coordinator
-            });
-            (partition, (handle.clone(), coordinator))
-        });
-        let hosted: Coordinators = hosted.collect();
-        let same = |partition: &Partition| {
-            let (now, then) = (hosted.get(partition), before.get(partition));
-            now.zip(then)
-                .is_some_and(|(now, then)| now.1.is_same(&then.1))
-        };
-        if hosted.len() != before.len() || !hosted.keys().all(same) {
-            inner.coordinators.store(Arc::new(hosted));
-        }
-    }
+/// What the coordinators have, as far as they can be asked.
+#[derive(Debug)]
+pub struct Listed<T> {
+    /// What there is, by name.
+    pub all: Vec<T>,
+    /// Why some are not among them; none if these are all.
+    pub missing: Option<GroupError>,
+    /// Whether others come after the last one.
+    pub more: bool,
 }

@@ -7,7 +7,6 @@
 //! node it reads.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,20 +15,33 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::questions::question;
-use super::{Denial, Question};
-use crate::broker::Broker;
-use crate::broker::lifecycle::Inner;
-use crate::broker::peer::wire::Complete;
-use crate::broker::route::RouteError;
-use crate::coordinator::{self, Desk, TransactionAppend};
+use super::question;
+use crate::broker::{Broker, WeakBroker};
+use crate::coordinator::{self, TransactionAppend};
+use crate::node::RouteError;
+use crate::node::rpc::{NotLeader, PartitionKey, ask};
 use crate::partition::PartitionHandle;
 use crate::record::PartOf;
 use crate::types::{Offset, Partition, TopicName};
 
+/// A transaction is complete of which the partition has a part: readers may see it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Complete {
+    pub(in crate::broker) key: PartitionKey,
+    pub(in crate::broker) part: PartOf,
+}
+
+ask!(
+    Complete,
+    "/partition/complete",
+    Control,
+    Result<(), NotLeader>
+);
+
 /// The ids of all transactions of a coordinator whose records are not all there.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Incomplete {}
+
 question!(
     Incomplete,
     "/transaction/incomplete",
@@ -112,7 +124,7 @@ impl Broker {
         mut closes: impl FnMut(Partition, &BTreeSet<u128>) -> bool,
     ) {
         let name = TopicName::try_from(coordinator::TOPIC).ok();
-        let Some(topic) = name.and_then(|name| self.find_topic(&name)) else {
+        let Some(topic) = name.and_then(|name| self.node().find_topic(&name)) else {
             return;
         };
         let asked = coordinators.into_iter().map(|coordinator| {
@@ -133,7 +145,7 @@ impl Broker {
 
     /// Shows the parts of complete transactions in all partitions of this node.
     async fn close_complete(&self) {
-        let topics = self.inner.topics.load_full();
+        let topics = self.node().topics();
         let hosted = topics.values().flat_map(|topic| topic.hosted());
         let holding = hosted.filter(|handle| handle.reader().has_open_parts());
         let holding: Vec<_> = holding.collect();
@@ -158,21 +170,20 @@ impl Broker {
 
     /// Tells the leaders of the partitions that have a part of it that a transaction is complete, so
     /// that who waits there need not wait for the next look.
-    pub(super) fn tell_complete(&self, complete: PartOf, appends: &[TransactionAppend]) {
+    pub(in crate::broker) fn tell_complete(&self, complete: PartOf, appends: &[TransactionAppend]) {
         let partitions = appends
             .iter()
             .map(|append| (append.topic, append.partition));
         let partitions: Vec<_> = partitions.collect();
-        let broker = Arc::downgrade(&self.inner);
-        self.inner.tasks.spawn("complete", async move {
-            let Some(inner) = broker.upgrade() else {
+        let broker = self.downgrade();
+        self.node().tasks().spawn("complete", async move {
+            let Some(broker) = broker.upgrade() else {
                 return;
             };
-            let broker = Broker { inner };
             let told = partitions.into_iter().map(|(topic, partition)| {
                 let broker = &broker;
                 async move {
-                    let topic = broker.topic_by_id(topic)?;
+                    let topic = broker.node().topic_by_id(topic)?;
                     let ask = |key| Complete {
                         key,
                         part: complete,
@@ -181,23 +192,34 @@ impl Broker {
                         handle.close_parts(|part| *part == complete);
                         Ok(((), Bytes::new()))
                     };
-                    let told = broker.at_leader(&topic, partition, ask, &[], here);
+                    let told = broker.node().at_leader(&topic, partition, ask, &[], here);
                     told.await.ok()
                 }
             });
             join_all(told).await;
         });
     }
+
+    /// Serves [`Complete`].
+    pub(in crate::broker) async fn serve_complete(
+        &self,
+        request: Complete,
+    ) -> Result<(), NotLeader> {
+        let (_, handle) = self.node().led_partition(request.key)?;
+        handle.close_parts(|part| *part == request.part);
+        Ok(())
+    }
 }
 
 /// Does so again and again.
-pub(in crate::broker) async fn run(broker: Weak<Inner>) {
+pub(in crate::broker) async fn run(broker: WeakBroker) {
     loop {
-        let Some(inner) = broker.upgrade() else {
+        let Some(broker) = broker.upgrade() else {
             return;
         };
-        let stop = inner.tasks.stopping();
-        Broker { inner }.close_complete().await;
+        let stop = broker.node().tasks().stopping();
+        broker.close_complete().await;
+        drop(broker);
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{FinishedOffsets, GroupError, Place, Poll, Skipped};
-use crate::broker::Broker;
+use super::offsets::{FinishedOffsets, Place};
+use super::poll::Poll;
+use super::poll_response::Skipped;
+use crate::broker::{Broker, GroupError};
 use crate::group::MemberId;
 use crate::record::StoredRecord;
 use crate::tasks::in_key_order;

@@ -3,19 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::{join_all, try_join_all};
-use futures_util::stream;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-use super::list::{ListGroups, ListQueues};
-use super::questions::{Commit, DescribeGroup, Forget, Leave, Reset};
-use super::queues::CutQueue;
-use super::{Denial, GroupError};
-use crate::broker::{Broker, FetchError, From, TopicError};
+use super::requests::{Commit, DescribeGroup, Forget, Leave};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::{Broker, FetchError, From, GroupError};
 use crate::group::{self, MemberId, Offsets};
 use crate::metadata::View;
-use crate::queue::Position;
+use crate::node::TopicError;
 use crate::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 
 /// An offset in a partition.
@@ -30,6 +27,17 @@ pub struct Place {
     /// Where the records began that end here, if that is known: a transaction that finishes them is refused when
     /// the group has finished some of them since.
     pub from: Option<Offset>,
+}
+
+/// Offsets of a consumer group that a transaction commits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FinishedOffsets {
+    /// The group.
+    pub group: GroupName,
+    /// Who commits; none = somebody who reads for a group without members.
+    pub member: Option<(MemberId, u64)>,
+    /// Everything before these places is finished.
+    pub places: Vec<Place>,
 }
 
 /// How far a group is in one partition.
@@ -58,7 +66,10 @@ impl PartitionOffset {
 }
 
 /// Records from `offset` to the end of a partition with these bounds.
-pub(super) fn lag(offset: Option<Offset>, bounds: Option<(Offset, Offset)>) -> Option<u64> {
+pub(in crate::broker) fn lag(
+    offset: Option<Offset>,
+    bounds: Option<(Offset, Offset)>,
+) -> Option<u64> {
     let (start, end) = bounds?;
     let at = offset.unwrap_or(start).max(start);
     Some(end.0.saturating_sub(at.0))
@@ -76,11 +87,11 @@ pub struct GroupDescription {
 /// How long a commit waits to hear where a partition ends.
 const END: Duration = Duration::from_millis(500);
 /// Leaders that are asked at once.
-pub(super) const AT_ONCE: usize = 16;
+pub(in crate::broker) const AT_ONCE: usize = 16;
 
 /// All partitions of the topics in which somebody has partitions or the group has an offset, with the
 /// offset and who has them: what it has not begun it has still to read.
-pub(super) fn places(
+pub(in crate::broker) fn places(
     group: &group::Description,
     view: &View,
 ) -> BTreeMap<(TopicId, Partition), (Option<Offset>, Option<MemberId>)> {
@@ -142,8 +153,8 @@ impl Broker {
         mut who: watch::Receiver<Option<(MemberId, u64)>>,
     ) {
         let (broker, group) = (self.clone(), group.clone());
-        let stop = self.inner.tasks.stopping();
-        self.inner.tasks.spawn("member", async move {
+        let stop = self.node().tasks().stopping();
+        self.node().tasks().spawn("member", async move {
             loop {
                 let gone = who.wait_for(|_| false);
                 tokio::select! {
@@ -160,20 +171,17 @@ impl Broker {
         });
     }
 
-    /// Whether there certainly is no topic of this name: not only that this node has not heard of it.
-    pub(super) async fn is_deleted(&self, name: &TopicName) -> bool {
-        let is_known = || self.inner.store.view().borrow().topic(name).is_some();
-        !is_known() && self.inner.store.read_barrier().await.is_ok() && !is_known()
-    }
-
     /// Places by the identity of their topics.
     ///
     /// # Errors
     /// When there is no such topic or partition.
-    pub(super) async fn offsets_of(&self, places: &[Place]) -> Result<Offsets, GroupError> {
+    pub(in crate::broker) async fn offsets_of(
+        &self,
+        places: &[Place],
+    ) -> Result<Offsets, GroupError> {
         let mut offsets = Offsets::new();
         for place in places {
-            let topic = self.existing_topic(&place.topic).await?;
+            let topic = self.node().existing_topic(&place.topic).await?;
             let partition = topic
                 .check_partition(place.partition)
                 .map_err(TopicError::from)?;
@@ -185,7 +193,10 @@ impl Broker {
     }
 
     /// Where the records began that end at these places.
-    pub(super) async fn begins_of(&self, places: &[Place]) -> Result<Offsets, GroupError> {
+    pub(in crate::broker) async fn begins_of(
+        &self,
+        places: &[Place],
+    ) -> Result<Offsets, GroupError> {
         let begins = places.iter().filter_map(|place| {
             let offset = place.from?;
             Some(Place {
@@ -197,9 +208,9 @@ impl Broker {
     }
 
     /// Refuses places behind the end of their partition: what comes there later would never be read.
-    pub(super) async fn check_ends(&self, places: &[Place]) -> Result<(), GroupError> {
+    pub(in crate::broker) async fn check_ends(&self, places: &[Place]) -> Result<(), GroupError> {
         let checks = places.iter().map(|place| async move {
-            let topic = self.existing_topic(&place.topic).await?;
+            let topic = self.node().existing_topic(&place.topic).await?;
             let here = topic.leading(place.partition).map_err(TopicError::from)?;
             if here.is_some_and(|here| place.offset <= here.reader().high_watermark()) {
                 return Ok(());
@@ -212,78 +223,6 @@ impl Broker {
             }
         });
         try_join_all(checks).await.map(drop)
-    }
-
-    /// The partition will end at `end`, before places that groups and queues have reached: they go back
-    /// there, or they would pass over what comes next. Whoever cannot be told now is left as it is; answers
-    /// whether there is nobody.
-    pub(in crate::broker) async fn set_back(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        end: Offset,
-    ) -> bool {
-        let Some(id) = self.find_topic(topic).map(|topic| topic.entry.id) else {
-            return true;
-        };
-        let (groups, queues) = tokio::join!(
-            self.consult_all(ListGroups::default()),
-            self.consult_all(ListQueues::default())
-        );
-        let missing = groups.missing.as_ref().or(queues.missing.as_ref());
-        if let Some(error) = missing {
-            tracing::error!(%topic, %partition, %end, %error, "some groups and queues cannot be set back to where the records end: reset them");
-        }
-        let mut all = missing.is_none();
-        let ahead = groups.all.into_iter().filter(|(_, group)| {
-            let at = group
-                .offsets
-                .get(&id)
-                .and_then(|offsets| offsets.get(&partition));
-            at.is_some_and(|at| end < *at)
-        });
-        let groups = ahead.map(|(group, _)| async move {
-            let offsets = Offsets::from([(id, [(partition, end)].into())]);
-            let reset = Reset {
-                group: group.clone(),
-                offsets,
-                seen: None,
-            };
-            (group.clone(), self.consult(&group, reset).await)
-        });
-        let queues = queues.all.into_iter().filter_map(|(queue, standings)| {
-            let mut here = standings.into_iter();
-            let here = here.find(|at| at.topic == id && at.partition == partition)?;
-            if here.seen <= end {
-                return None;
-            }
-            Some(async move {
-                let position = Position {
-                    topic: id,
-                    partition,
-                    offset: end,
-                };
-                let cut = CutQueue {
-                    queue: queue.clone(),
-                    positions: vec![position],
-                };
-                (queue.clone(), self.consult(&queue, cut).await)
-            })
-        });
-        let mut told = join_all(groups).await;
-        told.extend(join_all(queues).await);
-        for (name, told) in told {
-            match told {
-                Ok(()) => {
-                    tracing::warn!(group = %name, %topic, %partition, %end, "set back to where the records end")
-                }
-                Err(error) => {
-                    all = false;
-                    tracing::error!(group = %name, %topic, %partition, %end, %error, "not set back to where the records end: reset it")
-                }
-            }
-        }
-        all
     }
 
     /// Takes a member out of its group at once, instead of at the end of its session.
@@ -304,10 +243,10 @@ impl Broker {
             return Err(GroupError::Denied(Denial::NotFound(group.clone())));
         }
         let described = self.consult(group, DescribeGroup(group.clone())).await?;
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let all = places(&described, &view);
-        let names = self.names(all.keys().map(|(topic, _)| *topic));
-        let now = self.inner.clock.now();
+        let names = self.node().names(all.keys().map(|(topic, _)| *topic));
+        let now = self.node().now();
         let ago = |since: Timestamp| {
             let ms = now.0.saturating_sub(since.0);
             Duration::from_millis(ms.try_into().unwrap_or(0))
@@ -346,7 +285,7 @@ impl Broker {
         topic: Option<&TopicName>,
     ) -> Result<(), GroupError> {
         let topic = match topic {
-            Some(name) => Some(self.existing_topic(name).await?.entry.id),
+            Some(name) => Some(self.node().existing_topic(name).await?.entry.id),
             None => None,
         };
         let group = group.clone();

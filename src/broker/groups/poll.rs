@@ -5,17 +5,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::{self, FuturesUnordered};
-use tokio::sync::watch;
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::questions::{Commit, PollGroup};
-use super::reading::Allowance;
-use super::{GroupError, Place, Polled, Portion, Skipped, Standing};
-use crate::broker::{Broker, FetchError, Fetched, From};
+use super::offsets::Place;
+use super::poll_response::{Polled, Portion, Skipped};
+use super::read_budget::Allowance;
+use super::requests::{Commit, PollGroup};
+use crate::broker::coordinators::Standing;
+use crate::broker::read::any_changed;
+use crate::broker::{Broker, FetchError, Fetched, From, GroupError};
 use crate::coordinator::Lost;
 use crate::group::{self, MemberId, Offsets, Start, Subscription};
 use crate::record::Batch;
@@ -93,7 +94,6 @@ impl Poll {
 
 /// A member silent for so long counts as gone unless it asks for another time.
 pub const SESSION: Duration = Duration::from_secs(45);
-
 /// Partitions that are asked for records at once.
 const AT_ONCE: usize = 16;
 /// How often a member that waits for records shows that it is alive, and looks at what it has.
@@ -165,7 +165,7 @@ impl Broker {
         // What it had of a topic that was deleted is no reason to keep it from the others.
         let mut commit = Vec::with_capacity(poll.commit.len());
         for place in &poll.commit {
-            if !self.is_deleted(&place.topic).await {
+            if !self.node().is_deleted(&place.topic).await {
                 commit.push(place.clone());
             }
         }
@@ -182,7 +182,7 @@ impl Broker {
                 session_ms: poll.session.as_millis() as u64,
                 start: poll.start.map(|start| match start {
                     From::Earliest | From::Offset(_) => Start::Earliest,
-                    From::Latest => Start::Since(self.inner.clock.now()),
+                    From::Latest => Start::Since(self.node().now()),
                     From::Timestamp(time) => Start::Since(time),
                 }),
             },
@@ -202,7 +202,7 @@ impl Broker {
             let asked = self.consult_ahead(group, question.clone(), early);
             // Where the commit ends, or where the member says, it most likely reads on: this is read meanwhile.
             let places = std::mem::take(&mut places);
-            let allowance = self.inner.reading.allow(poll.max_bytes);
+            let allowance = self.parts.reading.allow(poll.max_bytes);
             let (answer, mut standing) = if places.is_empty() {
                 asked.await?
             } else {
@@ -214,14 +214,16 @@ impl Broker {
             joined |= answer.begins;
             let mut assignment = BTreeMap::<TopicName, Vec<Partition>>::new();
             let mut progress = Vec::new();
-            let names = self.names(answer.partitions.iter().map(|assigned| assigned.topic));
+            let names = self
+                .node()
+                .names(answer.partitions.iter().map(|assigned| assigned.topic));
             for assigned in &answer.partitions {
                 let Some(name) = names.get(&assigned.topic) else {
                     continue;
                 };
                 let partitions = assignment.entry(name.clone()).or_insert_with(|| {
                     // Subscribed before the look, so that what comes in between is not missed.
-                    let topic = self.find_topic(name);
+                    let topic = self.node().find_topic(name);
                     progress.extend(topic.map(|topic| self.progress_of(&topic)));
                     Vec::new()
                 });
@@ -249,14 +251,14 @@ impl Broker {
             loop {
                 let ahead = std::mem::take(&mut ahead);
                 let own = allowance.take();
-                let own = own.unwrap_or_else(|| self.inner.reading.allow(poll.max_bytes));
+                let own = own.unwrap_or_else(|| self.parts.reading.allow(poll.max_bytes));
                 let reading = self.read_on(&cursors, ahead, poll, own.bytes, &mut polled);
                 let read = reading.await;
                 if !polled.portions.is_empty()
                     || !polled.skipped.is_empty()
                     || changed
                     || until <= Instant::now()
-                    || self.inner.tasks.stopping().is_cancelled()
+                    || self.node().is_closing()
                 {
                     // What it commits is kept: the next poll is told instead.
                     if let Err(error) = read
@@ -290,7 +292,7 @@ impl Broker {
             }
             if until <= Instant::now() {
                 polled.read_on(&cursors);
-                return Ok((polled, None, self.inner.reading.allow(0)));
+                return Ok((polled, None, self.parts.reading.allow(0)));
             }
             // Only a sign of life from here on: the commits are kept, the member has joined.
             question.poll.commits.clear();
@@ -306,17 +308,10 @@ impl Broker {
     }
 
     fn missing(&self, wanted: Option<&group::Subscription>) -> Vec<String> {
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let names = wanted.into_iter().flat_map(group::Subscription::names);
         let missing = names.filter(|name| view.topic(name).is_none());
         missing.map(String::from).collect()
-    }
-
-    /// The names of these topics, as far as they exist.
-    pub(super) fn names(&self, ids: impl Iterator<Item = TopicId>) -> BTreeMap<TopicId, TopicName> {
-        let view = self.inner.store.view().borrow().clone();
-        let named = |id| Some((id, view.topic_by_id(id)?.name.clone()));
-        ids.filter_map(named).collect()
     }
 
     /// Where the member reads on in each of its partitions.
@@ -463,7 +458,7 @@ impl Broker {
         polled: &mut Polled,
     ) -> Result<(), FetchError> {
         // Whoever asks again and again gets to all of its partitions.
-        let turn = self.inner.clock.now().0.unsigned_abs() as usize % cursors.len().max(1);
+        let turn = self.node().now().0.unsigned_abs() as usize % cursors.len().max(1);
         let (later, first) = cursors.split_at(turn);
         let share = share(max_bytes, cursors.len());
         let reads = first.iter().chain(later).map(|cursor| {
@@ -555,12 +550,10 @@ type Ahead = BTreeMap<(TopicName, Partition, Offset), Vec<Fetched>>;
 
 /// Bytes that one partition is asked for at first, and its share at the least.
 const READ_BYTES: usize = 64 * 1024;
-
 /// Bytes of a record in the log, if it is a small one: most pages of those are read at once.
 const SMALL_RECORD: usize = 128;
 /// The most that is read before it is known how large the records are.
 const FIRST_BYTES: usize = 256 * 1024;
-
 /// The most that is read in one go: it is checked while the processor's cache still has it.
 const PIECE_BYTES: usize = 1024 * 1024;
 
@@ -573,12 +566,4 @@ fn at_once(max_bytes: usize) -> usize {
 fn share(max_bytes: usize, partitions: usize) -> usize {
     let share = max_bytes.div_ceil(partitions.clamp(1, at_once(max_bytes)));
     share.max(READ_BYTES.min(max_bytes))
-}
-
-/// Returns when one of them changes, or is gone; never if there are none.
-pub(super) async fn any_changed(all: &mut [watch::Receiver<u64>]) {
-    let mut changes: FuturesUnordered<_> = all.iter_mut().map(watch::Receiver::changed).collect();
-    if changes.next().await.is_none() {
-        std::future::pending().await
-    }
 }

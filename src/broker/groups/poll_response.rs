@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Place;
+use super::offsets::Place;
 use super::poll::Cursor;
 use crate::broker::FetchError;
 use crate::group::MemberId;

@@ -1,12 +1,9 @@
 //! How much polls may read at once, and how many consumers of a queue look for messages.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tokio::sync::Semaphore;
-
-use crate::types::{GroupName, limits};
+use crate::types::limits;
 
 /// Bytes that polls are reading, or make answers of. Nobody waits for room: who asks while others read much is
 /// given less, and comes again.
@@ -39,29 +36,6 @@ impl Reading {
 impl Drop for Allowance {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-/// Consumers of one queue that look at the same time whether there is something new.
-const LOOKING: usize = 8;
-
-/// Who waits for messages of a queue. With a thousand of them each new message would have all of them look at every
-/// partition, and one find it: so a few look, and the others stand in line.
-#[derive(Debug, Clone, Default)]
-pub(in crate::broker) struct Looking(Arc<Mutex<BTreeMap<GroupName, Weak<Semaphore>>>>);
-
-impl Looking {
-    /// Whoever holds a permit may look. It is given up as soon as something is found, so that the next in line
-    /// sees what is left.
-    pub(super) fn of(&self, queue: &GroupName) -> Arc<Semaphore> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = queues.get(queue).and_then(Weak::upgrade) {
-            return known;
-        }
-        queues.retain(|_, known| known.strong_count() != 0);
-        let new = Arc::new(Semaphore::new(LOOKING));
-        queues.insert(queue.clone(), Arc::downgrade(&new));
-        new
     }
 }
 

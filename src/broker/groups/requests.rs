@@ -2,32 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Denial, Question};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::coordinators::question;
 use crate::coordinator::{Desk, Entry, Held, Subject};
 use crate::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
 use crate::types::{GroupName, TopicId};
-
-/// Ties a question to its path and its answer.
-macro_rules! question {
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr) => {
-        question!($question, $path, $answer, |$asked, $desk| $body, false);
-    };
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, confirmed) => {
-        question!($question, $path, $answer, |$asked, $desk| $body, true);
-    };
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, $confirmed:literal) => {
-        impl Question for $question {
-            const PATH: &'static str = $path;
-            const CONFIRMED: bool = $confirmed;
-            type Answer = $answer;
-            fn answer(self, $desk: &mut Desk<'_>) -> Result<$answer, Denial> {
-                let $asked = self;
-                $body
-            }
-        }
-    };
-}
-pub(super) use question;
 
 /// The group of that name.
 fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Group, Denial> {
@@ -75,9 +54,10 @@ fn act_or_make<T>(
 /// A member polls. One that is new makes the group if need be.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct PollGroup {
-    pub(super) group: GroupName,
-    pub(super) poll: group::Poll,
+    pub(in crate::broker) group: GroupName,
+    pub(in crate::broker) poll: group::Poll,
 }
+
 question!(
     PollGroup,
     "/group/poll",
@@ -95,13 +75,14 @@ question!(
 /// Offsets are committed: by a member, or by whoever reads for a group without members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Commit {
-    pub(super) group: GroupName,
-    pub(super) member: Option<(MemberId, u64)>,
-    pub(super) offsets: Offsets,
+    pub(in crate::broker) group: GroupName,
+    pub(in crate::broker) member: Option<(MemberId, u64)>,
+    pub(in crate::broker) offsets: Offsets,
     /// Where the records begin that a transaction finishes, as far as that is known.
     #[serde(default)]
-    pub(super) begins: Offsets,
+    pub(in crate::broker) begins: Offsets,
 }
+
 question!(
     Commit,
     "/group/commit",
@@ -125,7 +106,7 @@ impl Commit {
     ///
     /// # Errors
     /// As the answer to the question.
-    pub(super) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
+    pub(in crate::broker) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
         let now = desk.now;
         let group = match find(desk, &self.group) {
             // It is made by who reads for a group without members.
@@ -145,9 +126,10 @@ impl Commit {
 /// A member goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Leave {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+    pub(in crate::broker) group: GroupName,
+    pub(in crate::broker) member: MemberId,
 }
+
 question!(
     Leave,
     "/group/leave",
@@ -161,10 +143,11 @@ question!(
 /// Offsets are set to anywhere, if they are still what somebody has seen.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Reset {
-    pub(super) group: GroupName,
-    pub(super) offsets: Offsets,
-    pub(super) seen: Option<Offsets>,
+    pub(in crate::broker) group: GroupName,
+    pub(in crate::broker) offsets: Offsets,
+    pub(in crate::broker) seen: Option<Offsets>,
 }
+
 question!(Reset, "/group/reset", (), |asked, desk| {
     act_or_make(desk, asked.group, |group, _, now| {
         for (topic, offsets) in asked.seen.iter().flat_map(|_| &asked.offsets) {
@@ -180,7 +163,8 @@ question!(Reset, "/group/reset", (), |asked, desk| {
 
 /// How the group is.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribeGroup(pub(super) GroupName);
+pub(in crate::broker) struct DescribeGroup(pub(in crate::broker) GroupName);
+
 question!(
     DescribeGroup,
     "/group/describe",
@@ -209,9 +193,10 @@ question!(
 /// The group forgets how far it is in a topic; without a topic, the group goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Forget {
-    pub(super) group: GroupName,
-    pub(super) topic: Option<TopicId>,
+    pub(in crate::broker) group: GroupName,
+    pub(in crate::broker) topic: Option<TopicId>,
 }
+
 question!(Forget, "/group/forget", (), |asked, desk| {
     let Some(topic) = asked.topic else {
         find(desk, &asked.group)?.check_empty()?;

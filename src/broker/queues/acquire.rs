@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use super::poll::any_changed;
-use super::queues::{Acknowledge, Nothing, Reserve, Take};
-use super::{Denial, GroupError};
-use crate::broker::{Broker, FetchError, From};
+use super::{Acknowledge, Nothing, Reserve, Take};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::read::any_changed;
+use crate::broker::{Broker, FetchError, From, GroupError};
 use crate::queue::{Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token};
 use crate::record::{Batch, RecordRef, StoredRecord, due, hash_key};
 use crate::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
@@ -76,7 +75,7 @@ impl Broker {
         let until = Instant::now() + acquire.wait;
         let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
         let (mut ends, mut progress) = (Vec::new(), Vec::new());
-        let (looking, mut turn) = (self.inner.looking.of(queue), None);
+        let (looking, mut turn) = (self.parts.looking.of(queue), None);
         loop {
             let reserve = Reserve {
                 queue: queue.clone(),
@@ -94,7 +93,7 @@ impl Broker {
             };
             // Somebody who asks for what is there now gets it, also if others are just at it.
             let is_over = |patience| until + patience <= Instant::now();
-            let is_closing = self.inner.tasks.stopping().is_cancelled();
+            let is_closing = self.node().is_closing();
             let Nothing {
                 followed,
                 is_looked_at,
@@ -111,8 +110,10 @@ impl Broker {
             };
             if progress.is_empty() {
                 // Subscribed before the look, so that what comes in between is not missed.
-                let names = self.names(followed.iter().map(|(topic, _)| *topic));
-                let topics = names.values().filter_map(|name| self.find_topic(name));
+                let names = self.node().names(followed.iter().map(|(topic, _)| *topic));
+                let topics = names
+                    .values()
+                    .filter_map(|name| self.node().find_topic(name));
                 progress.extend(topics.map(|topic| self.progress_of(&topic)));
                 ends = self.ends(&followed, &names).await;
                 if !ends.is_empty() {
@@ -126,7 +127,7 @@ impl Broker {
             if turn.is_none() && !is_over(Duration::ZERO) {
                 turn = looking.clone().try_acquire_owned().ok();
                 if turn.is_none() {
-                    let stop = self.inner.tasks.stopping();
+                    let stop = self.node().tasks().stopping();
                     turn = tokio::select! {
                         permit = looking.clone().acquire_owned() => permit.ok(),
                         () = stop.cancelled() => None,
@@ -162,7 +163,7 @@ impl Broker {
             lock_ms,
         };
         let leases = self.consult(queue, take).await?;
-        let names = self.names(leases.iter().map(|lease| lease.topic));
+        let names = self.node().names(leases.iter().map(|lease| lease.topic));
         let messages = leases.into_iter().filter_map(|lease| {
             let place = (lease.topic, lease.partition, lease.offset);
             Some(Message {
@@ -216,7 +217,7 @@ impl Broker {
 
     /// Reads where the queue says, and tells it what is there.
     async fn look(&self, reads: &[Read]) -> (Vec<Option<Found>>, Records) {
-        let names = self.names(reads.iter().map(|read| read.topic));
+        let names = self.node().names(reads.iter().map(|read| read.topic));
         let looks = reads.iter().map(|read| {
             let name = names.get(&read.topic);
             async move {

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::{DEAD_LETTER_HEADERS, GroupError};
-use crate::broker::{Broker, FetchError};
+use super::dead_letters::DEAD_LETTER_HEADERS;
+use crate::broker::{Broker, FetchError, GroupError};
 use crate::record::StoredRecord;
 use crate::types::{GroupName, Offset, Partition, TopicName};
 
@@ -31,7 +31,7 @@ impl Broker {
         };
         let mut letters = Vec::new();
         // None has died until there is one.
-        let partitions = match self.find_topic(&topic) {
+        let partitions = match self.node().find_topic(&topic) {
             Some(_) => self.partition_count(&topic)?,
             None => 0,
         };

@@ -1,18 +1,19 @@
 //! Dead messages: copied to their queue's dead-letter topic, and sent back from there.
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
-use super::queues::{find, keep};
-use super::{Denial, GroupError, Place};
-use crate::broker::lifecycle::Inner;
-use crate::broker::{Broker, FetchError, Once, Produce, ProduceError, TopicError};
+use super::{find, keep};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::{
+    Broker, FetchError, GroupError, Once, Place, Produce, ProduceError, WeakBroker,
+};
 use crate::coordinator::{Coordinator, Held};
 use crate::group::REDRIVE;
+use crate::node::TopicError;
 use crate::queue::{Cause, DeadLetter, Token};
 use crate::record::{Batch, Format, Record, StoredRecord, hash_key, says_when};
 use crate::types::{
@@ -30,10 +31,8 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
     "dead-letter-attempts",
     "dead-letter-reason",
 ];
-
 /// Says what of the message did not fit into the dead-letter topic, and is left out.
 const CUT: &str = "dead-letter-cut";
-
 /// How often it is looked for dead messages that nobody has told of.
 const LOOK: Duration = Duration::from_secs(1);
 /// Dead messages of one queue that are copied in one go.
@@ -44,15 +43,14 @@ const LANES: usize = 16;
 const HOMELESS: usize = 10_000;
 
 /// Copies the dead messages of a coordinator's queues for as long as there is one.
-pub(super) async fn run(broker: Weak<Inner>, coordinator: Coordinator) {
+pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator) {
     let mut stirred = coordinator.stirred();
     loop {
         stirred.borrow_and_update();
-        let Some(inner) = broker.upgrade() else {
+        let Some(broker) = broker.upgrade() else {
             return;
         };
-        let stop = inner.tasks.stopping();
-        let broker = Broker { inner };
+        let stop = broker.node().tasks().stopping();
         if let Err(error) = broker.bury(&coordinator).await {
             tracing::warn!(%error, "dead messages are not in their dead-letter topic yet");
         }
@@ -168,13 +166,13 @@ impl Broker {
     }
 
     /// Copies one message, once: the copy is known by the message's last delivery.
-    pub(super) async fn copy(
+    pub(in crate::broker) async fn copy(
         &self,
         queue: &GroupName,
         to: &TopicName,
         letter: &DeadLetter,
     ) -> Result<(), GroupError> {
-        let names = self.names(std::iter::once(letter.topic));
+        let names = self.node().names(std::iter::once(letter.topic));
         let Some(topic) = names.get(&letter.topic) else {
             tracing::error!(%queue, offset = %letter.offset, "a dead message is gone with its topic before it was copied");
             return Ok(());
@@ -213,11 +211,11 @@ impl Broker {
         if limits::IDEMPOTENCY_KEY_BYTES < key.len() {
             key = format!("{:032x}", u128::from_le_bytes(hash_key(key.as_bytes())));
         }
-        if self.find_topic(to).is_none() {
-            let there = self.existing_topic(topic).await?;
+        if self.node().find_topic(to).is_none() {
+            let there = self.node().existing_topic(topic).await?;
             let there = &there.entry.settings;
             // At least as long as the messages themselves: nobody may look sooner.
-            let usual = self.inner.options.defaults.retention_ms;
+            let usual = self.node().options().defaults.retention_ms;
             let kept = there.retention_ms.zip(usual);
             let like_there = TopicPatch {
                 max_record_bytes: Some(there.max_record_bytes),
@@ -276,7 +274,7 @@ impl Broker {
         let mut batches = match self.fetch(topic, partition, offset, 1).await {
             // This node may have heard of it and not opened it yet.
             Err(error @ FetchError::TopicNotFound(_)) => {
-                return match self.is_deleted(topic).await {
+                return match self.node().is_deleted(topic).await {
                     true => Ok(None),
                     false => Err(error),
                 };
@@ -328,7 +326,7 @@ impl Broker {
         let settings = self.describe_queue(queue).await?.settings;
         let Some(from) = settings
             .dead_letter
-            .filter(|topic| self.find_topic(topic).is_some())
+            .filter(|topic| self.node().find_topic(topic).is_some())
         else {
             return Ok(());
         };
@@ -402,7 +400,7 @@ impl Broker {
         partition: Partition,
         homeless: Vec<Offset>,
     ) -> Result<(), GroupError> {
-        let id = self.existing_topic(from).await?.entry.id;
+        let id = self.node().existing_topic(from).await?.entry.id;
         for offset in homeless {
             if let Some(stored) = self.record_at(from, partition, offset).await? {
                 let mut letter = stored.record;
@@ -442,9 +440,9 @@ impl Broker {
         if !is_ours || topic.is_internal() {
             return Ok(false);
         }
-        self.existing_topic(&topic).await?;
+        self.node().existing_topic(&topic).await?;
         // A topic that was made anew has other letters at the same places.
-        let id = self.existing_topic(from).await?.entry.id;
+        let id = self.node().existing_topic(from).await?.entry.id;
         let here = format!("{id}/{partition}/{}", stored.offset);
         let first = header(FIRST).map_or(here, ToOwned::to_owned);
         let key = u128::from_le_bytes(hash_key(first.as_bytes()));

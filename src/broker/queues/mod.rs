@@ -1,12 +1,21 @@
 //! What coordinators are asked about queues, and the calls for those who run them.
 
+mod acquire;
+mod dead_letter_list;
+pub(super) mod dead_letters;
+pub(super) mod retention_floor;
+pub(super) mod waiters;
+mod worker;
+
+pub use acquire::{Acquire, Message};
+pub use dead_letters::DEAD_LETTER_HEADERS;
+pub use worker::Worker;
+
 use serde::{Deserialize, Serialize};
 
-use super::list::Listed;
-use super::questions::question;
-use super::{Denial, GroupError, Question};
-use crate::broker::retention::Needed;
-use crate::broker::{Broker, From};
+use super::coordinators::error::Denial;
+use super::coordinators::{Question, question};
+use super::{Broker, From, GroupError};
 use crate::coordinator::{Desk, Entry, Held, Subject};
 use crate::queue::{
     Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
@@ -31,14 +40,15 @@ pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, s
 
 /// A queue is made, or told to do something else.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Configure {
+pub(super) struct Configure {
     pub(super) queue: GroupName,
     pub(super) settings: Settings,
     /// Where it begins in topics that are new to it.
-    pub(super) starts: Vec<Position>,
+    starts: Vec<Position>,
     /// Whether a queue that is there stays as it is.
-    pub(super) only_make: bool,
+    only_make: bool,
 }
+
 question!(Configure, "/queue/configure", bool, |asked, desk| {
     let subject = Subject::Group(asked.queue.clone());
     let (topics, now) = (desk.topics.clone(), desk.now);
@@ -60,7 +70,7 @@ question!(Configure, "/queue/configure", bool, |asked, desk| {
 
 /// Where to look for messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Reserve {
+pub(super) struct Reserve {
     pub(super) queue: GroupName,
     pub(super) max: usize,
     /// How far partitions can be read, as far as the asker has looked.
@@ -69,11 +79,11 @@ pub(in crate::broker) struct Reserve {
 
 /// There is nothing to look at.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Nothing {
+pub(super) struct Nothing {
     /// Which partitions may have grown since.
-    pub(super) followed: Vec<(TopicId, u32)>,
+    followed: Vec<(TopicId, u32)>,
     /// Others are about to get messages, and may leave some.
-    pub(super) is_looked_at: bool,
+    is_looked_at: bool,
 }
 
 question!(
@@ -96,12 +106,13 @@ question!(
 
 /// What was found where the queue had sent somebody to look.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Take {
+pub(super) struct Take {
     pub(super) queue: GroupName,
-    pub(super) reservation: Reservation,
+    reservation: Reservation,
     pub(super) found: Vec<Option<Found>>,
     pub(super) lock_ms: Option<u32>,
 }
+
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let (now, wall) = (desk.now, desk.wall);
     let queue = find(desk, &asked.queue)?;
@@ -119,10 +130,11 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
 
 /// What consumers say of messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Acknowledge {
+pub(super) struct Acknowledge {
     pub(super) queue: GroupName,
     pub(super) actions: Vec<(Token, Action)>,
 }
+
 question!(
     Acknowledge,
     "/queue/acknowledge",
@@ -168,16 +180,18 @@ impl Acknowledge {
 
 /// The queue begins anew at these places.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct ResetQueue {
+pub(super) struct ResetQueue {
     pub(super) queue: GroupName,
     pub(super) positions: Vec<Position>,
 }
+
 /// The logs of partitions of a queue end there now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct CutQueue {
+pub(super) struct CutQueue {
     pub(super) queue: GroupName,
     pub(super) positions: Vec<Position>,
 }
+
 question!(CutQueue, "/queue/cut", (), |asked, desk| {
     let now = desk.now;
     let changes = find(desk, &asked.queue)?.cut(asked.positions, now);
@@ -194,7 +208,8 @@ question!(ResetQueue, "/queue/reset", (), |asked, desk| {
 
 /// How the queue is.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribeQueue(pub(super) GroupName);
+pub(super) struct DescribeQueue(pub(super) GroupName);
+
 question!(
     DescribeQueue,
     "/queue/describe",
@@ -208,7 +223,8 @@ question!(
 
 /// What queues need, so that retention leaves it alone.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Needs;
+pub(super) struct Needs;
+
 question!(
     Needs,
     "/queue/needs",
@@ -225,7 +241,8 @@ question!(
 
 /// The queue goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DeleteQueue(pub(super) GroupName);
+pub(super) struct DeleteQueue(pub(super) GroupName);
+
 question!(DeleteQueue, "/queue/delete", (), |asked, desk| {
     find(desk, &asked.0)?;
     desk.remove(Subject::Group(asked.0));
@@ -279,7 +296,7 @@ impl Broker {
     }
 
     /// As [`put_queue`](Self::put_queue), but leaves a queue that is there as it is.
-    pub(super) async fn configure(
+    async fn configure(
         &self,
         queue: &GroupName,
         settings: Settings,
@@ -322,7 +339,9 @@ impl Broker {
             return Err(GroupError::Denied(Denial::NoQueue(queue.clone())));
         }
         let (settings, standings) = self.consult(queue, DescribeQueue(queue.clone())).await?;
-        let names = self.names(standings.iter().map(|standing| standing.topic));
+        let names = self
+            .node()
+            .names(standings.iter().map(|standing| standing.topic));
         let partitions = standings.into_iter().filter_map(|standing| {
             let topic = names.get(&standing.topic)?.clone();
             Some(async move {
@@ -338,17 +357,6 @@ impl Broker {
             settings,
             partitions: futures_util::future::join_all(partitions).await,
         })
-    }
-
-    /// From where on queues need the records of partitions, and whether all coordinators have said so.
-    pub(in crate::broker) async fn needed_by_queues(&self) -> (Needed, bool) {
-        let Listed { all, missing, .. } = self.consult_all(Needs).await;
-        let mut needed = Needed::new();
-        for at in all.into_iter().flat_map(|(_, positions)| positions) {
-            let known = needed.entry((at.topic, at.partition)).or_insert(at.offset);
-            *known = at.offset.min(*known);
-        }
-        (needed, missing.is_none())
     }
 
     /// Forgets a queue. Its topics stay as they are.

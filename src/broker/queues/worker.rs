@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Acquire, GroupError, Message};
-use crate::broker::{Broker, From};
+use super::acquire::{Acquire, Message};
+use crate::broker::{Broker, From, GroupError};
 use crate::queue::{Action, Settings, Token};
 use crate::tasks::{Verdict, under_lock};
 use crate::types::GroupName;
@@ -99,7 +99,7 @@ impl Worker {
                 Err(error)
                     if error.code().retryable()
                         && Instant::now() < until
-                        && !self.broker.inner.tasks.stopping().is_cancelled() =>
+                        && !self.broker.node().is_closing() =>
                 {
                     tokio::time::sleep(AGAIN.min(lock)).await;
                 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{Broker, FetchError, Fetched, From};
+use super::{Fetched, From};
+use crate::broker::{Broker, FetchError};
 use crate::partition::PartitionHandle;
 use crate::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
 
@@ -50,9 +51,9 @@ impl Source {
         if self.replica == ReadReplica::Leader {
             return None;
         }
-        let topic = self.broker.find_topic(&self.topic)?;
+        let topic = self.broker.node().find_topic(&self.topic)?;
         let place = topic.place(self.partition).ok()?;
-        let (record, own) = (&place.record, self.broker.inner.node);
+        let (record, own) = (&place.record, self.broker.node().id());
         let follows = record.isr.contains(&own) && record.leader.is_some_and(|id| id != own);
         place.hosted.clone().filter(|_| follows)
     }
@@ -165,7 +166,7 @@ impl Source {
             }
             match copy.read(from.offset, max_bytes).await {
                 Ok(batches) => return Ok(broker.fetched(batches, from, end)),
-                Err(error) => broker.read_failed(&copy, from.offset, &error),
+                Err(error) => broker.replicas().read_failed(&copy, from.offset, &error),
             }
         }
         broker

@@ -1,22 +1,34 @@
 //! Giving records back.
 
+mod follower;
+pub(super) mod peer;
+pub(super) mod positions;
+mod records;
+pub(super) mod remote_watch;
+
+pub use follower::Source;
+pub use positions::ConsumeError;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::peer::wire::{Bounds, Fetch, FetchedAt, NotLeader, Resolve};
-use super::repair::{DamageState, open_range};
-use super::route::RouteError;
-use super::topics::{Place, SETTLING, Topic};
-use super::{Broker, FetchError, TopicError};
+use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
+use super::topics::SETTLING;
+use super::{Broker, FetchError};
+use crate::node::rpc::NotLeader;
+use crate::node::{Place, RouteError, Topic, TopicError};
 use crate::partition::PartitionHandle;
 use crate::record::Header;
+use crate::replica::{DamageState, open_range};
 use crate::storage::ReadError;
 use crate::types::{
-    Durability, FetchPosition, LeaderEpoch, Offset, Partition, Timestamp, TopicName,
+    Durability, FetchPosition, LeaderEpoch, Offset, Partition, Timestamp, TopicName, TopicPartition,
 };
 
 /// Where a reader begins.
@@ -44,19 +56,9 @@ pub struct Fetched {
     pub high_watermark: Offset,
 }
 
-impl std::convert::From<&Fetched> for FetchedAt {
-    fn from(fetched: &Fetched) -> Self {
-        Self {
-            next: fetched.next.offset,
-            epoch: fetched.next.epoch,
-            high_watermark: fetched.high_watermark,
-        }
-    }
-}
-
 impl Broker {
     async fn fetch_topic(&self, name: &TopicName) -> Result<Arc<Topic>, FetchError> {
-        let found = self.existing_topic(name).await;
+        let found = self.node().existing_topic(name).await;
         found.map_err(|error| match error {
             TopicError::NotFound(name) => FetchError::TopicNotFound(name),
             TopicError::Closing => FetchError::Closing,
@@ -104,7 +106,7 @@ impl Broker {
         {
             return resolved;
         }
-        let resolved = self.at_leader(
+        let resolved = self.node().at_leader(
             &found,
             partition,
             |key| Resolve { key, from, epoch },
@@ -119,7 +121,7 @@ impl Broker {
 
     /// As [`resolve`](Self::resolve), of a partition that is led here; the record before an offset was
     /// of that `epoch`.
-    pub(super) async fn resolve_here(
+    async fn resolve_here(
         &self,
         handle: &PartitionHandle,
         from: From,
@@ -137,7 +139,7 @@ impl Broker {
                 Err(ReadError::Closed) => return Err(NotLeader::default()),
                 Err(error) => {
                     let start = reader.log_start();
-                    self.read_failed(handle, start, &error);
+                    self.replicas().read_failed(handle, start, &error);
                     return Ok(Err(self.unread(handle, start, error)));
                 }
             },
@@ -149,7 +151,7 @@ impl Broker {
             From::Offset(asked) => reader.high_watermark() < asked,
             From::Timestamp(_) => found.is_none(),
         };
-        if in_doubt && let Err(error) = self.confirm_end(handle).await? {
+        if in_doubt && let Err(error) = self.node().confirm_end(handle).await? {
             return Ok(Err(error.into()));
         }
         if let From::Offset(offset) = from
@@ -186,13 +188,9 @@ impl Broker {
     }
 
     /// Refuses to go on where a reader is whose records are not in the log any more (PROTOCOL R6).
-    pub(super) fn check_kept(
-        &self,
-        handle: &PartitionHandle,
-        at: FetchPosition,
-    ) -> Result<(), FetchError> {
+    fn check_kept(&self, handle: &PartitionHandle, at: FetchPosition) -> Result<(), FetchError> {
         let name = handle.name();
-        let view = self.inner.store.view();
+        let view = self.node().store().view();
         let view = view.borrow();
         let record = view.partition(handle.reader().topic_id(), name.partition);
         match record.and_then(|record| record.lost_from(at)) {
@@ -223,6 +221,7 @@ impl Broker {
             return fetched;
         }
         let (fetched, batches) = self
+            .node()
             .at_leader(
                 &found,
                 partition,
@@ -253,7 +252,7 @@ impl Broker {
     }
 
     /// As [`fetch`](Self::fetch), of a partition that is led here.
-    pub(super) async fn fetch_here(
+    async fn fetch_here(
         &self,
         handle: &PartitionHandle,
         position: FetchPosition,
@@ -264,7 +263,7 @@ impl Broker {
         }
         let from = position.offset;
         if handle.reader().high_watermark() < from
-            && let Err(error) = self.confirm_end(handle).await?
+            && let Err(error) = self.node().confirm_end(handle).await?
         {
             return Ok(Err(error.into()));
         }
@@ -304,7 +303,7 @@ impl Broker {
             // The partition went to another node: that one has the records.
             Err(ReadError::Closed) => return Err(NotLeader::default()),
             Err(error) => {
-                self.read_failed(handle, from, &error);
+                self.replicas().read_failed(handle, from, &error);
                 return Ok(Err(self.unread(handle, from, error)));
             }
         };
@@ -312,14 +311,14 @@ impl Broker {
     }
 
     /// What was read at `position` of a copy that shows everything below `end`; counted as given out.
-    pub(super) fn fetched(&self, batches: Bytes, position: FetchPosition, end: Offset) -> Fetched {
+    fn fetched(&self, batches: Bytes, position: FetchPosition, end: Offset) -> Fetched {
         let (from, next) = (position.offset, end_of(&batches).unwrap_or(position));
-        self.inner
-            .stats
+        self.node()
+            .stats()
             .records_out
             .fetch_add(next.offset.0.saturating_sub(from.0), Ordering::Relaxed);
-        self.inner
-            .stats
+        self.node()
+            .stats()
             .bytes_out
             .fetch_add(batches.len() as u64, Ordering::Relaxed);
         Fetched {
@@ -336,7 +335,7 @@ impl Broker {
             offset, goes_on, ..
         } = &mut error
         {
-            let damaged = self.damaged();
+            let damaged = self.replicas().damaged();
             let range = open_range(&damaged, handle.name(), *offset);
             let lost = range.filter(|range| range.state == DamageState::Lost);
             *goes_on = lost.map(|range| range.offsets.end);
@@ -355,16 +354,17 @@ impl Broker {
     /// As [`progress`](Self::progress), of a topic that is known.
     pub(super) fn progress_of(&self, topic: &Topic) -> watch::Receiver<u64> {
         let progress = topic.progress.subscribe();
-        let elsewhere = |place: &Place| place.record.leader != Some(self.inner.node);
+        let elsewhere = |place: &Place| place.record.leader != Some(self.node().id());
         if topic.partitions.iter().any(elsewhere) {
-            self.inner.watches.want(&topic.entry.name);
+            self.parts.watches.want(&topic.entry.name);
         }
         progress
     }
 
     fn heard_topic(&self, name: &TopicName) -> Result<Arc<Topic>, FetchError> {
-        self.find_topic(name)
-            .ok_or_else(|| match self.inner.tasks.stopping().is_cancelled() {
+        self.node()
+            .find_topic(name)
+            .ok_or_else(|| match self.node().is_closing() {
                 // Closing takes every topic off the map, and none of them is gone.
                 true => FetchError::Closing,
                 false => FetchError::TopicNotFound(name.clone()),
@@ -431,7 +431,7 @@ impl Broker {
         {
             return Ok(bounds);
         }
-        let asked = self.at_leader(
+        let asked = self.node().at_leader(
             &found,
             partition,
             |key| Bounds { key, next },
@@ -443,7 +443,7 @@ impl Broker {
 
     /// As [`bounds_and_age`](Self::bounds_and_age), of a partition that is led here. What cannot be
     /// read has no age.
-    pub(super) async fn bounds_here(
+    async fn bounds_here(
         &self,
         handle: &PartitionHandle,
         next: Option<Offset>,
@@ -459,6 +459,38 @@ impl Broker {
         let header = batch.and_then(|batch| Header::parse(&batch).ok());
         Ok((start, end, header.map(|header| header.append_time)))
     }
+
+    /// What is done with a partition, as long as somebody leads it: for those who have others to go on with, and
+    /// do not wait until somebody does again.
+    ///
+    /// # Errors
+    /// Those of `work`, [`RouteError::NoLeader`] and [`RouteError::DataLost`].
+    pub(super) async fn while_led<T>(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        work: impl Future<Output = Result<T, FetchError>>,
+    ) -> Result<T, FetchError> {
+        let abandoned = async {
+            let mut views = self.node().store().view();
+            let abandoned = views.wait_for(|view| {
+                let topic = view.topic(topic);
+                let record = topic.and_then(|topic| view.partition(topic.id, partition));
+                record.is_none_or(|record| record.leader.is_none())
+            });
+            if abandoned.await.is_err() {
+                std::future::pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = abandoned => Err(FetchError::Route(self.node().unled(TopicPartition {
+                topic: topic.clone(),
+                partition,
+            }))),
+        }
+    }
 }
 
 /// Where a read goes on after the last batch.
@@ -472,4 +504,12 @@ fn end_of(batches: &[u8]) -> Option<FetchPosition> {
         rest = rest.get(header.batch_len as usize..)?;
     }
     end
+}
+
+/// Returns when one of them changes, or is gone; never if there are none.
+pub(super) async fn any_changed(all: &mut [watch::Receiver<u64>]) {
+    let mut changes: FuturesUnordered<_> = all.iter_mut().map(watch::Receiver::changed).collect();
+    if changes.next().await.is_none() {
+        std::future::pending().await
+    }
 }

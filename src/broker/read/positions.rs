@@ -6,20 +6,18 @@
 //! crash a group goes on behind the last message it was given (at most once).
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Weak;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::lifecycle::Inner;
-use super::topics::Topic;
-use super::{Broker, FetchError};
+use crate::broker::{Broker, FetchError, WeakBroker};
 use crate::metadata::{Applied, Command};
+use crate::node::Topic;
 use crate::partition;
 use crate::record::{Batch, StoredRecord};
 use crate::types::{BrokerId, Code, Offset, Partition, TopicName};
 
-pub(super) struct Request {
+pub(in crate::broker) struct Request {
     broker: BrokerId,
     topic: TopicName,
     group: String,
@@ -27,7 +25,7 @@ pub(super) struct Request {
 }
 
 /// Where requests go: to one of a few tasks, always the same one for a group and topic.
-pub(super) struct Desks(Vec<mpsc::Sender<Request>>);
+pub(in crate::broker) struct Desks(Vec<mpsc::Sender<Request>>);
 
 /// How many tasks hand out messages.
 const DESKS: usize = 16;
@@ -36,7 +34,7 @@ const WAITING: usize = 128;
 
 impl Desks {
     /// The ends to give to [`run`], one each.
-    pub(super) fn new() -> (Self, Vec<mpsc::Receiver<Request>>) {
+    pub(in crate::broker) fn new() -> (Self, Vec<mpsc::Receiver<Request>>) {
         let (desks, requests) = (0..DESKS).map(|_| mpsc::channel(WAITING)).unzip();
         (Self(desks), requests)
     }
@@ -49,7 +47,7 @@ impl Desks {
 }
 
 /// A message and where it stood.
-pub(super) type Consumed = (Partition, StoredRecord);
+type Consumed = (Partition, StoredRecord);
 
 /// Why the next message could not be handed out.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -115,7 +113,7 @@ impl Broker {
                 group: group.to_owned(),
                 reply,
             };
-            let desk = self.inner.positions.of(topic, group);
+            let desk = self.parts.positions.of(topic, group);
             let sent = desk.ok_or(ConsumeError::Closing)?.send(request).await;
             sent.map_err(|_| ConsumeError::Closing)?;
             if let Some(consumed) = answer.await.unwrap_or(Err(ConsumeError::Closing))? {
@@ -135,24 +133,22 @@ impl Broker {
     }
 }
 
-pub(super) async fn run(broker: Weak<Inner>, mut requests: mpsc::Receiver<Request>) {
-    let stop = match broker.upgrade() {
-        Some(inner) => inner.tasks.stopping(),
-        None => return,
+pub(in crate::broker) async fn run(broker: WeakBroker, mut requests: mpsc::Receiver<Request>) {
+    let Some(stop) = broker.stopping() else {
+        return;
     };
     loop {
         let request = tokio::select! {
             () = stop.cancelled() => return,
             request = requests.recv() => request,
         };
-        let (Some(request), Some(inner)) = (request, broker.upgrade()) else {
+        let (Some(request), Some(broker)) = (request, broker.upgrade()) else {
             return;
         };
         // Whoever asked may have given up while others had their turn.
         if request.reply.is_closed() {
             continue;
         }
-        let broker = Broker { inner };
         let next = loop {
             match next(&broker, &request).await {
                 // Another node was asked at the same time, and has handed it out.
@@ -170,7 +166,7 @@ pub(super) async fn run(broker: Weak<Inner>, mut requests: mpsc::Receiver<Reques
             && let Some(back) = back
         {
             // Nobody has it. If this fails it counts as handed out, as after a crash.
-            let _ = broker.inner.store.apply(back).await;
+            let _ = broker.node().store().apply(back).await;
         }
     }
 }
@@ -190,7 +186,7 @@ impl<E: Into<ConsumeError>> From<E> for Next {
 /// The next message, and what puts the group back before it.
 async fn next(broker: &Broker, request: &Request) -> Result<Option<(Consumed, Command)>, Next> {
     let (name, group, id) = (&request.topic, &request.group, &request.broker);
-    let Some(topic) = broker.find_topic(name) else {
+    let Some(topic) = broker.node().find_topic(name) else {
         return Ok(None);
     };
     let lost = |code: Code, error: &dyn std::error::Error| ConsumeError::Position {
@@ -199,7 +195,11 @@ async fn next(broker: &Broker, request: &Request) -> Result<Option<(Consumed, Co
         reason: partition::chain(error),
         code,
     };
-    let positions = broker.inner.store.position(id, group, topic.entry.id).await;
+    let positions = broker
+        .node()
+        .store()
+        .position(id, group, topic.entry.id)
+        .await;
     let positions = positions.map_err(|error| lost(Code::NotReady, &error))?;
     let at = |partition| {
         let mut positions = positions.iter();
@@ -227,7 +227,7 @@ async fn next(broker: &Broker, request: &Request) -> Result<Option<(Consumed, Co
     }
     let Some((partition, record)) = oldest else {
         return match unled {
-            Some(partition) => Err(FetchError::from(broker.unled(partition)).into()),
+            Some(partition) => Err(FetchError::from(broker.node().unled(partition)).into()),
             None => Ok(None),
         };
     };
@@ -239,9 +239,9 @@ async fn next(broker: &Broker, request: &Request) -> Result<Option<(Consumed, Co
         partition,
         offset,
         before: Some(before),
-        at: broker.inner.clock.now(),
+        at: broker.node().now(),
     };
-    match broker.inner.store.apply(set(after, before)).await {
+    match broker.node().store().apply(set(after, before)).await {
         Ok(Applied::PositionMoved) => Err(Next::Taken),
         kept => {
             kept.map_err(|error| lost(error.code(), &error))?;

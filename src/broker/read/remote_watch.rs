@@ -6,19 +6,28 @@
 //! a change.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::{Response, StatusCode};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::frames::Messages;
-use super::wire::{WATCH, Watch};
-use crate::broker::lifecycle::Inner;
-use crate::broker::topics::Topic;
-use crate::cluster::{Lane, encode, full};
+use crate::cluster::{Body, Lane, Peer, decode, encode, full};
+use crate::node::rpc::{Messages, body, frame, refuse};
+use crate::node::{Node, Topic};
 use crate::types::{NodeId, TopicId, TopicName};
+
+/// Word of each change that readers of a topic may see, for as long as somebody listens.
+pub(in crate::broker) const WATCH: &str = "/partition/watch";
+
+/// Which topic's readers want word.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Watch {
+    topic: TopicId,
+}
 
 /// Wants word of a topic's changes elsewhere.
 #[derive(Debug, Clone)]
@@ -39,7 +48,7 @@ impl Watches {
     }
 
     /// Somebody waits for changes of a topic that is not led here alone.
-    pub(in crate::broker) fn want(&self, topic: &TopicName) {
+    pub(super) fn want(&self, topic: &TopicName) {
         // Full means that the next look, at most a second later, finds it.
         let _ = self.0.try_send(topic.clone());
     }
@@ -48,10 +57,8 @@ impl Watches {
 type Streams = BTreeMap<(TopicId, NodeId), AbortHandle>;
 
 /// Keeps the streams that readers need.
-pub(in crate::broker) async fn run(broker: Weak<Inner>, mut wanted: mpsc::Receiver<TopicName>) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
-        return;
-    };
+pub(in crate::broker) async fn run(local: Arc<Node>, mut wanted: mpsc::Receiver<TopicName>) {
+    let stop = local.tasks().stopping();
     let mut watched: BTreeMap<TopicId, TopicName> = BTreeMap::new();
     let mut streams = Streams::new();
     // Ends them all when it is dropped.
@@ -65,8 +72,7 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>, mut wanted: mpsc::Receiv
         };
         let looks = topic.is_none();
         while running.try_join_next().is_some() {}
-        let Some(inner) = broker.upgrade() else { break };
-        let topics = inner.topics.load();
+        let topics = local.topics();
         match topic {
             Some(name) => {
                 let asked = topics.get(&name);
@@ -99,7 +105,7 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>, mut wanted: mpsc::Receiv
             let Some(topic) = topics.get(name) else {
                 continue;
             };
-            for node in leaders_elsewhere(topic, inner.node) {
+            for node in leaders_elsewhere(topic, local.id()) {
                 let key = (topic.entry.id, node);
                 if streams.contains_key(&key) {
                     continue;
@@ -107,8 +113,8 @@ pub(in crate::broker) async fn run(broker: Weak<Inner>, mut wanted: mpsc::Receiv
                 let open = open.entry(node).or_default();
                 if *open < STREAMS {
                     *open += 1;
-                    let (broker, topic) = (broker.clone(), topic.clone());
-                    streams.insert(key, running.spawn(follow(broker, topic, node)));
+                    let (peer, topic) = (local.peering().peer(node), topic.clone());
+                    streams.insert(key, running.spawn(follow(peer, topic)));
                 } else if looks {
                     // Its readers look for themselves.
                     topic
@@ -126,13 +132,12 @@ fn leaders_elsewhere(topic: &Topic, own: NodeId) -> std::collections::BTreeSet<N
     leaders.filter(|leader| *leader != own).collect()
 }
 
-async fn follow(broker: Weak<Inner>, topic: Arc<Topic>, node: NodeId) {
+async fn follow(peer: Option<Peer>, topic: Arc<Topic>) {
     let changed = || {
         topic
             .progress
             .send_modify(|version| *version = version.wrapping_add(1));
     };
-    let peer = broker.upgrade().and_then(|inner| inner.peering.peer(node));
     let watch = Watch {
         topic: topic.entry.id,
     };
@@ -150,12 +155,21 @@ async fn follow(broker: Weak<Inner>, topic: Arc<Topic>, node: NodeId) {
     changed();
 }
 
+/// Serves [`Watch`].
+pub(in crate::broker) fn serve(local: &Node, bytes: Bytes) -> Result<Response<Body>, String> {
+    let (watch, _) = decode::<Watch>(bytes).map_err(|error| error.to_string())?;
+    let Some(topic) = local.topic_by_id(watch.topic) else {
+        return Ok(refuse(StatusCode::NOT_FOUND, "no such topic"));
+    };
+    let word = frame(&(), &[]).map_err(|error| error.to_string())?;
+    let (words, messages) = mpsc::channel(2);
+    let telling = tell(topic.led.subscribe(), words, word);
+    local.tasks().spawn("watch", telling);
+    Ok(Response::new(body(messages)))
+}
+
 /// The other end: says a word whenever readers of the topic may see more, until nobody hears it.
-pub(super) async fn tell(
-    mut progress: watch::Receiver<u64>,
-    words: mpsc::Sender<Bytes>,
-    word: Bytes,
-) {
+async fn tell(mut progress: watch::Receiver<u64>, words: mpsc::Sender<Bytes>, word: Bytes) {
     progress.mark_unchanged();
     loop {
         tokio::select! {

@@ -1,30 +1,25 @@
 //! What consumers of an embedded broker are told, on real files.
 
-#[path = "consumers/consumer.rs"]
 mod consumer;
-#[path = "consumers/harm.rs"]
 mod harm;
-#[path = "consumers/letters.rs"]
 mod letters;
-#[path = "consumers/operators.rs"]
 mod operators;
-#[path = "consumers/polling.rs"]
 mod polling;
-#[path = "consumers/retention.rs"]
 mod retention;
-#[path = "consumers/transactions.rs"]
 mod transactions;
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 use sqlx::{ConnectOptions, Connection, Row};
+use uuid::Uuid;
 
 use super::*;
-use crate::broker::{From, Options};
+use crate::broker::coordinators::error::Denial;
 use crate::queue::{Action, Settings};
-use crate::record::{Batch, Record, StoredRecord};
-use crate::types::{Code, Offset, Timestamp};
+use crate::types::{GroupName, Timestamp, TopicId};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

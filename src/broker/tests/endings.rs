@@ -8,8 +8,8 @@ async fn a_broker_that_is_only_dropped_ends_and_keeps_its_directory_until_then()
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
     send(&broker, "t", Record::text("kept")).await.unwrap();
-    let tasks = broker.inner.tasks.clone();
-    let topic = broker.find_topic(&topic("t")).unwrap();
+    let tasks = broker.node().tasks().clone();
+    let topic = broker.node().find_topic(&topic("t")).unwrap();
     let reader = topic.hosted().next().unwrap().reader().clone();
     drop((topic, broker));
     let open_again = || Broker::open(Options::new("test".parse().unwrap(), dir.path()));
@@ -81,8 +81,8 @@ async fn a_topic_that_comes_while_the_broker_closes_is_closed_with_it() {
         let broker = open(dir.path()).await;
         let name = format!("t{round}");
         let (_, ()) = tokio::join!(broker.create_topic(&name, 8), broker.close());
-        assert!(broker.inner.topics.load().is_empty());
-        assert_eq!(broker.inner.tasks.running(), 0);
+        assert!(broker.node().topics().is_empty());
+        assert_eq!(broker.node().tasks().running(), 0);
     }
 }
 

@@ -12,8 +12,11 @@
 //! If it finishes something of both, the group's coordinator decides, and the queue's is prepared for it
 //! beforehand: see [`prepare`](super::prepare).
 
+pub(super) mod requests;
+pub(super) mod two_phase;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,32 +25,19 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use uuid::Uuid;
 
-use super::decisions::{Decide, Decided, Done, Finish, Judge, finish};
-use super::questions::Commit;
+use self::requests::{Decide, Decided, Done, Finish, Judge, finish};
+use super::coordinators::error::Denial;
+use super::groups::requests::Commit;
 use super::queues::Acknowledge;
-use super::{Denial, GroupError, Place};
-use crate::broker::lifecycle::Inner;
-use crate::broker::produce::owned;
-use crate::broker::spread::{self, Spread};
-use crate::broker::topics::Topic;
-use crate::broker::{Broker, Once, Placed, ProduceError, TopicError};
+use super::write::batching::{self, Spread};
+use super::write::{owned, validate};
+use super::{Broker, FinishedOffsets, GroupError, Once, Placed, ProduceError, WeakBroker};
 use crate::coordinator::{Coordinator, TransactionAppend};
-use crate::group::MemberId;
+use crate::node::{Topic, TopicError};
 use crate::partition::{AppendError, AppendRequest, Appended};
 use crate::queue::{Action, Token, Undecided};
 use crate::record::{Batch, Fingerprint, Mark, PartOf, Record, hash_key};
 use crate::types::{Acks, GroupName, Offset, Partition, Timestamp, TopicId, TopicName, limits};
-
-/// Offsets of a consumer group that a transaction commits.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FinishedOffsets {
-    /// The group.
-    pub group: GroupName,
-    /// Who commits; none = somebody who reads for a group without members.
-    pub member: Option<(MemberId, u64)>,
-    /// Everything before these places is finished.
-    pub places: Vec<Place>,
-}
 
 /// Messages of a queue that a transaction finishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,7 +105,7 @@ impl Broker {
             None => format!("{number:032x}").parse()?,
         };
         let once = Once::Key(key.clone());
-        let now = self.inner.clock.now();
+        let now = self.node().now();
         let mut topics = BTreeMap::<&TopicName, OfTopic>::new();
         for (index, (topic, partition, record)) in request.records.iter().enumerate() {
             let of_topic = topics.entry(topic).or_default();
@@ -129,11 +119,16 @@ impl Broker {
             return Err(GroupError::TransactionTooLarge);
         }
         for (name, (_, records)) in &topics {
-            let checked = match self.known_topic(name).await? {
-                None => self.check_for_new_topic(name, records),
+            let checked = match self.node().known_topic(name).await? {
+                None => validate::for_new_topic(
+                    name,
+                    &self.options().defaults,
+                    records,
+                    self.node().now(),
+                ),
                 Some(topic) => records.iter().try_for_each(|(partition, _)| {
-                    let named = partition.map(|partition| topic.check_partition(partition));
-                    named.transpose().map(drop).map_err(Into::into)
+                    let partitions = topic.partitions.len() as u32;
+                    Ok(validate::partition(name, *partition, partitions)?)
                 }),
             };
             checked.map_err(GroupError::Produce)?;
@@ -176,7 +171,7 @@ impl Broker {
             commit,
             acknowledge,
         };
-        let is_new = |name: &&TopicName| self.find_topic(name).is_none();
+        let is_new = |name: &&TopicName| self.node().find_topic(name).is_none();
         let judged = match held.is_some() || topics.keys().any(is_new) {
             true => self.consult(&coordinator, judge.clone()).await?,
             false => None,
@@ -287,7 +282,7 @@ impl Broker {
                 key.hash = id.to_le_bytes();
             }
             spread.push(topic.entry.settings.partitions);
-            let built = spread::batches(&topic, records, now, &marking);
+            let built = batching::batches(&topic, records, now, &marking);
             for (partition, batch, _) in built.map_err(GroupError::Produce)? {
                 self.check_takes(&topic, partition).await?;
                 batches.push((topic.entry.id, partition, batch));
@@ -323,7 +318,7 @@ impl Broker {
         topic: &Arc<Topic>,
         partition: Partition,
     ) -> Result<(), GroupError> {
-        self.site(topic, partition).await?;
+        self.node().site(topic, partition).await?;
         let record = topic.place(partition).map_err(TopicError::from)?;
         let (in_sync, min) = (
             record.record.isr.len(),
@@ -347,12 +342,18 @@ impl Broker {
     /// The topic of a batch that is decided; none once it was deleted. One that was made a moment ago may
     /// not have come to this node yet, and is not taken for deleted.
     async fn decided_topic(&self, id: TopicId) -> Result<Option<Arc<Topic>>, TopicError> {
-        if let Some(topic) = self.topic_by_id(id) {
+        if let Some(topic) = self.node().topic_by_id(id) {
             return Ok(Some(topic));
         }
-        let heard = self.inner.store.read_barrier().await;
-        let is_there = self.inner.store.view().borrow().topic_by_id(id).is_some();
-        match (heard, self.topic_by_id(id)) {
+        let heard = self.node().store().read_barrier().await;
+        let is_there = self
+            .node()
+            .store()
+            .view()
+            .borrow()
+            .topic_by_id(id)
+            .is_some();
+        match (heard, self.node().topic_by_id(id)) {
             (_, Some(topic)) => Ok(Some(topic)),
             (Ok(_), None) if !is_there => Ok(None),
             _ => Err(TopicError::Metadata(
@@ -399,7 +400,7 @@ impl Broker {
                 return Ok(Appended {
                     base_offset: Offset::ZERO,
                     count: 0,
-                    append_time: self.inner.clock.now(),
+                    append_time: self.node().now(),
                     replayed: None,
                 });
             };
@@ -431,7 +432,7 @@ fn went(
 ) -> Vec<(Partition, Vec<usize>)> {
     let mut batches: Vec<(Partition, Vec<usize>)> = Vec::new();
     for (index, (partition, record)) in records.iter().enumerate() {
-        let chosen = spread::place(record, Some(key), partitions).unwrap_or_default();
+        let chosen = batching::place(record, Some(key), partitions).unwrap_or_default();
         let partition = partition.unwrap_or(Partition(chosen));
         match batches.iter_mut().find(|(other, _)| *other == partition) {
             Some((_, indexes)) => indexes.push(index),
@@ -457,14 +458,14 @@ fn first_answers(appends: &[TransactionAppend], appended: &[Appended]) -> Vec<Ap
 }
 
 /// How often it is looked for transactions that nobody brings to their end.
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+const LOOK: Duration = Duration::from_millis(500);
 /// How many of them are brought to their end at once: one whose partitions cannot be written keeps
 /// others waiting only with as many of its kind.
 const FINISHING: usize = 16;
 
 /// Brings those transactions to their end that whoever asked for them has left.
-pub(super) async fn run(broker: Weak<Inner>, coordinator: Coordinator) {
-    let Some(stop) = broker.upgrade().map(|inner| inner.tasks.stopping()) else {
+pub(super) async fn run(broker: WeakBroker, coordinator: Coordinator) {
+    let Some(stop) = broker.stopping() else {
         return;
     };
     // What was unfinished at the last look and still is has been left alone.
@@ -507,14 +508,14 @@ pub(super) async fn run(broker: Weak<Inner>, coordinator: Coordinator) {
         let (keys, decided) = unfinished.await.unwrap_or_default();
         before = keys;
         for (key, decided) in decided {
-            let Some(inner) = broker.upgrade() else {
+            let Some(broker) = broker.upgrade() else {
                 return;
             };
             busy.insert(key);
             last = key;
             let coordinator = coordinator.clone();
             finishing.push(async move {
-                match (Broker { inner }).carry_out(&decided).await {
+                match broker.carry_out(&decided).await {
                     // If this is not kept, it is found again.
                     Ok((_, done)) => {
                         let _ = coordinator.ask(move |desk| finish(desk, key, done)).await;

@@ -3,9 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::questions::{Commit, question};
-use super::queues::{Acknowledge, find};
-use super::{Denial, Question};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::coordinators::question;
+use crate::broker::groups::requests::Commit;
+use crate::broker::queues::{Acknowledge, find};
 use crate::coordinator::{Desk, Held, Subject, Transaction, TransactionAppend};
 use crate::group::Offsets;
 use crate::partition::Appended;
@@ -15,25 +16,25 @@ use crate::types::GroupName;
 /// The decision, in the coordinator's log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Decide {
-    pub(super) judge: Judge,
-    pub(super) decided: Decided,
+    pub(in crate::broker) judge: Judge,
+    pub(in crate::broker) decided: Decided,
 }
 
 /// What is decided, as it was when the transaction was sent first: topics may have grown since.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Decided {
-    pub(super) id: u128,
-    pub(super) spread: Vec<u32>,
+    pub(in crate::broker) id: u128,
+    pub(in crate::broker) spread: Vec<u32>,
     /// What is still to be appended.
-    pub(super) appends: Vec<TransactionAppend>,
+    pub(in crate::broker) appends: Vec<TransactionAppend>,
     /// The queue that is still to be told that it has happened.
-    pub(super) holds: Option<GroupName>,
+    pub(in crate::broker) holds: Option<GroupName>,
     /// Where it was appended, if all of it is.
-    pub(super) appended: Vec<Appended>,
+    pub(in crate::broker) appended: Vec<Appended>,
 }
 
 impl Decided {
-    pub(super) fn of(transaction: &Transaction) -> Self {
+    pub(in crate::broker) fn of(transaction: &Transaction) -> Self {
         Self {
             id: transaction.id,
             spread: transaction.spread.clone(),
@@ -64,11 +65,12 @@ fn known(desk: &mut Desk<'_>, sent: Undecided) -> Result<Option<Decided>, Denial
 /// would leave behind.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Judge {
-    pub(super) transaction: Undecided,
+    pub(in crate::broker) transaction: Undecided,
     /// What it finishes of a group or a queue that is coordinated here.
-    pub(super) commit: Option<Commit>,
-    pub(super) acknowledge: Option<Acknowledge>,
+    pub(in crate::broker) commit: Option<Commit>,
+    pub(in crate::broker) acknowledge: Option<Acknowledge>,
 }
+
 question!(
     Judge,
     "/transaction/judge",
@@ -165,9 +167,10 @@ question!(
 /// Everything is appended, and where.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Finish {
-    pub(super) key: u128,
-    pub(super) done: Done,
+    pub(in crate::broker) key: u128,
+    pub(in crate::broker) done: Done,
 }
+
 question!(Finish, "/transaction/finish", (), |asked, desk| {
     finish(desk, asked.key, asked.done);
     Ok(())
@@ -176,9 +179,9 @@ question!(Finish, "/transaction/finish", (), |asked, desk| {
 /// What was done of a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Done {
-    pub(super) appended: Vec<Appended>,
+    pub(in crate::broker) appended: Vec<Appended>,
     /// Whether the queue knows that it has happened, if one holds messages for it.
-    pub(super) told: bool,
+    pub(in crate::broker) told: bool,
 }
 
 pub(super) fn finish(desk: &mut Desk<'_>, key: u128, done: Done) {

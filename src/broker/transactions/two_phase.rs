@@ -3,18 +3,16 @@
 //! transaction goes from one to the other. If it dies on the way, the queue's coordinator asks the group's.
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::decisions::{Decided, Judge};
-use super::questions::question;
-use super::queues::{Acknowledge, find, keep};
-use super::transactions::LOOK;
-use super::{Denial, GroupError, Question};
-use crate::broker::Broker;
-use crate::broker::lifecycle::Inner;
+use super::LOOK;
+use super::requests::{Decided, Judge};
+use crate::broker::coordinators::error::Denial;
+use crate::broker::coordinators::question;
+use crate::broker::queues::{Acknowledge, find, keep};
+use crate::broker::{Broker, GroupError, WeakBroker};
 use crate::coordinator::{Coordinator, Desk, Held, Lost, Subject};
 use crate::queue::Undecided;
 use crate::types::{GroupName, Outcome, limits};
@@ -22,10 +20,11 @@ use crate::types::{GroupName, Outcome, limits};
 /// A queue holds messages for a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Prepare {
-    pub(super) id: u128,
-    pub(super) transaction: Undecided,
-    pub(super) messages: Acknowledge,
+    pub(in crate::broker) id: u128,
+    pub(in crate::broker) transaction: Undecided,
+    pub(in crate::broker) messages: Acknowledge,
 }
+
 question!(
     Prepare,
     "/transaction/prepare",
@@ -54,6 +53,7 @@ pub(in crate::broker) struct Settle {
     id: u128,
     transaction: Undecided,
 }
+
 question!(
     Settle,
     "/transaction/settle",
@@ -84,6 +84,7 @@ pub(in crate::broker) struct Told {
     id: u128,
     happened: bool,
 }
+
 question!(
     Told,
     "/transaction/told",
@@ -197,17 +198,18 @@ impl Broker {
 }
 
 /// Does so again and again.
-pub(super) async fn run(broker: Weak<Inner>, coordinator: Coordinator) {
+pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator) {
     let stirred = coordinator.stirred();
     // Until the partition goes to another node.
     while stirred.has_changed().is_ok() {
-        let Some(inner) = broker.upgrade() else {
+        let Some(broker) = broker.upgrade() else {
             return;
         };
-        let stop = inner.tasks.stopping();
-        if let Err(error) = (Broker { inner }).settle_overdue(&coordinator).await {
+        let stop = broker.node().tasks().stopping();
+        if let Err(error) = broker.settle_overdue(&coordinator).await {
             tracing::debug!(%error, "a queue still holds messages for a transaction");
         }
+        drop(broker);
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}

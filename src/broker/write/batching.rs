@@ -1,19 +1,18 @@
 //! Which partition a record goes to that names none.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use super::ProduceError;
-use super::producers::Marking;
-use super::topics::Topic;
+use super::idempotence::Marking;
+use super::validate;
+use crate::broker::ProduceError;
+use crate::node::Topic;
 use crate::record::{Batch, BatchBuilder, Codec, Record, partition_for_key};
 use crate::types::{Compression, Partition, Timestamp, limits};
 
 /// The number of partitions among which keys choose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Spread {
-    pub(super) partitions: u32,
+pub(in crate::broker) struct Spread {
+    pub(in crate::broker) partitions: u32,
     /// The topic began with fewer.
-    pub(super) grown: bool,
+    pub(in crate::broker) grown: bool,
 }
 
 impl Spread {
@@ -32,7 +31,7 @@ impl Spread {
     }
 
     /// As the topic is now.
-    pub(super) fn of(topic: &Topic) -> Self {
+    pub(in crate::broker) fn of(topic: &Topic) -> Self {
         let last = topic.partitions.last();
         Self {
             partitions: topic.entry.settings.partitions,
@@ -63,7 +62,11 @@ impl Spread {
 }
 
 /// The partition of a record that names none: by its key, else by that of the request, if there is one.
-pub(super) fn place(record: &Record, keyless: Option<&[u8]>, partitions: u32) -> Option<u32> {
+pub(in crate::broker) fn place(
+    record: &Record,
+    keyless: Option<&[u8]>,
+    partitions: u32,
+) -> Option<u32> {
     let key = record.key.as_deref().or(keyless)?;
     Some(partition_for_key(key, partitions))
 }
@@ -77,7 +80,7 @@ struct Pending {
 }
 
 /// A batch for a partition, and which of the request's records it has, in order.
-pub(super) type Built = (Partition, Batch, Vec<usize>);
+pub(in crate::broker) type Built = (Partition, Batch, Vec<usize>);
 
 /// How the batches are packed that a node makes for the topic.
 pub(super) fn codec_of(topic: &Topic) -> Codec {
@@ -91,17 +94,13 @@ pub(super) fn codec_of(topic: &Topic) -> Codec {
 pub(super) fn checked_place(
     topic: &Topic,
     index: usize,
-    (named, record): &(Option<Partition>, Record),
+    addressed @ (named, record): &(Option<Partition>, Record),
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Option<u32>, ProduceError> {
-    let settings = &topic.entry.settings;
-    record
-        .check(settings.max_record_bytes)
-        .and_then(|()| record.check_due(now, settings.retention_ms))
-        .map_err(|source| ProduceError::Record { index, source })?;
+    validate::record(topic, index, addressed, now)?;
     Ok(match named {
-        Some(partition) => Some(topic.check_partition(*partition)?.0),
+        Some(partition) => Some(partition.0),
         None => place(record, marking.keyless.as_deref(), marking.partitions),
     })
 }
@@ -128,7 +127,7 @@ fn build(
 }
 
 /// Records as batches for their partitions, checked and marked, to be appended later.
-pub(super) fn batches(
+pub(in crate::broker) fn batches(
     topic: &Topic,
     records: &[(Option<Partition>, Record)],
     now: Timestamp,
@@ -175,38 +174,4 @@ fn distribute(
         pending[group].indexes.push(index);
     }
     Ok(pending)
-}
-
-/// Chooses a partition for records without a key: the same one for a while, so that small requests
-/// share a write and an fdatasync, then the next (KIP-480).
-#[derive(Debug, Default)]
-pub(super) struct Sticky(AtomicU64);
-
-/// Bytes after which keyless records move on to the next partition.
-pub(super) const STICKY_BYTES: u64 = 64 * 1024;
-
-impl Sticky {
-    pub(super) fn choose(&self, bytes: usize, partitions: u32) -> u32 {
-        // Who has more than a turn's bytes has one turn: in steps of several, some partitions are never due.
-        let bytes = (bytes as u64).min(STICKY_BYTES);
-        let before = self.0.fetch_add(bytes, Ordering::Relaxed);
-        ((before / STICKY_BYTES) % u64::from(partitions.max(1))) as u32
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_without_a_key_go_to_all_partitions_in_turn_however_long_they_are() {
-        for bytes in [STICKY_BYTES, 4 * STICKY_BYTES, 16 * STICKY_BYTES + 64] {
-            let sticky = Sticky::default();
-            let chosen = (0..8).map(|_| sticky.choose(bytes as usize, 4));
-            assert_eq!(chosen.collect::<Vec<_>>(), [0, 1, 2, 3, 0, 1, 2, 3]);
-        }
-        let sticky = Sticky::default();
-        let chosen = (0..4).map(|_| sticky.choose(STICKY_BYTES as usize / 2, 4));
-        assert_eq!(chosen.collect::<Vec<_>>(), [0, 0, 1, 1]);
-    }
 }

@@ -16,20 +16,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::peer::AskError;
-use super::peer::answer::refuse;
-use super::peer::frames::{Messages, behind, frame};
-use super::route::Site;
-use super::topics::Topic;
-use super::{Broker, ProduceError, RouteError};
+use crate::broker::{Broker, ProduceError};
 use crate::cluster::{Body, Lane, Peer, body_of, decode};
 use crate::metadata::NodeStatus;
+use crate::node::rpc::{AskError, Messages, behind, frame, refuse};
+use crate::node::{RouteError, Site, Topic};
 use crate::record::partition_for_key;
-use crate::types::{NodeId, Partition, TopicName, TopicPartition};
+use crate::types::{NodeId, Partition, TopicName, TopicPartition, limits};
 
 /// Where it is done.
-pub(super) const PATH: &str = "/clients/produce";
-
+pub(in crate::broker) const PATH: &str = "/clients/produce";
 /// Requests that a node passes on at once: they take streams of the connections on which records travel.
 const AT_ONCE: usize = 64;
 /// Longer than the slowest client may take for the longest body.
@@ -86,7 +82,9 @@ pub struct Passed {
 
 /// The way of such requests, in both directions.
 #[derive(Debug)]
-pub(super) struct Passing {
+pub(in crate::broker) struct Passing {
+    /// Memory budget for records that other nodes forward to leaders here, in bytes.
+    pub(in crate::broker) records: Arc<Semaphore>,
     room: Arc<Semaphore>,
     /// Whoever answers clients here.
     front: ArcSwapOption<mpsc::Sender<Passed>>,
@@ -95,6 +93,7 @@ pub(super) struct Passing {
 impl Default for Passing {
     fn default() -> Self {
         Self {
+            records: Arc::new(Semaphore::new(limits::INFLIGHT_PRODUCE_BYTES)),
             room: Arc::new(Semaphore::new(AT_ONCE)),
             front: ArcSwapOption::empty(),
         }
@@ -121,13 +120,13 @@ impl Broker {
     /// them, and when the receiver is gone.
     pub fn passed_requests(&self) -> mpsc::Receiver<Passed> {
         let (front, requests) = mpsc::channel(AT_ONCE);
-        self.inner.passing.front.store(Some(Arc::new(front)));
+        self.parts.passing.front.store(Some(Arc::new(front)));
         requests
     }
 
     /// A partition for records that may go into any, if they go there together.
     pub fn any_partition(&self, topic: &TopicName, bytes: usize) -> Option<Partition> {
-        let topic = self.find_topic(topic)?;
+        let topic = self.node().find_topic(topic)?;
         let partitions = topic.entry.settings.partitions;
         Some(Partition(topic.sticky.choose(bytes, partitions)))
     }
@@ -141,7 +140,7 @@ impl Broker {
         partition: Option<Partition>,
         key: Option<&[u8]>,
     ) -> Option<Elsewhere> {
-        let topic = self.find_topic(topic)?;
+        let topic = self.node().find_topic(topic)?;
         let partitions = topic.entry.settings.partitions;
         let by_key = || match key {
             _ if partitions == 1 => Some(Partition(0)),
@@ -149,9 +148,9 @@ impl Broker {
             None => None,
         };
         let partition = partition.or_else(by_key)?;
-        let room = self.inner.passing.turn()?;
+        let room = self.parts.passing.turn()?;
         let node = self.leader_at_hand(&topic, partition).await?;
-        let view = self.inner.store.view().borrow().clone();
+        let view = self.node().view();
         let answers_clients = !view.node(node)?.http.is_empty();
         answers_clients.then(|| Elsewhere {
             node,
@@ -168,10 +167,10 @@ impl Broker {
     ) -> Option<NodeId> {
         let until = Instant::now() + LEADER;
         while Instant::now() < until {
-            let Ok(Site::There(node)) = self.site(topic, partition).await else {
+            let Ok(Site::There(node)) = self.node().site(topic, partition).await else {
                 return None;
             };
-            let peer = self.inner.peering.peer(node)?;
+            let peer = self.node().peering().peer(node)?;
             if peer.connect(Lane::Bulk, CONNECT).await.is_ok() {
                 return Some(node);
             }
@@ -208,8 +207,8 @@ impl Broker {
         body: Body,
     ) -> Result<(Peer, Body), AskError> {
         let unknown = || AskError::NotSent("its address is not known".into());
-        let peer = self.inner.peering.peer(node).ok_or_else(unknown)?;
-        let applied = self.inner.peering.view.borrow().applied;
+        let peer = self.node().peering().peer(node).ok_or_else(unknown)?;
+        let applied = self.node().peering().view.borrow().applied;
         let head = frame(&Sent { applied, request }, &[]);
         let head = head.map_err(|error| AskError::NotSent(error.to_string()))?;
         Ok((peer, behind(head, body)))
@@ -235,7 +234,7 @@ impl Broker {
         node: NodeId,
         error: AskError,
     ) -> RouteError {
-        let node = self.name_of(node);
+        let node = self.node().name_of(node);
         match error {
             AskError::NotSent(reason) => RouteError::Unreachable {
                 partition,
@@ -253,7 +252,7 @@ impl Broker {
     /// Ends when the cluster does not count on the node any more: it may hang long before its connection is
     /// given up.
     async fn given_up(&self, node: NodeId) {
-        let mut views = self.inner.store.view();
+        let mut views = self.node().store().view();
         let given_up = views.wait_for(|view| {
             let node = view.node(node);
             node.is_none_or(|node| node.status == NodeStatus::Fenced)
@@ -272,7 +271,7 @@ pub(super) async fn hear_out<R: DeserializeOwned>(
 ) -> Result<R, String> {
     let read = messages.next().await.map_err(|error| error.to_string())?;
     let (Sent { applied, request }, _) = read.ok_or("no request")?;
-    let views = broker.inner.store.view();
+    let views = broker.node().store().view();
     // Not every change is told to those who wait for one.
     let caught_up = async {
         while views.borrow().applied < applied {
@@ -281,12 +280,15 @@ pub(super) async fn hear_out<R: DeserializeOwned>(
     };
     // If it takes longer, the request is judged by what is known here.
     let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
-    broker.settle().await;
+    broker.node().settle().await;
     Ok(request)
 }
 
 /// Takes a request that another node passes on, and answers it.
-pub(super) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
+pub(in crate::broker) async fn take(
+    broker: &Broker,
+    incoming: Incoming,
+) -> Result<Response<Body>, String> {
     let mut messages = Messages::new(incoming);
     let request = hear_out(broker, &mut messages).await?;
     let (reply, answered) = oneshot::channel();
@@ -295,7 +297,7 @@ pub(super) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response
         body: messages.rest(),
         reply,
     };
-    let front = broker.inner.passing.front.load_full();
+    let front = broker.parts.passing.front.load_full();
     if front.is_none_or(|front| front.try_send(passed).is_err()) {
         let reason = "nobody answers clients here now";
         return Ok(refuse(StatusCode::SERVICE_UNAVAILABLE, reason));

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::spread::Spread;
-use super::topics::Topic;
-use super::{Broker, ProduceError, TopicError};
+use super::batching::Spread;
+use crate::broker::{Broker, ProduceError};
 use crate::metadata::{Applied, Command};
+use crate::node::{Topic, TopicError};
 use crate::partition::{AppendError, SequenceError};
 use crate::record::{Extension, Fingerprint, Key, Producer, Record, Sent, hash_key};
 use crate::types::{
@@ -45,18 +45,18 @@ pub enum Once {
 
 /// What a request's batches carry, and where they may go.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Marking {
-    pub(super) extension: Extension,
+pub(in crate::broker) struct Marking {
+    pub(in crate::broker) extension: Extension,
     pub(super) producer: Producer,
     /// Chooses the partition of records that have no key.
-    pub(super) keyless: Option<Vec<u8>>,
+    pub(in crate::broker) keyless: Option<Vec<u8>>,
     /// Among how many partitions keys choose.
-    pub(super) partitions: u32,
+    pub(in crate::broker) partitions: u32,
 }
 
 impl Once {
     /// Checks the form of what was given.
-    pub(super) fn check(&self) -> Result<(), ProduceError> {
+    pub(in crate::broker) fn check(&self) -> Result<(), ProduceError> {
         match self {
             Self::Key(key) if key.is_empty() || limits::IDEMPOTENCY_KEY_BYTES < key.len() => {
                 Err(ProduceError::InvalidKey)
@@ -105,7 +105,7 @@ impl Once {
     }
 
     /// What the batches of a request with these records carry, if they are spread so.
-    pub(super) fn marking(
+    pub(in crate::broker) fn marking(
         &self,
         records: &[(Option<Partition>, Record)],
         now: Timestamp,
@@ -174,7 +174,7 @@ impl Broker {
             let copies: Vec<_> = topic.hosted().cloned().collect();
             let (done, read) = oneshot::channel();
             // One after another: what is in the way of records is not to take the whole disk.
-            self.inner.tasks.spawn("keys", async move {
+            self.node().tasks().spawn("keys", async move {
                 for copy in copies {
                     copy.share_keys().await;
                 }
@@ -183,7 +183,7 @@ impl Broker {
             });
             let _ = tokio::time::timeout(KEYS, read).await;
         }
-        if self.inner.keys.is_reused(topic.entry.id, key) {
+        if self.replicas().keys().is_reused(topic.entry.id, key) {
             let partition = topic.name_of(Partition(0));
             let reason = SequenceError::KeyReused;
             return Err(AppendError::Sequence { partition, reason }.into());
@@ -195,7 +195,7 @@ impl Broker {
     pub(super) fn note_key(&self, topic: &Topic, key: Option<&Key>, error: Option<&ProduceError>) {
         let refused = error.is_some_and(|error| error.code().outcome() == Outcome::Refused);
         if let Some(key) = key.filter(|_| !refused) {
-            self.inner.keys.note(topic.entry.id, key);
+            self.replicas().keys().note(topic.entry.id, key);
         }
     }
 
@@ -205,7 +205,7 @@ impl Broker {
     /// # Errors
     /// When the metadata cannot be written.
     pub async fn new_producer(&self) -> Result<Producer, TopicError> {
-        match self.inner.store.apply(Command::RegisterProducer).await {
+        match self.node().store().apply(Command::RegisterProducer).await {
             Ok(Applied::ProducerRegistered { id }) => Ok(Producer {
                 id,
                 ..Producer::default()

@@ -1,23 +1,36 @@
 //! Taking records in.
 
+pub(super) mod batching;
+pub(super) mod forward;
+mod idempotence;
+pub(super) mod peer;
+mod retry_lookup;
+mod streamed;
+pub(super) mod streamed_leader;
+pub(super) mod validate;
+
+pub use forward::{Elsewhere, Passed, PassedAnswer, PassedRequest};
+pub use idempotence::{Once, Produce};
+pub use streamed::RecordList;
+
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::peer::wire::{Append, NotLeader};
-use super::route::{RouteError, Site};
-use super::spread::Spread;
-use super::topics::Topic;
-use super::{Broker, Once, Produce, ProduceError, UnknownPartition, spread};
+use self::batching::Spread;
+use super::{Broker, ProduceError};
+use crate::node::rpc::{Append, NotLeader};
+use crate::node::{RouteError, Site, Topic, TopicError};
 use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle};
 use crate::record::{
     Batch, Codec, Fingerprint, Header, Key, Mark, Record, hash_key, partition_for_key,
 };
 use crate::types::{
     Acks, Compression, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition,
-    limits,
+    TopicSettings, limits,
 };
 
 /// The place of one record.
@@ -98,8 +111,8 @@ impl Broker {
         how.once
             .check_named(records.iter().map(|(named, _)| *named))?;
         self.check_space_anywhere()?;
-        if self.known_topic(topic).await?.is_none() {
-            self.check_for_new_topic(topic, &records)?;
+        if self.node().known_topic(topic).await?.is_none() {
+            validate::for_new_topic(topic, &self.options().defaults, &records, self.node().now())?;
             how.once.check_first(topic, &records)?;
             if let Some(expected) = expected.filter(|expected| *expected != Offset::ZERO) {
                 let first = records.first().and_then(|(partition, _)| *partition);
@@ -116,12 +129,12 @@ impl Broker {
             }
         }
         let topic = self.topic_for_produce(topic).await?;
-        let now = self.inner.clock.now();
+        let now = self.node().now();
         let spread = self.spread_of(&topic, &records, &how.once, now).await?;
         let marking = how.once.marking(&records, now, spread);
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
-        let built = spread::batches(&topic, &records, now, &marking)?;
+        let built = batching::batches(&topic, &records, now, &marking)?;
         if expected.is_some() && 1 < built.len() {
             return Err(ProduceError::ExpectedSpansPartitions);
         }
@@ -191,12 +204,14 @@ impl Broker {
             .iter()
             .map(|batch| batch.header.unpacked_len as usize)
             .sum::<usize>();
-        let found = self.known_topic(name).await?;
+        let found = self.node().known_topic(name).await?;
         // Judged before a topic is made: a request that is refused leaves none behind.
         let settings = found
             .as_ref()
-            .map_or(&self.inner.options.defaults, |topic| &topic.entry.settings);
-        check_new_partition(name, partition, settings.partitions)?;
+            .map_or(&self.node().options().defaults, |topic| {
+                &topic.entry.settings
+            });
+        validate::partition(name, partition, settings.partitions)?;
         let too_large = || ProduceError::TooLarge {
             partition: TopicPartition {
                 topic: name.clone(),
@@ -206,8 +221,6 @@ impl Broker {
         if limits::BATCH_BYTES < bytes || limits::UNPACKED_BYTES < unpacked {
             return Err(too_large());
         }
-        let compress = settings.compression == Compression::Zstd;
-        let (max, kept) = (settings.max_record_bytes, settings.retention_ms);
         let key = match (once, batches.first()) {
             (Once::Key(key), Some(batch)) => {
                 let mut sum = Fingerprint::default();
@@ -216,20 +229,19 @@ impl Broker {
                 Some(Key {
                     hash: hash_key(key.as_bytes()),
                     fingerprint: Spread::FIRST.mark(sum.finish()),
-                    arrived: self.inner.clock.now(),
+                    arrived: self.node().now(),
                 })
             }
             _ => None,
         };
         // Checking sums and parses every byte: large bodies leave the async threads alone.
         let batches = if bytes.max(unpacked) < INLINE_CHECK {
-            checked(batches, max, kept, compress, key)?
+            prepared(batches, settings, key)?
         } else {
-            match tokio::task::spawn_blocking(move || checked(batches, max, kept, compress, key))
-                .await
-            {
+            let settings = settings.clone();
+            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key)).await {
                 Ok(batches) => batches?,
-                Err(_) => return Err(super::TopicError::Closing.into()),
+                Err(_) => return Err(TopicError::Closing.into()),
             }
         };
         // The key stands in the batch, too. One that the log refuses takes those with it that share its write.
@@ -270,56 +282,20 @@ impl Broker {
                     .collect()
             }))
     }
-
-    /// A request that will be refused must not leave an empty topic behind: it is judged by the
-    /// settings that the topic would get before the topic is made.
-    pub(super) fn check_for_new_topic(
-        &self,
-        topic: &TopicName,
-        records: &[(Option<Partition>, Record)],
-    ) -> Result<(), ProduceError> {
-        let (defaults, now) = (&self.inner.options.defaults, self.inner.clock.now());
-        for (index, (partition, record)) in records.iter().enumerate() {
-            check_new_partition(topic, *partition, defaults.partitions)?;
-            record
-                .check(defaults.max_record_bytes)
-                .and_then(|()| record.check_due(now, defaults.retention_ms))
-                .map_err(|source| ProduceError::Record { index, source })?;
-        }
-        Ok(())
-    }
-}
-
-fn check_new_partition(
-    topic: &TopicName,
-    partition: Option<Partition>,
-    partitions: u32,
-) -> Result<(), UnknownPartition> {
-    match partition {
-        Some(partition) if partitions <= partition.0 => Err(UnknownPartition {
-            topic: topic.clone(),
-            partition,
-            partitions,
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// Bytes up to which batches are checked on the spot.
 const INLINE_CHECK: usize = 64 * 1024;
 
-fn checked(
+fn prepared(
     batches: Vec<Batch>,
-    max_record_bytes: u32,
-    retention_ms: Option<u64>,
-    compress: bool,
+    settings: &TopicSettings,
     key: Option<Key>,
 ) -> Result<Vec<BytesMut>, ProduceError> {
+    let compress = settings.compression == Compression::Zstd;
     let mut out = Vec::with_capacity(batches.len());
     for (index, batch) in batches.into_iter().enumerate() {
-        batch
-            .check(max_record_bytes, retention_ms)
-            .map_err(|source| ProduceError::Batch { index, source })?;
+        validate::batch(settings, index, &batch)?;
         let batch = match key {
             Some(key) => batch
                 .with_key(key)
@@ -344,7 +320,7 @@ pub(super) fn owned(batch: Batch) -> BytesMut {
         .unwrap_or_else(|shared| BytesMut::from(shared.as_ref()))
 }
 
-pub(super) type PartitionAppended = (Partition, Vec<Appended>);
+type PartitionAppended = (Partition, Vec<Appended>);
 
 impl Broker {
     async fn append_all(
@@ -382,13 +358,13 @@ impl Broker {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendFailed> {
-        if let Site::Here(handle) = self.site(topic, partition).await? {
+        if let Site::Here(handle) = self.node().site(topic, partition).await? {
             return Ok(self.append_here(&handle, request, acks).await?);
         }
         let AppendRequest { batches, expected } = request;
         let lengths: Vec<u32> = batches.iter().map(|batch| batch.len() as u32).collect();
         let batches: Vec<Bytes> = batches.into_iter().map(BytesMut::freeze).collect();
-        let appended = self.at_leader(
+        let appended = self.node().at_leader(
             topic,
             partition,
             |key| Append {
@@ -418,7 +394,7 @@ impl Broker {
     }
 
     /// Appends to a partition that this node leads.
-    pub(super) async fn append_here(
+    async fn append_here(
         &self,
         handle: &PartitionHandle,
         request: AppendRequest,
@@ -430,24 +406,40 @@ impl Broker {
             let mark = Header::parse(batch).and_then(|header| Mark::of(&header, batch));
             matches!(mark, Ok(Some(mark)) if mark.part_of.is_some())
         };
-        if self.inner.space.is_short() && !request.batches.iter().all(is_part) {
+        if self.node().space().is_short() && !request.batches.iter().all(is_part) {
             let partition = handle.name().clone();
             return Err(AppendError::NoSpace { partition });
         }
         let batches = request.batches.iter();
-        self.inner.space.spend(batches.map(BytesMut::len).sum());
+        self.node().space().spend(batches.map(BytesMut::len).sum());
         let appended = match acks {
             Acks::None => handle.append_unacknowledged(request).map(|()| Vec::new()),
             Acks::All | Acks::Leader => handle.append(request, acks).await,
         };
         if let Err(AppendError::OffsetMismatch { .. }) = &appended
-            && !matches!(self.confirm_end(handle).await, Ok(Ok(())))
+            && !matches!(self.node().confirm_end(handle).await, Ok(Ok(())))
         {
             // R2: where a log ends that another node leads by now says nothing of the partition.
             let partition = handle.name().clone();
             return Err(AppendError::NotLeader { partition });
         }
         appended
+    }
+
+    /// Refuses what no node could take. Where there are others, those say it that lead.
+    fn check_space_anywhere(&self) -> Result<(), ProduceError> {
+        match self.node().store().view().borrow().nodes().len() {
+            0 | 1 => self.check_space(),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_space(&self) -> Result<(), ProduceError> {
+        if self.node().space().is_short() {
+            let free = self.node().space().free.load(Ordering::Relaxed);
+            return Err(ProduceError::DiskFull { free });
+        }
+        Ok(())
     }
 }
 
@@ -480,7 +472,7 @@ impl From<AppendFailed> for ProduceError {
 
 /// One answer for several partitions. It says "refused" only if no partition took anything, nor
 /// may have taken anything.
-pub(super) fn outcome(
+fn outcome(
     done: Vec<(Partition, Result<Vec<Appended>, AppendFailed>)>,
 ) -> Result<Vec<PartitionAppended>, ProduceError> {
     let some_appended = done.iter().any(|(_, result)| result.is_ok());

@@ -11,10 +11,11 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::produce::{AppendFailed, owned};
-use super::spread::{self, Spread};
-use super::topics::Topic;
-use super::{Broker, Once, ProduceError};
+use super::batching::{self, Spread};
+use super::idempotence::Once;
+use super::{AppendFailed, owned};
+use crate::broker::{Broker, ProduceError};
+use crate::node::Topic;
 use crate::partition::{
     ALLOWS, ASKS, AppendError, AppendRequest, Appended, FORBIDS, SequenceError,
 };
@@ -42,7 +43,7 @@ impl Broker {
             let place = |(named, record): &(Option<Partition>, Record)| match named {
                 Some(partition) => partition.0,
                 None => {
-                    spread::place(record, Some(name.as_bytes()), spread.partitions).unwrap_or(0)
+                    batching::place(record, Some(name.as_bytes()), spread.partitions).unwrap_or(0)
                 }
             };
             let partitions: BTreeSet<u32> = records.iter().map(place).collect();
@@ -82,7 +83,7 @@ impl Broker {
         if !present.grown {
             return Ok(None);
         }
-        for spread in Spread::earlier(topic, known_since(self.inner.clock.now())) {
+        for spread in Spread::earlier(topic, known_since(self.node().now())) {
             let partition = partition_for_key(name, spread.partitions);
             if partition != partition_for_key(name, present.partitions)
                 && let Some(appended) = self.find(topic, Partition(partition), key, FORBIDS).await?
@@ -107,7 +108,7 @@ impl Broker {
             ..Extension::default()
         };
         let mut batch = BatchBuilder::marked(64, extension);
-        batch.push(&Record::default(), self.inner.clock.now());
+        batch.push(&Record::default(), self.node().now());
         let batch = batch.build(Codec::None, Producer::default());
         let request = AppendRequest {
             batches: batch.into_iter().map(owned).collect(),

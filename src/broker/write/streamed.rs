@@ -13,16 +13,15 @@ use futures_util::future::{join, join_all, try_join_all};
 use hyper::body::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::parts::{self, Answer, Ending, Listed, Outcomes, Word};
-use super::peer::AskError;
-use super::peer::frames::{Messages, body, frame};
-use super::produce::{AppendFailed, outcome};
-use super::producers::Marking;
-use super::repetition::known_since;
-use super::spread::{self, Spread};
-use super::topics::Topic;
-use super::{Broker, Once, Placed, Produce, ProduceError, Produced, TopicError};
+use super::batching::{self, Spread};
+use super::idempotence::{Marking, Once, Produce};
+use super::retry_lookup::known_since;
+use super::streamed_leader::{self, Answer, Ending, Listed, Outcomes, Word};
+use super::{AppendFailed, Placed, Produced, outcome};
+use crate::broker::{Broker, ProduceError};
 use crate::cluster::Lane;
+use crate::node::rpc::{AskError, Messages, body, frame};
+use crate::node::{self, Topic, TopicError};
 use crate::partition::AppendError;
 use crate::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
 use crate::types::{NodeId, Partition, Timestamp, TopicName, limits};
@@ -117,7 +116,12 @@ impl Holder {
         let opened = async {
             let (peer, body) = broker.introduced(node, listed, body(flowing))?;
             Ok(peer
-                .stream(Lane::Bulk, parts::PATH, body, parts::PATIENCE)
+                .stream(
+                    Lane::Bulk,
+                    streamed_leader::PATH,
+                    body,
+                    streamed_leader::PATIENCE,
+                )
                 .await?)
         };
         let opened = broker.while_counted_on(node, opened).await;
@@ -151,7 +155,7 @@ impl Holder {
         };
         let said = self.broker.while_counted_on(self.node, said);
         let late = |_| Err(AskError::Lost("it does not answer".into()));
-        tokio::time::timeout(parts::PATIENCE, said)
+        tokio::time::timeout(streamed_leader::PATIENCE, said)
             .await
             .unwrap_or_else(late)
     }
@@ -185,8 +189,8 @@ impl Broker {
     /// such topic yet, or it has grown since the key may first have been used. Then only the last record tells
     /// whether this is a repetition, which goes where the first attempt went (PROTOCOL P6).
     pub fn record_list(&self, name: &TopicName, once: &Once) -> Option<RecordList> {
-        let topic = self.find_topic(name)?;
-        let now = self.inner.clock.now();
+        let topic = self.node().find_topic(name)?;
+        let now = self.node().now();
         let may_have_moved =
             matches!(once, Once::Key(_)) && !Spread::earlier(&topic, known_since(now)).is_empty();
         if name.is_internal() || may_have_moved || self.leads_all(name) {
@@ -198,7 +202,7 @@ impl Broker {
             topic,
             now,
             anywhere: None,
-            turn_left: spread::STICKY_BYTES as usize,
+            turn_left: node::STICKY_BYTES as usize,
             sum: Fingerprint::default(),
             named: BTreeSet::new(),
             records: Vec::new(),
@@ -207,6 +211,16 @@ impl Broker {
             kept: 0,
             holders: BTreeMap::new(),
             leave: None,
+        })
+    }
+
+    /// Whether this node leads every partition of the topic: what is appended one after another without
+    /// waiting then stands so in the log.
+    pub fn leads_all(&self, name: &TopicName) -> bool {
+        let topic = self.node().find_topic(name);
+        topic.is_some_and(|topic| {
+            let mut places = topic.partitions.iter();
+            places.all(|place| place.hosted.as_ref().is_some_and(|at| at.role().leads))
         })
     }
 }
@@ -232,7 +246,7 @@ impl RecordList {
     ) -> Result<(), ProduceError> {
         let ((named, record), topic) = (addressed, &self.topic);
         let placed =
-            spread::checked_place(topic, self.count(), addressed, self.now, &self.placing)?;
+            batching::checked_place(topic, self.count(), addressed, self.now, &self.placing)?;
         let partition = Partition(placed.unwrap_or_else(|| {
             // How much they are is not known yet: they use up the partition's turn as they come.
             let bytes = (record.size() + 64).min(self.turn_left);
@@ -260,7 +274,7 @@ impl RecordList {
         self.leave = self
             .leave
             .take()
-            .or_else(|| self.broker.inner.passing.turn());
+            .or_else(|| self.broker.parts.passing.turn());
         if self.leave.is_none() {
             return;
         }
@@ -368,7 +382,7 @@ impl RecordList {
         }
         let (mut spread, name) = (Spread::of(&self.topic), self.topic.entry.name.clone());
         // Its leaders and copies may be others by now.
-        let present = self.broker.topic_by_id(self.topic.entry.id);
+        let present = self.broker.node().topic_by_id(self.topic.entry.id);
         self.topic = present.ok_or_else(|| TopicError::NotFound(name.clone()))?;
         if self.placing.keyless.is_some() && Spread::of(&self.topic) != spread {
             return Err(ProduceError::Grown(name));

@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use super::peer::frames::{Messages, body, frame};
-use super::produce::{AppendFailed, owned};
-use super::topics::Topic;
-use super::{Broker, RouteError, UnknownPartition, pass, spread};
+use super::{AppendFailed, batching, forward, owned};
+use crate::broker::Broker;
 use crate::cluster::Body;
+use crate::node::rpc::{Messages, body, frame};
+use crate::node::{RouteError, Topic, UnknownPartition};
 use crate::partition::{AppendError, AppendRequest, Appended};
 use crate::record::{BatchBuilder, Extension, Outline, Producer};
 use crate::types::{Acks, Offset, Partition, TopicId, TopicName, limits};
 
 /// Where they are sent. The head of the request is a [`Listed`]; [`Word`]s follow.
-pub(super) const PATH: &str = "/partition/parts";
+pub(in crate::broker) const PATH: &str = "/partition/parts";
 
 /// Which topic a list is for.
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,14 +72,13 @@ const SPARED: usize = limits::INFLIGHT_PRODUCE_BYTES / 4;
 /// While room is short, a list that holds more than [`RESTING`] bytes brings so many in each [`REST`], or gives way.
 const RESTING: usize = 512 * 1024;
 const REST: Duration = Duration::from_secs(10);
-
 /// How long a node waits for the next word once the list has ended: longer than a leader takes to acknowledge.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The leader's end of a stream: words come in `incoming`, answers go out in the body.
-pub(super) fn serve(broker: &Broker, incoming: Incoming) -> Body {
+pub(in crate::broker) fn serve(broker: &Broker, incoming: Incoming) -> Body {
     let (answers, flowing) = mpsc::channel(2);
-    let (tasks, broker) = (&broker.inner.tasks, broker.clone());
+    let (tasks, broker) = (broker.node().tasks(), broker.clone());
     let stop = tasks.stopping();
     tasks.spawn("parts", async move {
         let held = stop.run_until_cancelled(hold(&broker, incoming, &answers));
@@ -104,7 +103,7 @@ async fn hold(
             .map_err(|error| error.to_string())
     };
     let mut messages = Messages::new(incoming);
-    let listed: Listed = pass::hear_out(broker, &mut messages).await?;
+    let listed: Listed = forward::hear_out(broker, &mut messages).await?;
     let Some(held) = gather(broker, &mut messages).await? else {
         return say(Answer::NoRoom).await;
     };
@@ -113,7 +112,7 @@ async fn hold(
     if !matches!(word, Ok(Ok(Some((Word::Append, _))))) {
         return Err("the list was given up at its end".into());
     }
-    let outcomes = match broker.topic_by_id(listed.id) {
+    let outcomes = match broker.node().topic_by_id(listed.id) {
         Some(topic) => broker.append_parts(&topic, held.parts, held.ending).await,
         None => {
             let gone = held.parts.into_iter().map(|(partition, _)| {
@@ -142,7 +141,7 @@ async fn gather(
     broker: &Broker,
     messages: &mut Messages<Incoming>,
 ) -> Result<Option<Held>, String> {
-    let room = &broker.inner.passed_on;
+    let room = &broker.parts.passing.records;
     let (mut parts, mut shares) = (BTreeMap::<Partition, BatchBuilder>::new(), Vec::new());
     let (mut held, mut held_before, mut look) = (0, 0, Instant::now() + REST);
     let (ending, outlines) = loop {
@@ -199,7 +198,7 @@ impl Broker {
         parts: Vec<(Partition, BatchBuilder)>,
         ending: Ending,
     ) -> Outcomes {
-        let codec = spread::codec_of(topic);
+        let codec = batching::codec_of(topic);
         let append = async |partition, builder: BatchBuilder| {
             let is_small = builder.batch_len() <= INLINE;
             let build = move || builder.build(codec, ending.producer);

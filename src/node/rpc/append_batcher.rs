@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use super::ask::{AskError, Peering};
-use super::wire::{Append, Appends, Ask, PartitionKey};
+use super::client::{AskError, Peering};
+use super::{Append, Appends, Ask, PartitionKey};
 use crate::record::has_sequence;
 use crate::types::{Acks, NodeId};
 
@@ -41,7 +41,7 @@ struct Queue {
 /// What waits for its message, by the leader's node and the partition. A partition is here only while something
 /// waits or is under way.
 #[derive(Default)]
-pub(in crate::broker) struct Gathered(Mutex<HashMap<(NodeId, PartitionKey), Queue>>);
+pub(super) struct Gathered(Mutex<HashMap<(NodeId, PartitionKey), Queue>>);
 
 impl std::fmt::Debug for Gathered {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -86,7 +86,7 @@ fn may_share(ask: &Append, bytes: &[Bytes]) -> bool {
 
 impl Peering {
     /// Has the leader's node append, together with what others append there.
-    pub(super) async fn append(
+    pub(crate) async fn append(
         &self,
         node: NodeId,
         ask: &Append,

@@ -8,8 +8,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::appends::Gathered;
-use super::wire::Ask;
+use super::Ask;
+use super::append_batcher::Gathered;
 use crate::cluster::{Peer, PeerError, Peers, body_of, decode};
 use crate::metadata::View;
 use crate::tasks::Tasks;
@@ -17,7 +17,7 @@ use crate::types::{NodeId, Outcome};
 
 /// Why another node did not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(in crate::broker) enum AskError {
+pub(crate) enum AskError {
     /// It cannot be reached, and was not asked.
     #[error("not reached: {0}")]
     NotSent(String),
@@ -43,22 +43,32 @@ impl From<PeerError> for AskError {
 
 /// The other nodes, where the metadata says that they are.
 #[derive(Debug, Clone)]
-pub(in crate::broker) struct Peering {
-    pub(in crate::broker) peers: Peers,
+pub(crate) struct Peering {
+    pub(crate) peers: Peers,
     /// What the metadata says of them. Not the store itself, which has its messages carried by these.
-    pub(in crate::broker) view: watch::Receiver<Arc<View>>,
+    pub(crate) view: watch::Receiver<Arc<View>>,
     /// Where nodes were last heard to be; they may have moved since they registered.
-    pub(in crate::broker) heard: Arc<ArcSwap<BTreeMap<NodeId, String>>>,
-    pub(in crate::broker) gathered: Arc<Gathered>,
-    pub(in crate::broker) tasks: Tasks,
+    pub(crate) heard: Arc<ArcSwap<BTreeMap<NodeId, String>>>,
+    pub(super) gathered: Arc<Gathered>,
+    pub(crate) tasks: Tasks,
 }
 
 /// How long an answer may take: longer than a leader waits for its followers.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Peering {
+    pub(crate) fn new(peers: Peers, view: watch::Receiver<Arc<View>>, tasks: Tasks) -> Self {
+        Self {
+            peers,
+            view,
+            heard: Arc::default(),
+            gathered: Arc::default(),
+            tasks,
+        }
+    }
+
     /// Where the node is, as it said itself; else as the metadata has it.
-    pub(in crate::broker) fn address(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         if let Some(address) = self.heard.load().get(&node) {
             return Some(address.clone());
         }
@@ -68,13 +78,13 @@ impl Peering {
     }
 
     /// The node, if it is known where it is.
-    pub(in crate::broker) fn peer(&self, node: NodeId) -> Option<Peer> {
+    pub(crate) fn peer(&self, node: NodeId) -> Option<Peer> {
         let address = self.address(node)?;
         Some(self.peers.peer(node, &address))
     }
 
     /// Asks, with these bytes behind the question; gives the answer and the bytes behind that.
-    pub(in crate::broker) async fn ask<A: Ask>(
+    pub(crate) async fn ask<A: Ask>(
         &self,
         node: NodeId,
         ask: &A,
@@ -84,10 +94,23 @@ impl Peering {
         let peer = self.peer(node).ok_or_else(unknown)?;
         ask_at(&peer, ask, bytes, PATIENCE).await
     }
+
+    /// Nodes were heard to be at these addresses.
+    pub(crate) fn hear(&self, nodes: impl IntoIterator<Item = (NodeId, String)>) {
+        let nodes: BTreeMap<NodeId, String> = nodes
+            .into_iter()
+            .filter(|(_, address)| !address.is_empty())
+            .collect();
+        self.heard.rcu(|heard| {
+            let mut heard = BTreeMap::clone(heard);
+            heard.extend(nodes.clone());
+            heard
+        });
+    }
 }
 
 /// Asks a node that is known by its address.
-pub(in crate::broker) async fn ask_at<A: Ask>(
+pub(crate) async fn ask_at<A: Ask>(
     peer: &Peer,
     ask: &A,
     bytes: &[Bytes],

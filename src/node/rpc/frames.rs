@@ -16,7 +16,7 @@ const FRAME_BYTES: usize = 96 * 1024 * 1024;
 
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::broker) enum StreamError {
+pub(crate) enum StreamError {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Broken(String),
@@ -29,10 +29,7 @@ pub(in crate::broker) enum StreamError {
 }
 
 /// One message, with its length in front.
-pub(in crate::broker) fn frame<C: Serialize>(
-    control: &C,
-    bytes: &[u8],
-) -> Result<Bytes, WireError> {
+pub(crate) fn frame<C: Serialize>(control: &C, bytes: &[u8]) -> Result<Bytes, WireError> {
     let mut framed = BytesMut::with_capacity(512 + bytes.len());
     framed.put_u32(0);
     encode_to(&mut framed, control)?;
@@ -45,7 +42,7 @@ pub(in crate::broker) fn frame<C: Serialize>(
 }
 
 /// A body of what is sent into the channel; it ends with the last sender.
-pub(in crate::broker) fn body(messages: mpsc::Receiver<Bytes>) -> Body {
+pub(crate) fn body(messages: mpsc::Receiver<Bytes>) -> Body {
     let stream = futures_util::stream::unfold(messages, |mut messages| async {
         let message = messages.recv().await?;
         Some((Ok::<_, BodyError>(Frame::data(message)), messages))
@@ -54,7 +51,7 @@ pub(in crate::broker) fn body(messages: mpsc::Receiver<Bytes>) -> Body {
 }
 
 /// A body with these bytes in front.
-pub(in crate::broker) fn behind<B>(front: Bytes, body: B) -> Body
+pub(crate) fn behind<B>(front: Bytes, body: B) -> Body
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -65,7 +62,7 @@ where
 }
 
 /// Takes a body apart again.
-pub(in crate::broker) struct Messages<B> {
+pub(crate) struct Messages<B> {
     body: B,
     buffered: BytesMut,
 }
@@ -75,7 +72,7 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    pub(in crate::broker) fn new(body: B) -> Self {
+    pub(crate) fn new(body: B) -> Self {
         Self {
             body,
             buffered: BytesMut::new(),
@@ -83,7 +80,7 @@ where
     }
 
     /// The next message; none at the end.
-    pub(in crate::broker) async fn next<C: DeserializeOwned>(
+    pub(crate) async fn next<C: DeserializeOwned>(
         &mut self,
     ) -> Result<Option<(C, Bytes)>, StreamError> {
         loop {
@@ -103,7 +100,7 @@ where
     }
 
     /// What follows the messages that were taken.
-    pub(in crate::broker) fn rest(self) -> Body
+    pub(crate) fn rest(self) -> Body
     where
         B: Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

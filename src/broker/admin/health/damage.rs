@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Finding, Judge, critical, notice, some, verb, warning};
-use crate::broker::{DamageState, DamagedRange};
+use super::text::{some, verb};
+use super::{Finding, Judge, critical, notice, warning};
+use crate::replica::{DamageState, DamagedRange};
 use crate::types::{NodeId, TopicName};
 
 /// Records that something is said of: where they are, and of which topic.

@@ -1,17 +1,17 @@
 //! What is wrong with a cluster, in words. Pure: what is known goes in, sentences come out.
 
-#[path = "replicas.rs"]
-mod copies;
-#[path = "damage.rs"]
 mod damage;
-#[path = "text.rs"]
-mod words;
+mod replicas;
+#[cfg(test)]
+mod tests;
+mod text;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::words::{alternatives, list, one_topic, partitions, plural, some, span, verb};
-use super::{ClusterStatus, NodeDescription, NodeReport};
+use self::text::{alternatives, list, one_topic, partitions, plural, some, span, verb};
+use super::report::NodeReport;
+use super::{ClusterStatus, NodeDescription};
 use crate::metadata::{NodeStatus, Successor};
 use crate::types::{NodeId, PartitionRecord, TopicName, TopicPartition};
 
@@ -576,7 +576,3 @@ fn warning(text: String) -> Finding {
 fn notice(text: String) -> Finding {
     finding(Severity::Notice, text)
 }
-
-#[cfg(test)]
-#[path = "tests.rs"]
-mod tests;

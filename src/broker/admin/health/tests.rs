@@ -1,12 +1,14 @@
 //! What is said of which clusters.
 
+use Severity::{Critical, Notice, Warning};
 use uuid::Uuid;
 
 use super::*;
-use crate::broker::cluster::{Copying, MetadataReport, NodeReport, PartitionCounts, ReplicaMove};
-use crate::broker::load::Load;
-use crate::broker::{DamageState, DamagedRange};
+use crate::broker::admin::load::Load;
+use crate::broker::admin::report::{MetadataReport, NodeReport};
+use crate::broker::admin::{Copying, PartitionCounts, ReplicaMove};
 use crate::metadata::NodeEntry;
+use crate::replica::{DamageState, DamagedRange};
 use crate::types::{Incarnation, LeaderEpoch, Offset, Partition, Replica, Timestamp};
 
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];
@@ -139,8 +141,6 @@ impl Finding {
         Self { topic, ..self }
     }
 }
-
-use Severity::{Critical, Notice, Warning};
 
 #[test]
 fn of_a_cluster_that_is_well_nothing_is_said() {

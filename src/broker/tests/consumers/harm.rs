@@ -1,10 +1,9 @@
 //! What would do harm to the state of groups and queues, and must not.
 
 use super::*;
-use crate::broker::groups::decisions::{Decide, Decided, Judge};
-use crate::broker::groups::queues::Acknowledge;
-use crate::broker::groups::transactions::{FinishedMessages, TransactionRequest};
-use crate::coordinator::{Held, Subject, TransactionAppend};
+use crate::broker::queues::Acknowledge;
+use crate::broker::transactions::requests::{Decide, Decided, Judge};
+use crate::coordinator::{self, Held, Subject, TransactionAppend};
 use crate::group::{Group, MemberId, Poll as GroupPoll, Subscription, Topics};
 use crate::queue::Undecided;
 use crate::record::{BatchBuilder, Codec, Extension, Key, Producer};
@@ -72,7 +71,7 @@ async fn a_state_that_is_too_large_to_be_written_down_is_refused_and_harms_no_ot
         start: None,
     };
     group.poll(&join, &Topics::default(), 0).unwrap();
-    let coordinators = broker.inner.coordinators.load_full();
+    let coordinators = broker.parts.coordinators.hosted();
     let coordinator = coordinators[&partition].1.clone();
     let large = Subject::Group("large".parse().unwrap());
     let put = coordinator.ask(move |desk| desk.put(large, Held::Group(Box::new(group))));
@@ -108,6 +107,7 @@ async fn the_next_message_of_a_key_waits_for_the_records_that_are_made_of_the_on
     };
     let append = TransactionAppend {
         topic: broker
+            .node()
             .find_topic(&"jobs".parse().unwrap())
             .unwrap()
             .entry
@@ -170,11 +170,16 @@ async fn a_transaction_that_is_decided_gets_all_of_its_records_though_the_disk_f
     batch.push(&Record::text("part"), Timestamp(9));
     let batch = batch.build(Codec::None, Producer::default()).unwrap();
     let append = TransactionAppend {
-        topic: broker.find_topic(&"t".parse().unwrap()).unwrap().entry.id,
+        topic: broker
+            .node()
+            .find_topic(&"t".parse().unwrap())
+            .unwrap()
+            .entry
+            .id,
         partition: Partition(0),
         batch: batch.part_of(Partition(0)).unwrap().into(),
     };
-    let space = &broker.inner.space;
+    let space = broker.node().space();
     // Who looks at the disk once a second finds it empty.
     let fill = || space.free.store(0, std::sync::atomic::Ordering::Relaxed);
     fill();

@@ -26,7 +26,7 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
         make: None,
     };
     let taken = broker.acquire(&queue, &acquire).await.unwrap().remove(0);
-    let jobs = broker.existing_topic(&"jobs".parse().unwrap()).await;
+    let jobs = broker.node().existing_topic(&"jobs".parse().unwrap()).await;
     let letter = DeadLetter {
         topic: jobs.unwrap().entry.id,
         partition: Partition(0),
@@ -45,8 +45,14 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
     broker.delete_topic(&letters).await.unwrap();
     let patch = TopicPatch::default();
     broker.put_topic(&letters, &patch).await.unwrap();
-    let anew = broker.existing_topic(&letters).await.unwrap().entry.id;
-    broker.inner.keys.note(anew, &mark.key.unwrap());
+    let anew = broker
+        .node()
+        .existing_topic(&letters)
+        .await
+        .unwrap()
+        .entry
+        .id;
+    broker.replicas().keys().note(anew, &mark.key.unwrap());
     broker.copy(&queue, &letters, &letter).await.unwrap();
     let again = broker.fetch(&letters, Partition(0), Offset(0), 1).await;
     let but_when = |batches| {

@@ -1,11 +1,9 @@
 //! What is sent again happens once, whatever has happened to the topics and to other keys since.
 
 use super::*;
-use crate::broker::groups::decisions::{Decide, Decided, Judge};
-use crate::broker::groups::prepare::Prepare;
-use crate::broker::groups::queues::Acknowledge;
-use crate::broker::groups::transactions::{FinishedMessages, FinishedOffsets, TransactionRequest};
-use crate::broker::{Once, Produce};
+use crate::broker::queues::Acknowledge;
+use crate::broker::transactions::requests::{Decide, Decided, Judge};
+use crate::broker::transactions::two_phase::Prepare;
 use crate::coordinator::TransactionAppend;
 use crate::group::MemberId;
 use crate::queue::{Token, Undecided};
@@ -109,7 +107,12 @@ async fn a_topic_that_has_not_come_to_a_node_is_not_taken_for_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
     broker.send_message("t", Record::text("1")).await.unwrap();
-    let topic = broker.find_topic(&"t".parse().unwrap()).unwrap().entry.id;
+    let topic = broker
+        .node()
+        .find_topic(&"t".parse().unwrap())
+        .unwrap()
+        .entry
+        .id;
     let append = |topic| TransactionAppend {
         topic,
         partition: Partition(0),
@@ -119,9 +122,9 @@ async fn a_topic_that_has_not_come_to_a_node_is_not_taken_for_deleted() {
         .append_all_of(&[append(TopicId(Uuid::now_v7()))])
         .await;
     assert_eq!(deleted.unwrap()[0].count, 0);
-    let known = broker.inner.topics.swap(Arc::default());
+    let known = broker.node().topic_table().swap(Arc::default());
     assert!(broker.append_all_of(&[append(topic)]).await.is_err());
-    broker.inner.topics.store(known);
+    broker.node().topic_table().store(known);
     broker.close().await;
 }
 

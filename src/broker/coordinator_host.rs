@@ -1,0 +1,85 @@
+//! Runs a coordinator for each local replica of `__groups`, with its background tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::coordinators::Hosted;
+use super::queues::dead_letters;
+use super::transactions::{self, two_phase};
+use super::{Broker, WeakBroker};
+use crate::coordinator::{self, DeletesBy};
+use crate::node::Topic;
+use crate::types::{Partition, TopicName};
+
+/// How long the owners of groups are left alone between two looks at what this node hosts.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// Gives every partition of [`coordinator::TOPIC`] that this node hosts a coordinator.
+pub(super) async fn run(broker: WeakBroker) {
+    let Some((stop, mut settled)) = broker
+        .upgrade()
+        .map(|broker| (broker.node().tasks().stopping(), broker.node().settled()))
+    else {
+        return;
+    };
+    loop {
+        settled.borrow_and_update();
+        let Some(broker) = broker.upgrade() else {
+            return;
+        };
+        if let Ok(name) = TopicName::try_from(coordinator::TOPIC)
+            && let Some(topic) = broker.node().find_topic(&name)
+        {
+            broker.host_coordinators(&topic);
+            broker.keep_majority(&topic).await;
+        }
+        drop(broker);
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = settled.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(LOOK) => {}
+        }
+    }
+}
+
+impl Broker {
+    fn host_coordinators(&self, topic: &Topic) {
+        let local = self.node();
+        let coordinators = &self.parts.coordinators;
+        let before = coordinators.hosted();
+        let hosted = topic.hosted().map(|handle| {
+            let partition = handle.name().partition;
+            let known = before
+                .get(&partition)
+                .filter(|(known, _)| known.is_same(handle));
+            let coordinator = known.map(|(_, coordinator)| coordinator.clone());
+            let coordinator = coordinator.unwrap_or_else(|| {
+                let views = local.store().view();
+                let clock = local.cluster_time().clone();
+                let table = coordinators.table().clone();
+                let tasks = local.tasks();
+                let time = local.cluster_time().clone();
+                let deletes_by: DeletesBy = Arc::new(move || time.deletes_by());
+                let coordinator =
+                    coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
+                let burying = dead_letters::run(self.downgrade(), coordinator.clone());
+                local.tasks().spawn("dead-letters", burying);
+                let finishing = transactions::run(self.downgrade(), coordinator.clone());
+                local.tasks().spawn("transactions", finishing);
+                let settling = two_phase::run(self.downgrade(), coordinator.clone());
+                local.tasks().spawn("undecided", settling);
+                coordinator
+            });
+            (partition, (handle.clone(), coordinator))
+        });
+        let hosted: Hosted = hosted.collect();
+        let same = |partition: &Partition| {
+            let (now, then) = (hosted.get(partition), before.get(partition));
+            now.zip(then)
+                .is_some_and(|(now, then)| now.1.is_same(&then.1))
+        };
+        if hosted.len() != before.len() || !hosted.keys().all(same) {
+            coordinators.replace(hosted);
+        }
+    }
+}

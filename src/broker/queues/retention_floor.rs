@@ -1,0 +1,80 @@
+//! Tells retention from which offsets queues still need records (PROTOCOL Q7).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+
+use super::Needs;
+use crate::broker::{Broker, Listed, WeakBroker};
+use crate::node::Topic;
+use crate::partition::PartitionHandle;
+use crate::replica::Needed;
+
+/// Asks what queues need, while retention may find something. Of a coordinator that does not answer the
+/// last word counts.
+pub(in crate::broker) async fn run(broker: WeakBroker, every: Duration) {
+    let Some(stop) = broker.stopping() else {
+        return;
+    };
+    let mut every = tokio::time::interval(every);
+    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = every.tick() => {}
+        }
+        let Some(broker) = broker.upgrade() else {
+            return;
+        };
+        let known = broker.replicas().retention_floor();
+        if !broker
+            .node()
+            .topics()
+            .values()
+            .any(|topic| may_delete(topic))
+        {
+            // What was said before tells nothing of queues that are made from now on.
+            known.send_replace(None);
+            continue;
+        }
+        let Some((mut needed, is_whole)) =
+            stop.run_until_cancelled(broker.needed_by_queues()).await
+        else {
+            return;
+        };
+        let before = known.borrow().clone();
+        match (is_whole, before) {
+            (true, _) => {}
+            (false, None) => continue,
+            (false, Some(before)) => {
+                for (key, at) in before.iter() {
+                    let known = needed.entry(*key).or_insert(*at);
+                    *known = (*at).min(*known);
+                }
+            }
+        }
+        known.send_replace(Some(Arc::new(needed)));
+    }
+}
+
+/// Whether retention may find something there.
+fn may_delete(topic: &Topic) -> bool {
+    let settings = &topic.entry.settings;
+    let is_bounded = settings.retention_ms.is_some() || settings.retention_bytes.is_some();
+    let has_old = |log: &PartitionHandle| log.role().leads && 1 < log.reader().stats().segments;
+    is_bounded && topic.hosted().any(has_old)
+}
+
+impl Broker {
+    /// From where on queues need the records of partitions, and whether all coordinators have said so.
+    async fn needed_by_queues(&self) -> (Needed, bool) {
+        let Listed { all, missing, .. } = self.consult_all(Needs).await;
+        let mut needed = Needed::new();
+        for at in all.into_iter().flat_map(|(_, positions)| positions) {
+            let known = needed.entry((at.topic, at.partition)).or_insert(at.offset);
+            *known = at.offset.min(*known);
+        }
+        (needed, missing.is_none())
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads that other nodes forward to a leader here.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Fetched, From};
+use crate::broker::{Broker, FetchError};
+use crate::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
+use crate::types::{FetchPosition, LeaderEpoch, Offset, Timestamp};
+
+/// Batches from the one that holds `from`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Fetch {
+    pub(in crate::broker) key: PartitionKey,
+    pub(in crate::broker) from: Offset,
+    /// Of the record before, which the reader has had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::broker) epoch: Option<LeaderEpoch>,
+    pub(in crate::broker) max_bytes: usize,
+}
+
+ask!(
+    Fetch,
+    "/partition/fetch",
+    Bulk,
+    Result<Result<FetchedAt, FetchError>, NotLeader>
+);
+
+/// What was found; the batches follow.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct FetchedAt {
+    pub(in crate::broker) next: Offset,
+    /// Of the record before that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::broker) epoch: Option<LeaderEpoch>,
+    pub(in crate::broker) high_watermark: Offset,
+}
+
+impl std::convert::From<&Fetched> for FetchedAt {
+    fn from(fetched: &Fetched) -> Self {
+        Self {
+            next: fetched.next.offset,
+            epoch: fetched.next.epoch,
+            high_watermark: fetched.high_watermark,
+        }
+    }
+}
+
+/// The offset at which a reader begins.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Resolve {
+    pub(in crate::broker) key: PartitionKey,
+    pub(in crate::broker) from: From,
+    /// Of the record before an offset, which the reader has had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::broker) epoch: Option<LeaderEpoch>,
+}
+
+ask!(
+    Resolve,
+    "/partition/resolve",
+    Bulk,
+    Result<Result<Offset, FetchError>, NotLeader>
+);
+
+/// First readable offset and high watermark; and when the record at `next`, or the first behind it, was
+/// appended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Bounds {
+    pub(in crate::broker) key: PartitionKey,
+    pub(in crate::broker) next: Option<Offset>,
+}
+
+ask!(
+    Bounds,
+    "/partition/bounds",
+    Bulk,
+    Result<(Offset, Offset, Option<Timestamp>), NotLeader>
+);
+
+impl Broker {
+    /// Serves [`Fetch`].
+    pub(in crate::broker) async fn serve_fetch(
+        &self,
+        ask: Fetch,
+    ) -> (<Fetch as Ask>::Answer, Bytes) {
+        match self.node().led_partition(ask.key) {
+            Err(not_leader) => bare(Err(not_leader)),
+            Ok((_, handle)) => {
+                let max_bytes = ask.max_bytes.min(FETCH_BYTES);
+                let from = FetchPosition {
+                    offset: ask.from,
+                    epoch: ask.epoch,
+                };
+                match self.fetch_here(&handle, from, max_bytes).await {
+                    Err(not_leader) => bare(Err(not_leader)),
+                    Ok(Err(error)) => bare(Ok(Err(error))),
+                    Ok(Ok(fetched)) => (Ok(Ok(FetchedAt::from(&fetched))), fetched.batches),
+                }
+            }
+        }
+    }
+
+    /// Serves [`Resolve`].
+    pub(in crate::broker) async fn serve_resolve(
+        &self,
+        ask: Resolve,
+    ) -> (<Resolve as Ask>::Answer, Bytes) {
+        bare(match self.node().led_partition(ask.key) {
+            Err(not_leader) => Err(not_leader),
+            Ok((_, handle)) => self.resolve_here(&handle, ask.from, ask.epoch).await,
+        })
+    }
+
+    /// Serves [`Bounds`].
+    pub(in crate::broker) async fn serve_bounds(&self, ask: Bounds) -> <Bounds as Ask>::Answer {
+        let (_, handle) = self.node().led_partition(ask.key)?;
+        self.bounds_here(&handle, ask.next).await
+    }
+}

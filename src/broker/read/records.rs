@@ -1,0 +1,52 @@
+//! Reads batches and decodes them into records.
+
+use crate::broker::{Broker, FetchError};
+use crate::record::{Batch, StoredRecord};
+use crate::storage::ReadError;
+use crate::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
+
+impl Broker {
+    /// Some records from `at` on, in batches of about so many bytes, and where the next ones are.
+    pub(in crate::broker) async fn records_from(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        at: FetchPosition,
+        bytes: usize,
+    ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
+        let fetched = self.fetch(topic, partition, at, bytes).await?;
+        let (mut batches, mut records) = (fetched.batches, Vec::new());
+        while !batches.is_empty() {
+            let Some(read) = unpack(&mut batches, at.offset) else {
+                let name = TopicPartition {
+                    topic: topic.clone(),
+                    partition,
+                };
+                let offset = at.offset;
+                return Err(FetchError::from_read(
+                    &name,
+                    offset,
+                    ReadError::Corrupt { offset },
+                ));
+            };
+            records.extend(read);
+        }
+        Ok((records, fetched.next))
+    }
+}
+
+/// The records of the first batch from `at` on. `None`: damaged.
+fn unpack(batches: &mut bytes::Bytes, at: Offset) -> Option<Vec<StoredRecord>> {
+    let batch = Batch::take(batches).ok()?;
+    let unpacked = batch.unpack().ok()?;
+    let records = unpacked
+        .records()
+        .map(|record| record.map(|record| record.to_stored()));
+    let records = records.collect::<Result<Vec<_>, _>>().ok()?;
+    Some(
+        records
+            .into_iter()
+            .filter(|record| at <= record.offset)
+            .collect(),
+    )
+}

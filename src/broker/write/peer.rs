@@ -1,0 +1,111 @@
+//! Appends that other nodes forward to a leader here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::broker::Broker;
+use crate::node::rpc::{Append, Appends, Ask, NotLeader, bare};
+use crate::partition::{AppendError, AppendRequest};
+use crate::types::{Acks, limits};
+
+/// How long a node that is turned away for want of room waits until it hears of it and asks again.
+pub(in crate::broker) const NO_ROOM: Duration = Duration::from_millis(100);
+
+/// Room for a body, if there is any now.
+pub(in crate::broker) fn room_for(
+    room: &Arc<Semaphore>,
+    body: &impl hyper::body::Body,
+) -> Option<OwnedSemaphorePermit> {
+    let length = body.size_hint().upper();
+    let length = length.unwrap_or(limits::BATCH_BYTES as u64);
+    let length = length.min(limits::INFLIGHT_PRODUCE_BYTES as u64) as u32;
+    room.clone().try_acquire_many_owned(length).ok()
+}
+
+impl Broker {
+    /// Serves [`Append`].
+    pub(in crate::broker) async fn serve_append(
+        &self,
+        ask: Append,
+        bytes: Bytes,
+    ) -> (<Append as Ask>::Answer, Bytes) {
+        bare(match self.node().led_partition(ask.key) {
+            Err(not_leader) => Err(not_leader),
+            Ok((_, handle)) => {
+                let Some(batches) = split(bytes, &ask.lengths) else {
+                    let partition = handle.name().clone();
+                    let reason = "the batches are not as long as they say".into();
+                    return bare(Ok(Err(AppendError::Write { partition, reason })));
+                };
+                let request = AppendRequest {
+                    batches,
+                    expected: ask.expected,
+                };
+                match self.append_here(&handle, request, ask.acks).await {
+                    Err(AppendError::NotLeader { .. }) => Err(NotLeader {
+                        leader: None,
+                        epoch: handle.role().epoch,
+                    }),
+                    appended => Ok(appended),
+                }
+            }
+        })
+    }
+
+    /// Serves [`Appends`].
+    pub(in crate::broker) async fn serve_appends(
+        &self,
+        Appends { key, lengths }: Appends,
+        mut bytes: Bytes,
+    ) -> (<Appends as Ask>::Answer, Bytes) {
+        let each = lengths.into_iter().map(|lengths| {
+            let length: usize = lengths.iter().map(|length| *length as usize).sum();
+            // Fewer than they say are refused with the append that lacks them.
+            let batches = bytes.split_to(length.min(bytes.len()));
+            let ask = Append {
+                key,
+                acks: Acks::All,
+                expected: None,
+                lengths,
+            };
+            async move { self.serve_append(ask, batches).await.0 }
+        });
+        let each: Vec<_> = each.collect();
+        bare(join_all(each).await)
+    }
+}
+
+/// The body cut into batches, each to be written into.
+fn split(bytes: Bytes, lengths: &[u32]) -> Option<Vec<BytesMut>> {
+    let mut rest = BytesMut::from(bytes);
+    let mut batches = Vec::with_capacity(lengths.len());
+    for length in lengths {
+        let length = *length as usize;
+        if rest.len() < length {
+            return None;
+        }
+        batches.push(rest.split_to(length));
+    }
+    rest.is_empty().then_some(batches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::full;
+
+    #[test]
+    fn records_of_other_nodes_are_turned_away_until_there_is_room_for_them() {
+        let room = Arc::new(Semaphore::new(10));
+        let (six, five) = (full("123456"), full("12345"));
+        let first = room_for(&room, &six);
+        assert!(first.is_some() && room_for(&room, &five).is_none());
+        drop(first);
+        assert!(room_for(&room, &five).is_some());
+        assert_eq!(room.available_permits(), 10);
+    }
+}

@@ -1,0 +1,69 @@
+//! Record validation. Every write path (records, batches, streamed lists, transactions) calls this module
+//! before it appends anything.
+
+use crate::broker::ProduceError;
+use crate::node::{Topic, UnknownPartition};
+use crate::record::{Batch, InvalidRecord, Record};
+use crate::types::{Partition, Timestamp, TopicName, TopicSettings};
+
+/// Validates the record at `index` of a request, and the partition that it names.
+pub(super) fn record(
+    topic: &Topic,
+    index: usize,
+    (named, record): &(Option<Partition>, Record),
+    now: Timestamp,
+) -> Result<(), ProduceError> {
+    content(&topic.entry.settings, record, now)
+        .map_err(|source| ProduceError::Record { index, source })?;
+    Ok(partition(
+        &topic.entry.name,
+        *named,
+        topic.partitions.len() as u32,
+    )?)
+}
+
+/// Validates records against the settings that their topic would get, so that an invalid request
+/// creates no topic.
+pub(in crate::broker) fn for_new_topic(
+    topic: &TopicName,
+    defaults: &TopicSettings,
+    records: &[(Option<Partition>, Record)],
+    now: Timestamp,
+) -> Result<(), ProduceError> {
+    for (index, (named, record)) in records.iter().enumerate() {
+        partition(topic, *named, defaults.partitions)?;
+        content(defaults, record, now).map_err(|source| ProduceError::Record { index, source })?;
+    }
+    Ok(())
+}
+
+/// Validates a batch that a client built. Blocking: it decompresses the batch.
+pub(super) fn batch(
+    settings: &TopicSettings,
+    index: usize,
+    batch: &Batch,
+) -> Result<(), ProduceError> {
+    let checked = batch.check(settings.max_record_bytes, settings.retention_ms);
+    checked.map_err(|source| ProduceError::Batch { index, source })
+}
+
+/// Validates the partition that a request names, if any, for a topic with this many partitions.
+pub(in crate::broker) fn partition(
+    topic: &TopicName,
+    named: Option<Partition>,
+    partitions: u32,
+) -> Result<(), UnknownPartition> {
+    match named {
+        Some(partition) if partitions <= partition.0 => Err(UnknownPartition {
+            topic: topic.clone(),
+            partition,
+            partitions,
+        }),
+        _ => Ok(()),
+    }
+}
+
+fn content(settings: &TopicSettings, record: &Record, now: Timestamp) -> Result<(), InvalidRecord> {
+    record.check(settings.max_record_bytes)?;
+    record.check_due(now, settings.retention_ms)
+}

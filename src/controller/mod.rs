@@ -1,0 +1,95 @@
+//! The controller (layer 7): the node that leads the metadata detects failures, elects partition leaders
+//! and rebalances replicas. Every node runs this layer: it sends heartbeats, and may become the controller.
+
+mod auto_replication;
+mod control_loop;
+mod failure_detector;
+mod heartbeat;
+mod leader_health;
+mod leaderless;
+mod node_removal;
+mod peer_probe;
+mod rebalance;
+mod takeover;
+mod voters;
+
+pub(crate) use auto_replication::spread;
+pub(crate) use heartbeat::Heartbeat;
+pub(crate) use peer_probe::Greet;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use self::control_loop::News;
+use crate::node::{ClusterClocks, Node};
+use crate::replica::Replicas;
+use crate::types::{NodeId, Partition, TopicName};
+
+/// How long the control loop may take to report its view of the nodes.
+const SILENCES_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// This node's part in controlling the cluster.
+pub(crate) struct Controller {
+    node: Arc<Node>,
+    replicas: Arc<Replicas>,
+    news: mpsc::Sender<News>,
+    /// The other nodes' clocks, while this node is the controller.
+    clocks: ClusterClocks,
+    /// Leaderless partitions whose topics allow an unclean election. Those elections also reset groups
+    /// and queues, so the layer above runs them.
+    elections: mpsc::Sender<(TopicName, Partition)>,
+}
+
+/// The controller's tasks, which start once the node has joined its cluster.
+pub(crate) struct Startup {
+    controller: Arc<Controller>,
+    news: mpsc::Receiver<News>,
+}
+
+impl Controller {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        replicas: &Arc<Replicas>,
+        elections: mpsc::Sender<(TopicName, Partition)>,
+    ) -> (Arc<Self>, Startup) {
+        let (sender, news) = mpsc::channel(1024);
+        let controller = Arc::new(Self {
+            node: node.clone(),
+            replicas: replicas.clone(),
+            news: sender,
+            clocks: ClusterClocks::default(),
+            elections,
+        });
+        (controller.clone(), Startup { controller, news })
+    }
+
+    /// Milliseconds since each node's last heartbeat; empty unless this node is the controller.
+    pub(crate) async fn silences(&self) -> BTreeMap<NodeId, u64> {
+        if !self.node.store().is_leader() {
+            return BTreeMap::new();
+        }
+        let (reply, response) = oneshot::channel();
+        // A controller that is far behind reports nothing.
+        let _ = self.news.try_send(News::Silences(reply));
+        let response = tokio::time::timeout(SILENCES_TIMEOUT, response).await;
+        response.ok().and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+impl Startup {
+    pub(crate) fn start(self) {
+        let (controller, node) = (&self.controller, &self.controller.node);
+        let (probed, unreachable) = watch::channel(BTreeSet::new());
+        let tasks = node.tasks();
+        tasks.spawn("reach", peer_probe::run(node.clone(), probed));
+        tasks.spawn("heartbeat", heartbeat::run(controller.clone(), unreachable));
+        tasks.spawn(
+            "controller",
+            control_loop::run(controller.clone(), self.news),
+        );
+        tasks.spawn("succession", takeover::watch(node.clone()));
+    }
+}

@@ -1,0 +1,115 @@
+//! This node's membership in its cluster (layer 7): joining, registering each process, and leaving.
+
+mod addresses;
+mod identity;
+mod join;
+mod quorum_loss;
+mod registration;
+
+pub(crate) use identity::{Latest, check_identity};
+pub(crate) use join::Join;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use self::join::enter;
+use crate::metadata::Loss;
+use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
+use crate::replica::{self, Replicas};
+
+/// Takes this node into its cluster and out again, and admits other nodes.
+pub(crate) struct Membership {
+    node: Arc<Node>,
+    replicas: Arc<Replicas>,
+    endpoint: Endpoint,
+}
+
+impl Membership {
+    /// Starts to track the other nodes' addresses, which may all have changed since the last run.
+    pub(crate) fn start(node: &Arc<Node>, replicas: &Arc<Replicas>, endpoint: Endpoint) -> Self {
+        if let Some(gossip) = node.gossip() {
+            let (peering, tasks) = (node.peering(), node.tasks());
+            tasks.spawn(
+                "whereabouts",
+                addresses::run(gossip.live(), peering.clone(), tasks.stopping()),
+            );
+            tasks.spawn(
+                "unheard",
+                addresses::seek(gossip.clone(), peering.clone(), tasks.stopping()),
+            );
+        }
+        Self {
+            node: node.clone(),
+            replicas: replicas.clone(),
+            endpoint,
+        }
+    }
+
+    /// Enters a cluster unless the node `is_member` of one, recovers the logs, registers this process
+    /// and starts the replicas.
+    pub(crate) async fn join(
+        &self,
+        is_member: bool,
+        mut logs: replica::Startup,
+    ) -> Result<(), OpenError> {
+        let (options, store) = (self.node.options(), self.node.store());
+        let identity = store.identity();
+        if !is_member {
+            // They are another node's, which the cluster may need: this one would delete them.
+            if has_copies(&topics_dir(&options.storage)) && !identity.follows() {
+                return Err(OpenError::Orphaned(options.storage.clone()));
+            }
+            let request = self.join_request(identity.disk_id, identity.follows());
+            enter(store, self.node.peering(), &options.cluster, request).await?;
+        }
+        // The logs are open before the cluster hears of this process.
+        let lossy = logs.open_logs().await;
+        let loss = match lossy.is_empty() {
+            true => Loss::None,
+            false => Loss::Some(lossy.clone()),
+        };
+        self.register(identity.disk_id, loss).await?;
+        logs.loss_is_known(lossy).await;
+        self.activate().await;
+        logs.start().await;
+        Ok(())
+    }
+
+    fn join_request(&self, disk: Uuid, follows: bool) -> Join {
+        Join {
+            id: self.node.id(),
+            name: self.node.options().id.clone(),
+            disk,
+            peer: self.endpoint.address.clone(),
+            follows,
+        }
+    }
+
+    /// Where other nodes reach this one, `HOST:PORT`; empty if they cannot.
+    pub(crate) fn peer_address(&self) -> &str {
+        &self.endpoint.address
+    }
+
+    /// How a further broker of this process joins this one's cluster. It has no public face of
+    /// its own.
+    pub(crate) fn company(&self) -> ClusterOptions {
+        let own = &self.node.options().cluster;
+        match own.listen {
+            None => ClusterOptions::default(),
+            Some(listen) => ClusterOptions {
+                listen: Some(SocketAddr::new(listen.ip(), 0)),
+                join: vec![self.endpoint.address.clone()],
+                secret: Some(self.endpoint.secret.clone()),
+                // What stands here falls with this process.
+                rack: own
+                    .rack
+                    .clone()
+                    .or_else(|| Some(self.node.options().id.to_string())),
+                round_trip: own.round_trip,
+                ..ClusterOptions::default()
+            },
+        }
+    }
+}

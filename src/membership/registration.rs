@@ -1,0 +1,186 @@
+//! Registers each process of the node with the cluster (PROTOCOL N2), and deregisters it on a graceful shutdown (N7).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use super::join::{AGAIN, Joined, ask_to_join};
+use super::{Membership, quorum_loss};
+use crate::metadata::{Applied, ApplyError, Command, Loss, Registration, Rejected};
+use crate::node::{Fatal, OpenError, Past, blocking, is_whole, note_boot, note_older};
+use crate::partition;
+use crate::types::NodeId;
+
+/// How long a node that leaves for good waits until others vote.
+const HAND_OVER: Duration = Duration::from_secs(10);
+/// How long a node tries to tell the others that it ends.
+const LEAVE: Duration = Duration::from_secs(3);
+/// How long it takes until the others know what was decided: some of Raft's heartbeats.
+const HEARD: Duration = Duration::from_millis(300);
+
+impl Membership {
+    /// Registers this process with the cluster, however long it takes to find somebody who can.
+    pub(super) async fn register(&self, disk: Uuid, loss: Loss) -> Result<(), OpenError> {
+        let cluster = &self.node.options().cluster;
+        let process = Uuid::new_v4();
+        let storage = self.node.options().storage.clone();
+        let clean = blocking(move || {
+            let noted = Past::read(&storage).begin(&storage, process);
+            let clean = noted.and_then(|()| is_whole(&storage));
+            clean.map_err(|error| OpenError::Unusable {
+                path: storage,
+                reason: error.to_string(),
+            })
+        })
+        .await?;
+        let registration = Registration {
+            id: self.node.id(),
+            name: self.node.options().id.clone(),
+            disk,
+            process,
+            http: cluster.http.clone(),
+            peer: self.endpoint.address.clone(),
+            rack: cluster.rack.clone(),
+            clean,
+            loss,
+            heirs: self.replicas.heirs_of(self.node.id(), &[]).await,
+            at: self.node.started_at(),
+        };
+        let mut vigil = quorum_loss::Vigil::default();
+        quorum_loss::see_who_is_there(&self.node, &registration).await;
+        loop {
+            if self.node.store().has_reverted() {
+                note_older(
+                    self.node.options().storage.clone(),
+                    self.node.store().identity().cluster_id,
+                )
+                .await;
+                let reason = Fatal::Older.to_string();
+                return Err(OpenError::Join { reason });
+            }
+            let register = Command::RegisterNode(registration.clone());
+            let reason = match self.node.store().apply(register).await {
+                Ok(Applied::NodeRegistered(node)) => {
+                    self.node.set_registered(node.incarnation);
+                    let storage = self.node.options().storage.clone();
+                    let secret = cluster.secret.clone();
+                    let note = move || {
+                        // The others have taken it.
+                        if let Some(Err(error)) = secret.map(|secret| secret.keep(&storage)) {
+                            tracing::warn!(%error, "the cluster's secret is not kept here: say again where it is at the next start");
+                        }
+                        Past::read(&storage).registered(&storage, process, node.incarnation)?;
+                        note_boot(&storage)
+                    };
+                    // Without a note the next start counts as one after a break, which is safe.
+                    if !matches!(tokio::task::spawn_blocking(note).await, Ok(Ok(()))) {
+                        tracing::warn!("which run of the machine this is could not be noted");
+                    }
+                    return Ok(());
+                }
+                Ok(other) => format!("the registration was answered with {other:?}"),
+                Err(ApplyError::Rejected(
+                    rejected @ (Rejected::NameTaken { .. }
+                    | Rejected::NodeIdInUse { .. }
+                    | Rejected::InvalidAddress { .. }),
+                )) => {
+                    return Err(OpenError::Join {
+                        reason: rejected.to_string(),
+                    });
+                }
+                Err(error) => partition::chain(&error),
+            };
+            if self.node.store().leader().borrow().is_none() {
+                self.show_up(disk).await;
+            }
+            let waits = vigil.look(&self.node, &reason).await;
+            waits.map_err(|reason| OpenError::Join { reason })?;
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Tells the others where this node is. Who leads them may call it where it was before, or not at all if it was
+    /// removed: then it hears of nobody.
+    async fn show_up(&self, disk: Uuid) {
+        let join = self.join_request(disk, false);
+        let view = self.node.view();
+        let others = view.nodes().filter(|node| node.id != self.node.id());
+        let others = others.map(|node| node.peer.clone());
+        let told = self.node.options().cluster.join.iter().cloned();
+        let addresses: BTreeSet<String> = others.chain(told).filter(|at| !at.is_empty()).collect();
+        let asked = addresses
+            .iter()
+            .map(|address| ask_to_join(&self.node.peering().peers, address, &join));
+        for answer in futures_util::future::join_all(asked).await {
+            if let Ok(Joined::Welcome { members, .. }) = answer {
+                let members = members.iter().map(|node| (node.id, node.peer.clone()));
+                self.node.peering().hear(members);
+            }
+        }
+    }
+
+    /// Goes to work: from now on this node may lead.
+    pub(super) async fn activate(&self) {
+        let activate = Command::ActivateNode {
+            id: self.node.id(),
+            incarnation: self.node.incarnation(),
+        };
+        // If this does not come through, the controller does it at the first sign of life.
+        if let Err(error) = self.node.store().apply(activate).await {
+            tracing::warn!(error = partition::chain(&error), "activation");
+        }
+    }
+
+    /// N7: gives the leaderships away before the node goes, so that nobody waits for it to be missed.
+    pub(crate) async fn leave(&self) {
+        let alone = self.node.store().view().borrow().nodes().len() < 2;
+        if alone
+            || !self.node.store().is_member().await
+            || self.node.incarnation() == Default::default()
+        {
+            return;
+        }
+        let released = async {
+            while quorum_loss::follows_the_end_of(&self.node) {
+                tokio::time::sleep(HEARD).await;
+            }
+        };
+        if tokio::time::timeout(HAND_OVER, released).await.is_err() {
+            tracing::error!("this node ends, and no other can decide anything without it");
+        }
+        self.node.set_leaving();
+        let incarnation = self.node.incarnation();
+        let fence = self
+            .replicas
+            .fencing(self.node.id(), incarnation, &[])
+            .await;
+        let left = async {
+            tokio::select! {
+                told = self.node.store().apply(fence) => told.is_ok(),
+                () = quorum_loss::nobody_decides(&self.node) => false,
+            }
+        };
+        if tokio::time::timeout(LEAVE, left).await != Ok(true) {
+            tracing::warn!("the cluster was not told that this node ends; it will notice");
+        }
+        if self.node.store().is_leader() {
+            let view = self.node.view();
+            let live = |id: &NodeId| view.node(*id).is_some_and(|node| node.status.is_live());
+            let voters = self.node.store().status().voters;
+            let heir = voters
+                .into_iter()
+                .find(|id| *id != self.node.id() && live(id));
+            if let Some(heir) = heir
+                && self.node.store().transfer_leadership(heir).await.is_ok()
+            {
+                let mut leader = self.node.store().leader();
+                let handed = leader.wait_for(|leader| *leader != Some(self.node.id()));
+                let _ = tokio::time::timeout(LEAVE, handed).await;
+            } else if heir.is_none() {
+                // Nobody else votes: the others hear only from this node that they are to lead.
+                tokio::time::sleep(HEARD).await;
+            }
+        }
+    }
+}

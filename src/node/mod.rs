@@ -1,0 +1,193 @@
+//! This node (layer 5): its identity, its replica of the metadata, its topic table, and RPC to the
+//! other nodes. Every layer above works through [`Node`].
+
+mod cluster_time;
+mod dir_lock;
+mod disk_space;
+mod error;
+mod fatal;
+mod open;
+mod options;
+mod others;
+mod read_index;
+mod routing;
+pub(crate) mod rpc;
+mod shutdown_marker;
+mod topics;
+
+pub(crate) use cluster_time::ClusterClocks;
+pub(crate) use disk_space::{Space, kept_free};
+pub use error::{OpenError, TopicError, UnknownPartition};
+pub use fatal::Fatal;
+pub(crate) use open::{Endpoint, Opened, blocking, has_copies, topics_dir};
+pub use options::{ClusterOptions, Options, Scrub};
+pub(crate) use others::{is_active, name_of};
+pub(crate) use read_index::Round;
+pub use routing::RouteError;
+pub(crate) use routing::Site;
+pub(crate) use shutdown_marker::{Past, is_whole, note_boot, note_break, note_older, replace_file};
+pub(crate) use topics::{Place, STICKY_BYTES, Topic, TopicMap};
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use self::cluster_time::ClusterTime;
+use self::rpc::Peering;
+use crate::cluster::{Gossip, Hello};
+use crate::metadata::{Store, View};
+use crate::storage::FileCache;
+use crate::tasks::Tasks;
+use crate::telemetry::Stats;
+use crate::types::{Clock, Incarnation, NodeId, Timestamp};
+
+/// What all parts of a running node share. Tasks may hold it: they end when [`tasks`](Self::tasks)
+/// is stopped, and the directory is released with the last reference.
+pub(crate) struct Node {
+    options: Options,
+    id: NodeId,
+    started_at: Timestamp,
+    clock: Arc<dyn Clock>,
+    cluster_time: Arc<ClusterTime>,
+    stats: Arc<Stats>,
+    hello: watch::Sender<Hello>,
+    store: Store,
+    peering: Peering,
+    gossip: Option<Gossip>,
+    topics: Arc<ArcSwap<TopicMap>>,
+    settled: watch::Receiver<Arc<View>>,
+    /// Requests that wait for the next read index round.
+    confirms: mpsc::Sender<read_index::Waiting>,
+    space: Arc<Space>,
+    leaving: AtomicBool,
+    fatal: watch::Sender<Option<Fatal>>,
+    stop_request: CancellationToken,
+    tasks: Tasks,
+    files: Arc<FileCache>,
+}
+
+/// How long the node's tasks may take to end.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Node {
+    pub(crate) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub(crate) fn started_at(&self) -> Timestamp {
+        self.started_at
+    }
+
+    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// This node's wall clock.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    pub(crate) fn cluster_time(&self) -> &Arc<ClusterTime> {
+        &self.cluster_time
+    }
+
+    pub(crate) fn stats(&self) -> &Arc<Stats> {
+        &self.stats
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// The newest metadata that this node has applied.
+    pub(crate) fn view(&self) -> Arc<View> {
+        self.store.view().borrow().clone()
+    }
+
+    /// The newest metadata for which the local logs are open.
+    pub(crate) fn settled(&self) -> watch::Receiver<Arc<View>> {
+        self.settled.clone()
+    }
+
+    pub(crate) fn peering(&self) -> &Peering {
+        &self.peering
+    }
+
+    /// None for a node without a peer listener.
+    pub(crate) fn gossip(&self) -> Option<&Gossip> {
+        self.gossip.as_ref()
+    }
+
+    pub(crate) fn space(&self) -> &Arc<Space> {
+        &self.space
+    }
+
+    /// Holds the lock on the directory, as every log and its readers do.
+    pub(crate) fn files(&self) -> &Arc<FileCache> {
+        &self.files
+    }
+
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// How this process introduces itself to other nodes.
+    pub(crate) fn hello(&self) -> watch::Receiver<Hello> {
+        self.hello.subscribe()
+    }
+
+    /// The default value until the cluster has registered this process.
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        self.hello.borrow().incarnation
+    }
+
+    /// Records that the cluster has registered this process.
+    pub(crate) fn set_registered(&self, incarnation: Incarnation) {
+        self.hello.send_modify(|hello| {
+            hello.incarnation = incarnation;
+            hello.cluster = Some(self.store.identity().cluster_id);
+        });
+    }
+
+    /// Cancelled when an operator asks this node to shut down.
+    pub(crate) fn stop_request(&self) -> &CancellationToken {
+        &self.stop_request
+    }
+
+    /// Called before the node announces its shutdown; stops heartbeats.
+    pub(crate) fn set_leaving(&self) {
+        self.leaving.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node's tasks have been told to stop.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.tasks.stopping().is_cancelled()
+    }
+
+    /// Joins all tasks and closes the metadata. Records a graceful shutdown only if that worked and
+    /// all logs were flushed.
+    pub(crate) async fn close(&self, logs_flushed: bool) {
+        // A process that the cluster never registered cannot vouch for the one before it.
+        let mut is_graceful = logs_flushed && self.incarnation() != Incarnation::default();
+        if let Err(error) = self.tasks.shutdown(SHUTDOWN_TIMEOUT).await {
+            tracing::error!(%error, "close");
+            is_graceful = false;
+        }
+        self.store.clone().close().await;
+        if is_graceful && *self.fatal.borrow() != Some(Fatal::Storage) {
+            shutdown_marker::note_end(self.options.storage.clone()).await;
+        }
+    }
+}

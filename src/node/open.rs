@@ -1,0 +1,319 @@
+//! Opening a node, in two steps so that its identity can be checked before any peer hears from it.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::cluster_time::ClusterTime;
+use super::dir_lock::{Claimed, claim};
+use super::disk_space::{self, Space};
+use super::error::OpenError;
+use super::options::{ClusterOptions, Options};
+use super::rpc::{Peering, Wires};
+use super::{Node, read_index};
+use crate::cluster::{
+    ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
+    SecretError, reachable,
+};
+use crate::metadata::{Store, StoreOptions, View};
+use crate::partition;
+use crate::storage::{FileCache, StdDisk};
+use crate::tasks::Tasks;
+use crate::types::{Clock, Incarnation, SystemClock, Timestamp, TopicPatch};
+
+/// How long a directory is waited for: a broker that was only dropped is still closing its logs.
+const CLAIM: Duration = Duration::from_secs(1);
+/// Bytes that the metadata must find free to take a command. Far below what producers leave free:
+/// on a full disk, topics can still be deleted.
+const METADATA_ROOM: u64 = 1 << 20;
+
+/// A node with its directory locked and its metadata open, which neither gossips nor sends Raft messages yet.
+pub(crate) struct Opened {
+    pub(crate) options: Options,
+    pub(crate) store: Store,
+    pub(crate) peers: Peers,
+    pub(crate) endpoint: Endpoint,
+    /// Whether the directory belongs to a cluster already.
+    pub(crate) is_member: bool,
+    listener: Option<TcpListener>,
+    started_at: Timestamp,
+    hello: watch::Sender<Hello>,
+    wires: Arc<Wires>,
+    tasks: Tasks,
+    claimed: Claimed,
+    lock: File,
+}
+
+/// What other nodes need to reach this one.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    /// `HOST:PORT`; empty without a peer listener.
+    pub(crate) address: String,
+    pub(crate) secret: ClusterSecret,
+}
+
+/// What a new [`Node`] hands to the layers above it.
+pub(crate) struct Startup {
+    /// The peer listener, if there is one.
+    pub(crate) listener: Option<TcpListener>,
+    /// The sender behind [`Node::settled`].
+    pub(crate) settled: watch::Sender<Arc<View>>,
+    pub(crate) background: Background,
+}
+
+/// The node's own tasks, which start once it has joined its cluster.
+pub(crate) struct Background {
+    node: Arc<Node>,
+    claimed: Claimed,
+    confirms: mpsc::Receiver<read_index::Waiting>,
+}
+
+impl Background {
+    pub(crate) fn start(self) {
+        let (node, tasks) = (&self.node, &self.node.tasks);
+        tasks.spawn(
+            "confirm",
+            read_index::run(node.store.clone(), tasks.stopping(), self.confirms),
+        );
+        tasks.spawn(
+            "disk-space",
+            disk_space::monitor(node.clone(), self.claimed),
+        );
+    }
+}
+
+impl Opened {
+    pub(crate) async fn new(options: Options) -> Result<Self, OpenError> {
+        options.defaults.with(&TopicPatch::default())?;
+        let until = Instant::now() + CLAIM;
+        let lock = loop {
+            let storage = options.storage.clone();
+            match blocking(move || claim(&storage)).await {
+                Err(OpenError::InUse(_)) if Instant::now() < until => {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                claimed => break claimed?,
+            }
+        };
+        let claimed = Claimed::new(&options.storage, &lock)?;
+
+        let (listener, address) = listen(&options.cluster).await?;
+        let wires = Arc::new(Wires::default());
+        let store = open_store(&options, wires.clone(), &address).await?;
+        let secret = match &options.cluster.secret {
+            Some(secret) => secret.clone(),
+            None => own_secret(&options.storage, &store).await?,
+        };
+        let (identity, started_at) = (store.identity(), SystemClock.now());
+
+        // A node that died while it joined has heard of the cluster, and knows nothing of it yet.
+        let has_cluster = store.is_member().await;
+        let is_half_in = !options.cluster.join.is_empty()
+            && !is_known(&store)
+            && !has_copies(&topics_dir(&options.storage));
+        let is_member = has_cluster && !is_half_in && !identity.follows();
+        let hello = watch::Sender::new(Hello {
+            cluster: is_member.then_some(identity.cluster_id),
+            node: store.node(),
+            incarnation: Incarnation::default(),
+            name: options.id.clone(),
+        });
+        let tasks = Tasks::new();
+        Ok(Self {
+            peers: Peers::new(&secret, hello.subscribe(), tasks.clone()),
+            endpoint: Endpoint { address, secret },
+            options,
+            store,
+            is_member,
+            listener,
+            started_at,
+            hello,
+            wires,
+            tasks,
+            claimed,
+            lock,
+        })
+    }
+
+    /// Connects Raft to the network and starts to gossip.
+    pub(crate) async fn connect(self) -> Result<(Arc<Node>, Startup), OpenError> {
+        let peering = Peering::new(self.peers.clone(), self.store.view(), self.tasks.clone());
+        self.wires.connect(peering.clone());
+        let space = Arc::new(Space::default());
+        space.look(&StdDisk, &self.options.storage);
+        let gossip = match &self.listener {
+            Some(listener) => Some(start_gossip(listener, &self).await?),
+            None => None,
+        };
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let settled = watch::Sender::new(Arc::new(View::default()));
+        let (confirms, waiting) = mpsc::channel(read_index::WAITING);
+        let node = Arc::new(Node {
+            options: self.options,
+            id: self.store.node(),
+            started_at: self.started_at,
+            cluster_time: Arc::new(ClusterTime::new(clock.clone())),
+            clock,
+            stats: Arc::default(),
+            hello: self.hello,
+            store: self.store,
+            peering,
+            gossip,
+            topics: Arc::default(),
+            settled: settled.subscribe(),
+            confirms,
+            space,
+            leaving: AtomicBool::new(false),
+            fatal: watch::Sender::default(),
+            stop_request: CancellationToken::new(),
+            tasks: self.tasks,
+            files: Arc::new(FileCache::for_process().holding(self.lock)),
+        });
+        let background = Background {
+            node: node.clone(),
+            claimed: self.claimed,
+            confirms: waiting,
+        };
+        Ok((
+            node,
+            Startup {
+                listener: self.listener,
+                settled,
+                background,
+            },
+        ))
+    }
+}
+
+/// The directory that holds the logs.
+pub(crate) fn topics_dir(storage: &Path) -> PathBuf {
+    storage.join("topics")
+}
+
+/// Whether there is any copy of a partition below `root`.
+pub(crate) fn has_copies(root: &Path) -> bool {
+    let topics = std::fs::read_dir(root).into_iter().flatten().flatten();
+    let mut copies = topics.flat_map(|topic| std::fs::read_dir(topic.path()).into_iter().flatten());
+    copies.next().is_some()
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, OpenError> + Send + 'static,
+) -> Result<T, OpenError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) => Err(OpenError::Unusable {
+            path: PathBuf::new(),
+            reason: error.to_string(),
+        }),
+    }
+}
+
+async fn open_store(
+    options: &Options,
+    wires: Arc<Wires>,
+    address: &str,
+) -> Result<Store, OpenError> {
+    let path = options.storage.join("metadata.db");
+    let options = StoreOptions {
+        transport: wires,
+        address: address.to_owned(),
+        reserve: METADATA_ROOM,
+        lease: 4 * options.cluster.round_trip.get(),
+        ..StoreOptions::default()
+    };
+    let opened = Store::open_member(&path, options).await;
+    opened.map_err(|error| OpenError::Metadata {
+        path,
+        reason: partition::chain(&error),
+    })
+}
+
+/// The secret in the node's directory. One is drawn there for a node that has never met another one: the
+/// others would not know it.
+async fn own_secret(storage: &Path, store: &Store) -> Result<ClusterSecret, OpenError> {
+    let (storage, alone) = (storage.to_owned(), store.view().borrow().nodes().len() < 2);
+    let elsewhere =
+        "the secret of its cluster is not in its directory: say where with --cluster-secret-file";
+    blocking(move || {
+        if alone {
+            return Ok(ClusterSecret::read_or_create(&storage)?);
+        }
+        match ClusterSecret::read(&storage.join(SECRET_FILE_NAME)) {
+            Err(SecretError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
+                let reason = elsewhere.into();
+                Err(OpenError::Join { reason })
+            }
+            read => Ok(read?),
+        }
+    })
+    .await
+}
+
+/// Whether the metadata, as far as this node has it, knows the node or counts on its vote.
+fn is_known(store: &Store) -> bool {
+    let node = store.node();
+    let is_registered = store.view().borrow().node(node).is_some();
+    is_registered || store.status().voters.contains(&node)
+}
+
+/// Takes the address for other nodes, and says what they are told.
+async fn listen(options: &ClusterOptions) -> Result<(Option<TcpListener>, String), OpenError> {
+    let Some(address) = options.listen else {
+        return Ok((None, String::new()));
+    };
+    let failed = |error: std::io::Error| OpenError::PeerListen {
+        address,
+        reason: error.to_string(),
+    };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    let told = options.advertise.clone();
+    Ok((
+        Some(listener),
+        told.unwrap_or_else(|| reachable(bound).to_string()),
+    ))
+}
+
+/// Begins to gossip, on the port of `listener`.
+async fn start_gossip(listener: &TcpListener, opened: &Opened) -> Result<Gossip, OpenError> {
+    let options = &opened.options;
+    let failed = |reason: String| OpenError::Gossip { reason };
+    let listen = listener
+        .local_addr()
+        .map_err(|error| failed(error.to_string()))?;
+    let advertise = match &options.cluster.advertise {
+        None => None,
+        Some(advertise) => {
+            let found = tokio::net::lookup_host(advertise.as_str()).await;
+            let found = found.map_err(|error| failed(format!("{advertise}: {error}")))?;
+            found.into_iter().next()
+        }
+    };
+    let started = Gossip::start(
+        GossipOptions {
+            node: opened.store.node(),
+            name: options.id.clone(),
+            generation: opened.started_at.0.max(0) as u64,
+            listen,
+            advertise,
+            seeds: options.cluster.join.clone(),
+            secret: opened.endpoint.secret.clone(),
+            interval: GOSSIP_INTERVAL,
+            http: options.cluster.http.clone(),
+            peer: opened.endpoint.address.clone(),
+        },
+        &opened.tasks,
+    );
+    started
+        .await
+        .map_err(|error| failed(partition::chain(&error)))
+}

@@ -1,0 +1,199 @@
+//! This node's replicas (layer 6): opened as the metadata says, replicated from their leaders, repaired,
+//! scrubbed and cut by retention.
+
+mod log_dirs;
+mod log_ends;
+mod nonempty_marker;
+mod proposals;
+mod reconcile;
+mod repair;
+mod repair_source;
+mod replication_stream;
+mod retention;
+mod scrub;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use log_ends::{AskExtent, FollowerEnds};
+pub(crate) use repair::open_range;
+pub use repair::{DamageState, DamagedRange};
+pub(crate) use repair_source::Lacking;
+pub(crate) use replication_stream::REPLICATE;
+pub(crate) use retention::Needed;
+pub(crate) use scrub::Compare;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use self::log_dirs::{Host, Hosting};
+use self::nonempty_marker::Witness;
+use self::reconcile::{Reconciler, Shows};
+use self::repair::{Damaged, Discovery};
+use self::replication_stream::{Following, Live};
+use self::retention::Known;
+use crate::metadata::View;
+use crate::node::{Node, topics_dir};
+use crate::partition::{self, Proposal};
+use crate::storage::{KnownKeys, StdDisk};
+use crate::types::{Partition, TopicId, limits};
+
+/// Logs that write at once; beyond that, more threads only take turns on the same disk.
+const WRITERS: usize = 32;
+/// How long the reconciler may take to finish a change when the node closes.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The replicas on this node.
+pub(crate) struct Replicas {
+    node: Arc<Node>,
+    keys: Arc<KnownKeys>,
+    /// Reports of unreadable records, for the repair task.
+    discoveries: mpsc::Sender<Discovery>,
+    /// What the repair task knows of such records.
+    damaged: watch::Receiver<Damaged>,
+    /// Memory budget for batches that were fetched from leaders and are not written yet, in KiB.
+    copying: Arc<Semaphore>,
+    /// Whether producers wait for followers of partitions that are led here.
+    live: Live,
+    retention_floor: watch::Sender<Known>,
+}
+
+/// The start of the replicas, whose steps alternate with the node's registration.
+pub(crate) struct Startup {
+    replicas: Arc<Replicas>,
+    host: Arc<Host>,
+    reconciler: Reconciler,
+    following: watch::Receiver<Following>,
+    proposed: mpsc::Receiver<Proposal>,
+    discovered: mpsc::Receiver<Discovery>,
+    damaged: watch::Sender<Damaged>,
+}
+
+impl Replicas {
+    /// Opens no log yet: see [`Startup`].
+    pub(crate) fn new(node: &Arc<Node>, settled: watch::Sender<Arc<View>>) -> (Arc<Self>, Startup) {
+        let (proposals, proposed) = mpsc::channel(1024);
+        let (discoveries, discovered) = mpsc::channel(repair::DISCOVERIES);
+        let damaged = watch::Sender::default();
+        let replicas = Arc::new(Self {
+            node: node.clone(),
+            keys: Arc::default(),
+            discoveries: discoveries.clone(),
+            damaged: damaged.subscribe(),
+            copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
+            live: Live::default(),
+            retention_floor: watch::Sender::default(),
+        });
+        let storage = &node.options().storage;
+        let host = Arc::new(Host {
+            root: topics_dir(storage),
+            disk: Arc::new(StdDisk),
+            files: node.files().clone(),
+            keys: replicas.keys.clone(),
+            hosting: Hosting {
+                tasks: node.tasks().clone(),
+                clock: node.clock().clone(),
+                stats: node.stats().clone(),
+                writers: Arc::new(Semaphore::new(WRITERS)),
+                compressors: Arc::new(Semaphore::new(1)),
+                proposals,
+                discoveries,
+            },
+        });
+        let shows = Shows {
+            topics: node.topic_table().clone(),
+            settled,
+            following: watch::Sender::default(),
+        };
+        let following = shows.following.subscribe();
+        let witness = Witness::open(storage, node.id(), node.tasks());
+        let (store, hello) = (node.store().clone(), node.hello());
+        let startup = Startup {
+            replicas: replicas.clone(),
+            reconciler: Reconciler::new(host.clone(), store, node.id(), hello, shows, witness),
+            host,
+            following,
+            proposed,
+            discovered,
+            damaged,
+        };
+        (replicas, startup)
+    }
+
+    /// The idempotency keys in the logs here.
+    pub(crate) fn keys(&self) -> &KnownKeys {
+        &self.keys
+    }
+
+    /// Takes the offsets from which queues still need records; retention stops there.
+    pub(crate) fn retention_floor(&self) -> &watch::Sender<Known> {
+        &self.retention_floor
+    }
+
+    /// Flushes and closes every log, after the node's tasks were told to stop. Returns whether
+    /// everything is on disk.
+    pub(crate) async fn close(&self) -> bool {
+        // The reconciler ends first, or it could open a log after the table was emptied.
+        let mut settled = self.node.settled();
+        let reconciler_ended = async { while settled.changed().await.is_ok() {} };
+        let mut is_flushed = tokio::time::timeout(RECONCILE_TIMEOUT, reconciler_ended)
+            .await
+            .is_ok();
+        if !is_flushed {
+            tracing::error!("a change of a topic did not end in time");
+        }
+        let topics = self.node.topic_table().swap(Arc::default());
+        let mut closing = tokio::task::JoinSet::new();
+        for partition in topics.values().flat_map(|topic| topic.hosted()) {
+            let partition = partition.clone();
+            closing.spawn(async move {
+                let closed = partition.close().await;
+                closed.inspect_err(|error| {
+                    tracing::error!(error = partition::chain(error), "close");
+                })
+            });
+        }
+        while let Some(closed) = closing.join_next().await {
+            is_flushed &= matches!(closed, Ok(Ok(())));
+        }
+        topics.values().for_each(|topic| topic.wake());
+        is_flushed
+    }
+}
+
+impl Startup {
+    /// Recovers the logs on disk. Returns the replicas that may have lost acknowledged records.
+    pub(crate) async fn open_logs(&mut self) -> Vec<(TopicId, Partition)> {
+        self.reconciler.reconcile(&self.replicas.node.view()).await;
+        std::mem::take(&mut self.reconciler.lossy)
+    }
+
+    /// Records that the cluster knows of the loss on these replicas.
+    pub(crate) async fn loss_is_known(&self, lossy: Vec<(TopicId, Partition)>) {
+        self.host.loss_is_known(lossy).await;
+    }
+
+    /// Gives every replica its role and starts the tasks of this layer.
+    pub(crate) async fn start(mut self) {
+        let (replicas, node) = (&self.replicas, &self.replicas.node);
+        let view = node.view();
+        self.reconciler.reconcile(&view).await;
+        self.reconciler.sweep(&view).await;
+        let tasks = node.tasks();
+        tasks.spawn("topics", self.reconciler.run(tasks.stopping()));
+        tasks.spawn(
+            "replication",
+            replication_stream::run(replicas.clone(), self.following),
+        );
+        tasks.spawn("in-sync", proposals::run(node.clone(), self.proposed));
+        let proposals = self.host.hosting.proposals.clone();
+        tasks.spawn(
+            "repair",
+            repair::run(replicas.clone(), self.discovered, proposals, self.damaged),
+        );
+        tasks.spawn("scrub", scrub::run(replicas.clone()));
+        let floor = replicas.retention_floor.subscribe();
+        tasks.spawn("maintenance", retention::run(node.clone(), floor));
+    }
+}

@@ -1,0 +1,144 @@
+//! The rows inside `src/broker/`. Its parts share the type `Broker`, so imports alone do not show
+//! who depends on whom: calls of its methods count too.
+
+use std::collections::BTreeMap;
+
+use super::source::{self, Source, branches, find_word, first_word, line};
+
+/// The row of every part. A part uses only lower rows; those of the top row may use each other.
+const ROWS: &[(&str, u8)] = &[
+    ("error", 0),
+    ("coordinators", 1),
+    ("topics", 2),
+    ("read", 3),
+    ("write", 3),
+    ("groups", 4),
+    ("queues", 5),
+    ("transactions", 6),
+    ("admin", 7),
+    ("brokers", TOP),
+    ("coordinator_host", TOP),
+    ("embedded", TOP),
+    ("lifecycle", TOP),
+    ("peer_server", TOP),
+];
+const TOP: u8 = 8;
+
+fn row(part: &str) -> Option<u8> {
+    let found = ROWS.iter().find(|(name, _)| *name == part);
+    found.map(|(_, row)| *row)
+}
+
+/// The part that a file belongs to; none for tests and for the facade itself.
+fn part(source: &Source) -> Option<&str> {
+    let part = first_word(source.path.strip_prefix("src/broker/")?);
+    (part != "mod" && !source.product.is_empty()).then_some(part)
+}
+
+/// The first names behind each `prefix`, and where they are.
+fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = (usize, &'a str)> {
+    find_word(code, prefix).flat_map(move |at| {
+        let rest = code[at + prefix.len()..].trim_start();
+        let names = match rest.strip_prefix('{') {
+            Some(group) => branches(group),
+            None => vec![first_word(rest)],
+        };
+        names.into_iter().map(move |name| (at, name))
+    })
+}
+
+fn functions(code: &str) -> impl Iterator<Item = &str> {
+    names_after(code, "fn").map(|(_, name)| name)
+}
+
+/// The methods of `Broker` that a file calls, as far as the receiver's name tells.
+fn calls(code: &str) -> impl Iterator<Item = (usize, &str)> {
+    let receivers = ["self", "broker"].into_iter();
+    receivers.flat_map(move |receiver| {
+        find_word(code, receiver).filter_map(move |at| {
+            let rest = code[at + receiver.len()..].trim_start().strip_prefix('.')?;
+            let name = first_word(rest);
+            rest[name.len()..].starts_with('(').then_some((at, name))
+        })
+    })
+}
+
+fn violations(sources: &[Source]) -> Vec<String> {
+    let files = || sources.iter().filter_map(|file| Some((part(file)?, file)));
+    let mut items: BTreeMap<&str, &str> = ROWS.iter().map(|(part, _)| (*part, *part)).collect();
+    for facade in sources.iter().filter(|s| s.path == "src/broker/mod.rs") {
+        for export in facade.product.split("pub use ").skip(1) {
+            let part = first_word(export);
+            let names = names_after(&export[..export.find(';').unwrap() + 1], "::");
+            items.extend(names.map(|(_, name)| (name, part)));
+        }
+    }
+    let mut methods = BTreeMap::new();
+    for (part, file) in files() {
+        for block in file.product.split("impl Broker {").skip(1) {
+            let block = block.split("\n}").next().unwrap();
+            methods.extend(functions(block).map(|name| (name, part)));
+        }
+    }
+
+    let mut found = Vec::new();
+    for (from, file) in files() {
+        let Some(own) = row(from) else {
+            found.push(format!("{}: {from} has no row", file.path));
+            continue;
+        };
+        let code = &file.product;
+        let is_top = file.path.trim_end_matches("/mod.rs").matches('/').count() == 2;
+        let imports = names_after(code, "crate::broker::")
+            .chain(names_after(code, "super::").filter(|_| is_top))
+            .filter_map(|(at, name)| Some((at, name, *items.get(name)?)));
+        // `self` may be another type, with a method of the same name.
+        let of_part = files().filter(|(part, _)| *part == from);
+        let defined: Vec<&str> = of_part.flat_map(|(_, of)| functions(&of.product)).collect();
+        let called = calls(code)
+            .filter(|(_, name)| !defined.contains(name))
+            .filter_map(|(at, name)| Some((at, name, *methods.get(name)?)));
+        for (at, name, to) in imports.chain(called) {
+            if to != from && own != TOP && row(to).is_some_and(|row| own <= row) {
+                let place = format!("{}:{}", file.path, line(code, at));
+                found.push(format!("{place}: {from} may not use {name} of {to}"));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn the_parts_of_the_broker_use_only_lower_rows() {
+    assert_eq!(violations(&source::all()), [""; 0]);
+}
+
+#[test]
+fn imports_re_exports_and_calls_that_point_up_or_sideways_are_found() {
+    let sources = [
+        ("mod", "pub use groups::{Place, Poll};"),
+        (
+            "groups/poll",
+            "impl Broker {\n fn poll() { self.fetch() }\n}",
+        ),
+        (
+            "read/mod",
+            "use super::{Poll, topics};\nimpl Broker {\n fn fetch() {}\n}",
+        ),
+        (
+            "write/a",
+            "use crate::broker::read::X;\nfn f() { broker\n.poll() }",
+        ),
+        ("other", "fn f() {}"),
+    ];
+    let sources = sources.map(|(path, text)| Source::new(&format!("src/broker/{path}.rs"), text));
+    assert_eq!(
+        violations(&sources),
+        [
+            "src/broker/read/mod.rs:1: read may not use Poll of groups",
+            "src/broker/write/a.rs:1: write may not use read of read",
+            "src/broker/write/a.rs:2: write may not use poll of groups",
+            "src/broker/other.rs: other has no row",
+        ]
+    );
+}
