@@ -13,7 +13,7 @@ use crate::types::{Code, InvalidName, Offset, Outcome};
 /// A problem document on its way to the client.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct ApiError(Box<Problem>);
+pub(crate) struct ApiError(Box<Problem>);
 
 impl ApiError {
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::App;
-use super::body::read_whole;
+use super::codec::body::read_whole;
+use super::codec::json_in::not_json;
 use super::error::ApiError;
-use super::json::not_json;
 use crate::types::{Code, GroupName, Offset, Partition, TopicName, limits, parse_span};
 
 /// The topic of the path: the very name that the access check has judged.

@@ -4,44 +4,20 @@
 //! panics, headers), then through `router` (access and metrics of each route) to a handler, which
 //! takes it apart, calls the broker and wraps the answer.
 
+mod admin;
 mod assets;
-mod body;
-mod brokers;
-mod cloudevents;
-mod cluster;
-mod decode;
-mod direct;
+mod codec;
+mod conn;
+mod consume;
 mod docs;
 mod error;
 mod extract;
-mod face;
-mod forms;
-mod group_events;
-mod groups;
-mod io;
-mod json;
-mod list;
-mod node;
-mod offsets;
-mod once;
-mod openapi;
-mod pass;
-mod pointer;
-mod publish;
-mod queues;
-mod raw;
-mod read;
-mod records;
-mod render;
+mod fetch;
+mod produce;
+mod redirect;
 mod router;
-mod scan;
+mod routes;
 pub mod serve;
-mod sockets;
-mod start;
-mod stream;
-mod topics;
-mod transactions;
-mod unread;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -50,15 +26,16 @@ use axum::http::HeaderValue;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::body::Admission;
+use self::codec::body::Admission;
+use self::conn::{response_budget, tcp_acks};
 use crate::auth::Policy;
 use crate::auth::guard::{AllowedHosts, InvalidEntry};
 use crate::broker::{Broker, Brokers};
 use crate::types::limits;
 
-pub use self::openapi::document;
-pub(crate) use self::openapi::router;
-pub(crate) use self::pass::serve_passed;
+pub(crate) use self::produce::forward::serve_passed;
+pub use self::routes::document;
+pub(crate) use self::routes::router;
 
 /// What the HTTP face needs to know.
 #[derive(Debug, Clone, Default)]
@@ -82,8 +59,8 @@ pub(crate) struct App {
     /// The allowed origins as browsers write them.
     cors: Vec<HeaderValue>,
     admission: Admission,
-    unread: unread::Memory,
-    sockets: sockets::Sockets,
+    unread: response_budget::Memory,
+    sockets: tcp_acks::Sockets,
     /// Fires when the node begins to shut down: long answers end.
     stop: CancellationToken,
     prometheus: Option<PrometheusHandle>,
@@ -121,8 +98,8 @@ impl App {
             allowed: Arc::new(allowed),
             cors,
             admission: Admission::new(limits::INFLIGHT_PRODUCE_BYTES),
-            unread: unread::Memory::new(limits::UNREAD_ANSWER_BYTES),
-            sockets: sockets::Sockets::default(),
+            unread: response_budget::Memory::new(limits::UNREAD_ANSWER_BYTES),
+            sockets: tcp_acks::Sockets::default(),
             stop,
             prometheus,
             requests: AtomicU64::new(0),

@@ -20,10 +20,10 @@ use utoipa::openapi::{OpenApi, PathItem, RefOr};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use super::App;
+use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, path_param};
-use super::face::Peer;
-use super::pass::Judged;
+use super::produce::forward::Judged;
 use crate::auth::{self, Operation, Resource};
 use crate::telemetry;
 use crate::types::{Code, GroupName, TopicName};

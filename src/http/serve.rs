@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::App;
+use super::conn::middleware::{self, Peer};
+use super::conn::timeouts::{Activity, Patience, PatientIo};
 use super::error::ApiError;
-use super::face::{self, Peer};
-use super::io::{Activity, Patience, PatientIo};
 use crate::auth::Principal;
 use crate::telemetry;
 use crate::types::{Code, limits};
@@ -170,7 +170,7 @@ async fn pause_after(error: &io::Error) {
 /// Tells everybody that the node is starting, until it is dropped. Whoever asks whether the process is alive
 /// hears that it is: it may wait long for the rest of its cluster, as `waits` tells.
 pub(crate) async fn hold_off(listener: &TcpListener, waits: watch::Receiver<String>) -> Infallible {
-    let alive = super::node::alive();
+    let alive = super::admin::node::alive();
     let words = || {
         let detail = match waits.borrow().as_str() {
             "" => "the node is starting; try again shortly".to_owned(),
@@ -294,7 +294,9 @@ async fn serve_connection<IO>(
     let service = service_fn(move |request| {
         let answering = activity.begin();
         let (app, router, peer) = (app.clone(), router.clone(), peer.clone());
-        async move { Ok::<_, Infallible>(face::answer(&app, router, peer, request, answering).await) }
+        async move {
+            Ok::<_, Infallible>(middleware::answer(&app, router, peer, request, answering).await)
+        }
     });
     let builder = builder(patience);
     let mut connection = std::pin::pin!(builder.serve_connection(io, service));

@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::http::Options;
-use crate::http::openapi::document;
+use crate::http::routes::document;
 use crate::http::serve::Settings;
 
 /// Every method and path of the document, with something in place of its parameters.

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::{Answer, Node, PATIENCE};
 use crate::http::Options;
-use crate::http::io::Patience;
+use crate::http::conn::timeouts::Patience;
 use crate::http::serve::{Settings, hold_off};
 
 /// Sends bytes as they are; what comes back until the server closes.

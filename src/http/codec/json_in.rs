@@ -1,0 +1,321 @@
+//! JSON in: the records of a body.
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::api::v1::ProducerStamp;
+use crate::api::v1::parse::{self, Addressed, WireRecord, plain};
+use crate::http::error::ApiError;
+use crate::types::{Code, limits};
+
+/// Takes the one record that `line`, a slice of itself, consists of.
+pub(crate) fn record_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
+    parse::record_of_line(line).map_err(|why| ApiError::new(Code::InvalidBody, why))
+}
+
+/// The records of a request, and where they stand among all that their producer sends.
+pub(crate) type Asked = (Vec<Addressed>, Option<ProducerStamp>);
+
+/// Takes a `{"records": [...]}` body apart.
+pub(crate) fn records_of(body: &Bytes) -> Result<Asked, ApiError> {
+    let mut from = serde_json::Deserializer::from_slice(body);
+    let records = Request { body }
+        .deserialize(&mut from)
+        .map_err(|error| not_json(&error))?;
+    from.end().map_err(|error| not_json(&error))?;
+    Ok(records)
+}
+
+/// Takes the record that stands at `index` of such a body; `text` is all of it and nothing else.
+pub(crate) fn record_at(index: usize, text: &Bytes) -> Result<Addressed, ApiError> {
+    let refused = |why: String| {
+        ApiError::new(
+            Code::InvalidBody,
+            format!("the body is not what it should be: {why}"),
+        )
+    };
+    if index == limits::JSON_RECORDS {
+        return Err(refused(too_many_for_json()));
+    }
+    let wire = serde_json::from_slice::<WireRecord<'_>>(text).map_err(|error| plain(&error));
+    let record = wire.and_then(|wire| wire.into_record(text));
+    record.map_err(|why| refused(format!("record {index}: {why}")))
+}
+
+fn too_many_for_json() -> String {
+    format!("{}; send more as application/x-ndjson", too_many())
+}
+
+pub(crate) fn not_json(error: &serde_json::Error) -> ApiError {
+    ApiError::new(
+        Code::InvalidBody,
+        format!("the body is not what it should be: {}", plain(error)),
+    )
+}
+
+#[derive(Clone, Copy)]
+struct Request<'b> {
+    body: &'b Bytes,
+}
+
+impl<'de> DeserializeSeed<'de> for Request<'_> {
+    type Value = Asked;
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Request<'_> {
+    type Value = Asked;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object with the field \"records\"")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let (mut records, mut producer) = (None, None);
+        while let Some(field) = map.next_key::<String>()? {
+            match field.as_str() {
+                "records" if records.is_some() => {
+                    return Err(de::Error::duplicate_field("records"));
+                }
+                "records" => {
+                    records = Some(map.next_value_seed(Records { body: self.body })?);
+                }
+                "producer" if producer.is_some() => {
+                    return Err(de::Error::duplicate_field("producer"));
+                }
+                "producer" => producer = Some(map.next_value()?),
+                _ => return Err(de::Error::unknown_field(&field, &["records", "producer"])),
+            }
+        }
+        let records = records.ok_or_else(|| de::Error::missing_field("records"))?;
+        Ok((records, producer))
+    }
+}
+
+/// Records that are looked at later, where they stand in the body; no more than a request may have.
+#[derive(Default)]
+pub(crate) struct Listed<'a>(pub(crate) Vec<&'a RawValue>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Listed<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct List;
+        impl<'de> Visitor<'de> for List {
+            type Value = Vec<&'de RawValue>;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a list of records")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+                let mut records = Vec::new();
+                while let Some(record) = seq.next_element()? {
+                    if records.len() == limits::JSON_RECORDS {
+                        return Err(de::Error::custom(too_many()));
+                    }
+                    records.push(record);
+                }
+                Ok(records)
+            }
+        }
+        from.deserialize_seq(List).map(Self)
+    }
+}
+
+/// Why a list of records is refused.
+pub(crate) fn too_many() -> String {
+    format!("a request may have {} records", limits::JSON_RECORDS)
+}
+
+struct Records<'b> {
+    body: &'b Bytes,
+}
+
+impl<'de> DeserializeSeed<'de> for Records<'_> {
+    type Value = Vec<Addressed>;
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Records<'_> {
+    type Value = Vec<Addressed>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list of records")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+        let mut records = Vec::new();
+        while let Some(wire) = seq.next_element::<WireRecord<'de>>()? {
+            let index = records.len();
+            if index == limits::JSON_RECORDS {
+                return Err(de::Error::custom(too_many_for_json()));
+            }
+            let record = wire.into_record(self.body);
+            records.push(
+                record.map_err(|why| de::Error::custom(format_args!("record {index}: {why}")))?,
+            );
+        }
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{Format, Record, check_json};
+    use crate::types::{Partition, Timestamp};
+
+    fn records(json: &str) -> Result<Vec<Addressed>, ApiError> {
+        records_of(&Bytes::copy_from_slice(json.as_bytes())).map(|(records, _)| records)
+    }
+
+    fn record(value: Option<&'static str>, format: Format) -> Record {
+        Record {
+            value: value.map(Bytes::from),
+            format,
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn every_kind_of_value_is_kept_as_what_it_is() {
+        let got = records(
+            r#"{"records":[{"value":"plain"},{"value":"\u00e9\n\ud83d\ude00"},{"value":null},
+               {"value": {"b" : [1.0e5, "\ud83d\ude00"],  "a":18446744073709551616} },{"value":7},
+               {"value_base64":"AP8=","key":"k","partition":3,"timestamp":17,"headers":{"a":["1","2"],"b":"x"}},
+               {"key_base64":"AP8=","value":true,"headers":[["z","1"],["a","2"],["z","3"]]}]}"#,
+        )
+        .unwrap();
+        let wanted = [
+            (None, record(Some("plain"), Format::Text)),
+            (None, record(Some("é\n😀"), Format::Text)),
+            (None, record(None, Format::Binary)),
+            (
+                None,
+                record(
+                    Some(r#"{"b" : [1.0e5, "\ud83d\ude00"],  "a":18446744073709551616}"#),
+                    Format::Json,
+                ),
+            ),
+            (None, record(Some("7"), Format::Json)),
+            (
+                Some(Partition(3)),
+                Record {
+                    timestamp: Some(Timestamp(17)),
+                    ..Record::binary(&b"\0\xff"[..])
+                        .with_key("k")
+                        .with_header("a", "1")
+                        .with_header("a", "2")
+                        .with_header("b", "x")
+                },
+            ),
+            (
+                None,
+                record(Some("true"), Format::Json)
+                    .with_key(&b"\0\xff"[..])
+                    .with_header("z", "1")
+                    .with_header("a", "2")
+                    .with_header("z", "3"),
+            ),
+        ];
+        assert_eq!(got, wanted);
+    }
+
+    #[test]
+    fn what_is_not_a_list_of_records_is_refused_as_such() {
+        for (json, why) in [
+            ("", "EOF"),
+            ("[]", "an object"),
+            ("{}", "missing field `records`"),
+            (r#"{"records":[],"records":[]}"#, "duplicate field"),
+            (r#"{"records":[],"extra":1}"#, "unknown field `extra`"),
+            (r#"{"records":[]}x"#, "trailing"),
+            (r#"{"records":[{}]}"#, "record 0: give exactly one of value"),
+            (
+                r#"{"records":[{"value":1},{"value":1,"value_base64":""}]}"#,
+                "record 1: give exactly one",
+            ),
+            (r#"{"records":[{"value":1,"value":2}]}"#, "duplicate field"),
+            (
+                r#"{"records":[{"value":1,"role":"admin"}]}"#,
+                "unknown field `role`",
+            ),
+            (
+                r#"{"records":[{"value":1,"key":5}]}"#,
+                "key must be a string",
+            ),
+            (r#"{"records":[{"value_base64":"!"}]}"#, "not base64"),
+            (r#"{"records":[{"value":"\ud800"}]}"#, "not valid text"),
+            (r#"{"records":[{"value":["\ud800"]}]}"#, "surrogate"),
+            (r#"{"records":[{"value":["\udc00\ud800"]}]}"#, "surrogate"),
+            (
+                r#"{"records":[{"value":1,"partition":-1}]}"#,
+                "invalid value",
+            ),
+            (
+                r#"{"records":[{"value":1,"partition":4294967296}]}"#,
+                "invalid value",
+            ),
+            (
+                r#"{"records":[{"value":1,"timestamp":1e999}]}"#,
+                "number out of range",
+            ),
+            (
+                r#"{"records":[{"value":1,"timestamp":9223372036854775808}]}"#,
+                "invalid value",
+            ),
+            (
+                r#"{"records":[{"value":1,"headers":7}]}"#,
+                "an object of texts",
+            ),
+            (r#"{"records":[{"value":01}]}"#, "invalid number"),
+        ] {
+            let error = records(json).unwrap_err();
+            assert_eq!(error.code(), Code::InvalidBody, "{json}");
+            assert!(
+                error.problem().detail.contains(why),
+                "{json}: {}",
+                error.problem().detail
+            );
+        }
+        let not_utf8 = Bytes::from_static(b"{\"records\":[{\"value\":\"\xff\"}]}");
+        assert_eq!(records_of(&not_utf8).unwrap_err().code(), Code::InvalidBody);
+    }
+
+    #[test]
+    fn a_client_is_told_of_objects_and_not_of_our_types() {
+        let json = r#"{"renew":["one"]}"#;
+        let error = serde_json::from_str::<crate::api::v1::AcknowledgeRequest>(json).unwrap_err();
+        assert_eq!(
+            not_json(&error).problem().detail,
+            "the body is not what it should be: invalid type: string \"one\", expected an object at line 1 column 15"
+        );
+    }
+
+    #[test]
+    fn nesting_is_bounded_and_never_overflows_the_stack() {
+        let nested = |n: usize| {
+            format!(
+                r#"{{"records":[{{"value":{}{}}}]}}"#,
+                "[".repeat(n),
+                "]".repeat(n)
+            )
+        };
+        assert!(records(&nested(limits::JSON_DEPTH)).is_ok());
+        for depth in [limits::JSON_DEPTH + 1, 100_000] {
+            let error = records(&nested(depth)).unwrap_err();
+            assert!(
+                error.problem().detail.contains("nested deeper"),
+                "{}",
+                error.problem().detail
+            );
+        }
+        assert!(records(&"[".repeat(100_000)).is_err());
+        assert!(check_json(r#"["]]]", "\"[[", {"a":"\\"}]"#).is_ok());
+    }
+}

@@ -1,0 +1,9 @@
+//! Request and response bodies: limits, content encodings, JSON and CloudEvents.
+
+pub(super) mod body;
+pub(super) mod cloudevents;
+pub(super) mod content_encoding;
+pub(super) mod json_in;
+pub(super) mod json_out;
+pub(super) mod json_pointer;
+pub(super) mod json_splitter;

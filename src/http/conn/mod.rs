@@ -1,0 +1,6 @@
+//! What applies to every connection and request: middleware, timeouts and memory budgets.
+
+pub(super) mod middleware;
+pub(super) mod response_budget;
+pub(super) mod tcp_acks;
+pub(super) mod timeouts;

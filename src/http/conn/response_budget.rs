@@ -1,0 +1,259 @@
+//! Memory for what has been read for clients and not yet been taken by them.
+//!
+//! HTTP/2 lets a client ask hundreds of times on one connection and take none of the answers. All
+//! that waits to be taken shares one bound; when it is used up, who has left an answer lying for
+//! long makes room.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::http::App;
+use crate::http::error::ApiError;
+use crate::http::router::known_peer;
+use crate::types::{Code, limits};
+
+/// The node's memory for answers that wait to be taken.
+#[derive(Debug, Clone)]
+pub(crate) struct Memory {
+    free: Arc<Semaphore>,
+    /// How long a read waits for some before it is turned away.
+    patience: Duration,
+}
+
+/// A part of that memory, given back when dropped.
+#[derive(Debug)]
+pub(crate) struct Room(OwnedSemaphorePermit);
+
+fn used_up() -> ApiError {
+    ApiError::new(
+        Code::Overloaded,
+        "too many bytes of other answers wait to be taken by their clients; try again shortly",
+    )
+}
+
+fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+impl Memory {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self {
+            free: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))),
+            patience: Duration::from_secs(10),
+        }
+    }
+
+    async fn take(&self, bytes: usize) -> Result<Room, ApiError> {
+        let free = self.free.clone();
+        if let Ok(room) = free.clone().try_acquire_many_owned(permits(bytes)) {
+            return Ok(Room(room));
+        }
+        let room = free.acquire_many_owned(permits(bytes));
+        match tokio::time::timeout(self.patience, room).await {
+            Ok(Ok(room)) => Ok(Room(room)),
+            _ => Err(used_up()),
+        }
+    }
+
+    /// Makes `room` at least that of `bytes`. What is missing must be there now: who waits for more
+    /// while keeping some may wait for another who does the same.
+    fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
+        let missing = bytes.saturating_sub(room.0.num_permits());
+        if missing != 0 {
+            let more = self.free.clone().try_acquire_many_owned(permits(missing));
+            room.0.merge(more.map_err(|_| used_up())?);
+        }
+        Ok(())
+    }
+
+    fn is_short(&self) -> bool {
+        self.free.available_permits() < limits::UNREAD_ANSWER_BYTES / 4
+    }
+}
+
+/// The pieces that one connection has not taken yet, by the turn in which they were made.
+#[derive(Debug, Default)]
+pub(crate) struct Untaken {
+    turn: AtomicUsize,
+    pieces: [AtomicUsize; 2],
+}
+
+impl Untaken {
+    /// Begins another turn. Whether a piece is left of one that had ended before the last began.
+    fn is_stuck(&self) -> bool {
+        let last = self.turn.fetch_xor(1, Ordering::Relaxed);
+        self.pieces[last ^ 1].load(Ordering::Relaxed) != 0
+    }
+
+    /// Ends when memory is short and the connection has left a piece lying for `patience`.
+    pub(crate) async fn in_the_way(&self, memory: &Memory, patience: Duration) {
+        loop {
+            tokio::time::sleep(patience).await;
+            if self.is_stuck() && memory.is_short() {
+                return;
+            }
+        }
+    }
+}
+
+/// A piece of an answer, with its room.
+struct Piece {
+    bytes: Bytes,
+    connection: Arc<Untaken>,
+    turn: usize,
+    _room: Option<Room>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Piece {
+    fn drop(&mut self) {
+        self.connection.pieces[self.turn].fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What a request reads into: the node's memory, on its connection's account.
+pub(crate) struct Desk {
+    memory: Memory,
+    connection: Arc<Untaken>,
+}
+
+impl FromRequestParts<Arc<App>> for Desk {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
+        Ok(Self {
+            memory: app.unread.clone(),
+            connection: known_peer(&parts.extensions)?.untaken.clone(),
+        })
+    }
+}
+
+impl Desk {
+    /// Takes room for about `bytes` that are to be read. To be given back while there is nothing to
+    /// read.
+    ///
+    /// # Errors
+    /// There is none for a while.
+    pub(crate) async fn take(&self, bytes: usize) -> Result<Room, ApiError> {
+        self.memory.take(bytes).await
+    }
+
+    /// Makes the room large enough for what was read.
+    ///
+    /// # Errors
+    /// There is no more.
+    pub(crate) fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
+        self.memory.cover(room, bytes)
+    }
+
+    /// Hands out pieces that were read without taking room before, as whoever reads may have to wait for
+    /// records: now there has to be room.
+    ///
+    /// # Errors
+    /// There is none for a while.
+    pub(crate) async fn hand_over(&self, pieces: Vec<Bytes>) -> Result<Vec<Bytes>, ApiError> {
+        let all = pieces.iter().map(Bytes::len).sum::<usize>();
+        // One answer may be larger than all the room; then it has it alone.
+        let mut room = self.take(all.min(limits::UNREAD_ANSWER_BYTES / 2)).await?;
+        let pieces = pieces.into_iter().map(|bytes| {
+            let own = room.0.split(bytes.len().min(room.0.num_permits()));
+            self.piece(own.map(Room), bytes)
+        });
+        Ok(pieces.collect())
+    }
+
+    /// The same as the body of an answer.
+    ///
+    /// # Errors
+    /// As [`hand_over`](Self::hand_over).
+    pub(crate) async fn body(&self, pieces: Vec<Bytes>) -> Result<Body, ApiError> {
+        let mut pieces = self.hand_over(pieces).await?;
+        Ok(match pieces.len() {
+            0 | 1 => pieces.pop().unwrap_or_default().into(),
+            _ => Body::from_stream(stream::iter(pieces.into_iter().map(Ok::<_, Infallible>))),
+        })
+    }
+
+    /// Binds the room to the piece: it is free when the client has taken that.
+    ///
+    /// # Errors
+    /// As [`cover`](Self::cover).
+    pub(crate) fn hand_out(&self, mut room: Room, bytes: Bytes) -> Result<Bytes, ApiError> {
+        self.cover(&mut room, bytes.len())?;
+        drop(room.0.split(room.0.num_permits() - bytes.len()));
+        Ok(self.piece(Some(room), bytes))
+    }
+
+    fn piece(&self, room: Option<Room>, bytes: Bytes) -> Bytes {
+        let turn = self.connection.turn.load(Ordering::Relaxed);
+        self.connection.pieces[turn].fetch_add(1, Ordering::Relaxed);
+        Bytes::from_owner(Piece {
+            bytes,
+            connection: self.connection.clone(),
+            turn,
+            _room: room,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn desk(bytes: usize) -> Desk {
+        Desk {
+            memory: Memory {
+                patience: Duration::from_millis(30),
+                ..Memory::new(bytes)
+            },
+            connection: Arc::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn room_is_taken_before_reading_and_free_when_the_client_has_taken_the_piece() {
+        let desk = desk(10);
+        let room = desk.take(8).await.unwrap();
+        let piece = desk.hand_out(room, Bytes::from("12345")).unwrap();
+        assert_eq!(desk.memory.free.available_permits(), 5);
+        let refused = desk.take(6).await.unwrap_err();
+        assert_eq!(refused.code(), Code::Overloaded);
+        let (room, ()) = tokio::join!(desk.take(6), async { drop(piece) });
+        let larger = desk.hand_out(room.unwrap(), Bytes::from("12345678901"));
+        assert_eq!(larger.unwrap_err().code(), Code::Overloaded);
+        assert_eq!(desk.memory.free.available_permits(), 10);
+    }
+
+    #[tokio::test]
+    async fn only_a_piece_that_lies_for_a_whole_turn_is_stuck() {
+        let desk = desk(10);
+        let piece = async || {
+            let room = desk.take(1).await.unwrap();
+            desk.hand_out(room, Bytes::from("1")).unwrap()
+        };
+        let first = piece().await;
+        assert!(!desk.connection.is_stuck());
+        let second = piece().await;
+        assert!(desk.connection.is_stuck());
+        drop(first);
+        assert!(
+            desk.connection.is_stuck(),
+            "the second one lies there still"
+        );
+        drop(second);
+        assert!(!desk.connection.is_stuck());
+    }
+}

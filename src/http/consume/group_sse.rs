@@ -1,0 +1,600 @@
+//! A group's records as server-sent events: for browsers, and for `curl -N`.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Method;
+use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::stream::unfold;
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use utoipa::IntoParams;
+
+use super::groups::{Caller, member, membership, start};
+use crate::api::v1::{Problem, SSE};
+use crate::broker::{Broker, GroupError, Place, Poll, Polled};
+use crate::group::{MemberId, Subscription};
+use crate::http::App;
+use crate::http::codec::body::flowing;
+use crate::http::codec::json_out::{Layout, put, put_fields};
+use crate::http::conn::response_budget::Desk;
+use crate::http::conn::tcp_acks::Ends;
+use crate::http::error::ApiError;
+use crate::http::extract::{Group, Params, cut, no_page};
+use crate::types::{Code, GroupName, Offset, Partition, TopicName};
+
+/// What a stream of events shares in.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct EventParams {
+    /// Topics by name or pattern, with commas between them.
+    topics: String,
+    /// Where to begin in partitions for which the group has no offset: `earliest` (the default),
+    /// `latest`, or `timestamp:T`.
+    start: Option<String>,
+    /// What counts as finished: `auto` (the default), what has arrived three seconds ago; or `manual`, only what
+    /// the client commits itself, as the member and in the generation that the last `assignment` event named.
+    commit: Option<Commit>,
+}
+
+/// Who says what is finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Commit {
+    /// The node.
+    Auto,
+    /// The client.
+    Manual,
+}
+
+/// Who does not come back for so long has left its partitions to others.
+const SESSION: Duration = Duration::from_secs(15);
+/// Whose system has confirmed what was sent, and who has been connected for so long since, has had it.
+const HAD: Duration = Duration::from_secs(3);
+/// How often it is looked at what has arrived.
+const PAUSE: Duration = Duration::from_millis(500);
+/// An id names so many partitions, or only those of which something is not committed: it comes back in a
+/// header.
+const NAMED: usize = 256;
+/// More than HTTP/2 keeps to itself of what the socket has yet to take.
+const BUFFERED: u64 = 64 * 1024;
+/// Who has not answered so often in a row is gone: after 6 seconds where answers take milliseconds.
+const SILENT: u32 = 5;
+/// How often a stream with nothing to say says so.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// Reads as a member of a group, as events (`text/event-stream`) that never end.
+///
+/// The first event of every assignment is `assignment`; each record is an event whose `id` says what
+/// the member has had so far. A client that connects again with `Last-Event-ID`, as browsers do by
+/// themselves, goes on right behind it, whatever was committed meanwhile. What has arrived at the
+/// client's system is committed three seconds after it was sent if the connection still stands: what a
+/// client that never comes back had last comes again, to the next member. Who must know what is
+/// committed polls, or commits itself with `commit=manual`: then what it has not committed comes again to whoever
+/// joins next, and what others have committed while its member was given up does not.
+#[utoipa::path(get, path = "/v1/groups/{group}/events", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), EventParams),
+    responses(
+        (status = 200, description = "Events", body = String, content_type = "text/event-stream"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn group_events(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    caller: Caller,
+    Params(params): Params<EventParams>,
+    desk: Desk,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    no_page(&headers)?;
+    let topics: Vec<String> = params
+        .topics
+        .split(',')
+        .map(|name| name.trim().to_owned())
+        .collect();
+    caller.may_read(topics.iter().map(String::as_str))?;
+    let last = match headers.get("last-event-id") {
+        None => None,
+        Some(id) => Some(Cursor::parse(id.to_str().unwrap_or_default())?),
+    };
+    if method == Method::HEAD {
+        // Whoever only looks does not join.
+        return Ok(events_of(Body::empty()));
+    }
+    let mut poll = Poll::join(&[])?;
+    poll.start = Some(start(params.start.as_deref())?);
+    poll.session = SESSION;
+    poll.unpacks = true;
+    poll.topics = Some(Subscription::try_from(topics)?);
+    let (lives, member_lives) = watch::channel(None);
+    app.broker.keep_alive(&group, SESSION / 3, member_lives);
+    let mut events = Events {
+        commits: params.commit != Some(Commit::Manual),
+        broker: app.broker.clone(),
+        stop: app.stop.clone(),
+        line: Line::new(app, desk, caller.ends()),
+        group,
+        poll,
+        cursor: last.unwrap_or_default(),
+        lives,
+        generation: None,
+        sent: VecDeque::new(),
+        parting: None,
+        again: Vec::new(),
+    };
+    events.resume();
+    // What is wrong from the start is an answer of its own.
+    let first = events.next(Duration::ZERO).await?;
+    let body = unfold((Some(events), Some(first)), |(events, first)| async {
+        let mut events = events?;
+        if let Some(first) = first {
+            return Some((Ok::<_, ApiError>(first), (Some(events), None)));
+        }
+        match events.next(HEARTBEAT).await {
+            Ok(chunk) if chunk.is_empty() => None,
+            Ok(chunk) => Some((Ok(chunk), (Some(events), None))),
+            Err(error) => {
+                let problem = serde_json::to_string(error.problem()).unwrap_or_default();
+                let event = format!("event: problem\ndata: {problem}\n\n");
+                Some((Ok(Bytes::from(event)), (None, None)))
+            }
+        }
+    });
+    Ok(events_of(flowing(body)))
+}
+
+fn events_of(body: Body) -> Response {
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(SSE));
+    // Keeps proxies from holding back what comes in.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+/// Who reads, and what it has had: `MEMBER.GENERATION`, and for each topic `;TOPIC/` and
+/// `PARTITION:OFFSET` of each of its partitions, with commas between them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Cursor {
+    member: Option<(MemberId, u64)>,
+    had: BTreeMap<(TopicName, Partition), Offset>,
+}
+
+impl Cursor {
+    fn parse(text: &str) -> Result<Self, ApiError> {
+        let parts = || {
+            let mut parts = text.split(';');
+            let (id, generation) = parts.next()?.split_once('.')?;
+            let mut had = BTreeMap::new();
+            for part in parts {
+                let (topic, places) = part.rsplit_once('/')?;
+                let topic: TopicName = topic.parse().ok()?;
+                for place in places.split(',') {
+                    let (partition, offset) = place.split_once(':')?;
+                    let place = (topic.clone(), Partition(partition.parse().ok()?));
+                    had.insert(place, Offset(offset.parse().ok()?));
+                }
+            }
+            let member = Some((member(id).ok()?, generation.parse().ok()?));
+            Some(Self { member, had })
+        };
+        parts().ok_or_else(|| {
+            ApiError::invalid(format!(
+                "Last-Event-ID {:?} is not of this group's events",
+                cut(text)
+            ))
+        })
+    }
+
+    fn places(&self) -> Vec<Place> {
+        let had = self.had.iter().map(|((topic, partition), offset)| Place {
+            topic: topic.clone(),
+            partition: *partition,
+            offset: *offset,
+            from: None,
+        });
+        had.collect()
+    }
+}
+
+impl std::fmt::Display for Cursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (id, generation) = self.member.unwrap_or((MemberId(0), 0));
+        write!(f, "{id}.{generation}")?;
+        let mut last = None;
+        for ((topic, partition), offset) in &self.had {
+            match last.replace(topic) == Some(topic) {
+                true => write!(f, ",{partition}:{offset}")?,
+                false => write!(f, ";{topic}/{partition}:{offset}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The way to the client. Bytes are those of events, without what HTTP puts around them.
+struct Line {
+    app: Arc<App>,
+    desk: Desk,
+    ends: Ends,
+    /// The system tells of it.
+    is_known: bool,
+    /// Bytes that were handed over to be sent.
+    sent: u64,
+    /// And how many of them the socket has taken.
+    written: Arc<AtomicU64>,
+    /// How many it had taken by some time. What has arrived is known of those: one look of the node at
+    /// its connections, later than that, serves all of them.
+    mark: (Instant, u64),
+    arrived: u64,
+}
+
+/// A chunk on its way to the socket: gone once it is written there.
+struct Chunk {
+    bytes: Bytes,
+    written: Arc<AtomicU64>,
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        let bytes = self.bytes.len() as u64;
+        self.written.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Line {
+    fn new(app: Arc<App>, desk: Desk, ends: Ends) -> Self {
+        Self {
+            app,
+            desk,
+            ends,
+            is_known: false,
+            sent: 0,
+            written: Arc::default(),
+            mark: (Instant::now(), 0),
+            arrived: 0,
+        }
+    }
+
+    async fn send(&mut self, bytes: Vec<u8>) -> Result<Bytes, ApiError> {
+        self.sent += bytes.len() as u64;
+        let mut pieces = self.desk.hand_over(vec![bytes.into()]).await?;
+        let written = self.written.clone();
+        let bytes = pieces.pop().unwrap_or_default();
+        Ok(Bytes::from_owner(Chunk { bytes, written }))
+    }
+
+    /// How many bytes have arrived, as far as is known; none if there is nobody to take them.
+    async fn arrived(&mut self) -> Option<u64> {
+        let (since, written) = self.mark;
+        if since.elapsed() < PAUSE {
+            return Some(self.arrived);
+        }
+        self.mark = (Instant::now(), self.written.load(Ordering::Relaxed));
+        let arrived = match self.app.sockets.look(&self.ends, since).await {
+            None if self.is_known => return None,
+            // This system keeps it to itself.
+            None => written,
+            Some(sent) => {
+                self.is_known = true;
+                match sent.unconfirmed {
+                    0 => written,
+                    _ if SILENT <= sent.unanswered => return None,
+                    // With what HTTP puts around them, bytes are never fewer there than here.
+                    unconfirmed => written.saturating_sub(unconfirmed + BUFFERED),
+                }
+            }
+        };
+        self.arrived = self.arrived.max(arrived);
+        Some(self.arrived)
+    }
+}
+
+struct Events {
+    /// Whether what has arrived is committed here, and not by the client.
+    commits: bool,
+    broker: Broker,
+    stop: CancellationToken,
+    line: Line,
+    group: GroupName,
+    poll: Poll,
+    cursor: Cursor,
+    /// Who it is, told to what keeps the member alive while nobody takes events.
+    lives: watch::Sender<Option<(MemberId, u64)>>,
+    /// The newest that the client was told of.
+    generation: Option<u64>,
+    /// What was sent and is not committed.
+    sent: VecDeque<Sent>,
+    /// The same of partitions that are to go to others, and the generation in which the member had them.
+    parting: Option<(u64, VecDeque<Sent>)>,
+    /// How far the client had been when its member was given up, if the node may have committed more for it.
+    again: Vec<Place>,
+}
+
+fn is_among(place: &Place, places: &[Place]) -> bool {
+    let mut others = places.iter();
+    others.any(|other| (&other.topic, other.partition) == (&place.topic, place.partition))
+}
+
+/// When something was sent, up to which byte, and what the client has had then.
+type Sent = (Instant, u64, Vec<Place>);
+
+impl Events {
+    /// Goes on as the member that the client says it was.
+    fn resume(&mut self) {
+        if let Some((member, generation)) = self.cursor.member {
+            (self.poll.member, self.poll.generation) = (member, generation);
+            if self.commits {
+                self.poll.commit = self.cursor.places();
+            }
+            self.poll.position = self.cursor.places();
+        }
+    }
+
+    /// The next events, or a sign of life after `wait`; nothing when the node closes or the client is
+    /// gone.
+    async fn next(&mut self, wait: Duration) -> Result<Bytes, ApiError> {
+        if let Some((generation, sent)) = self.parting.take() {
+            self.part(generation, sent).await;
+        }
+        if self.due().is_some_and(|due| due.is_zero()) {
+            match self.line.arrived().await {
+                Some(arrived) => self.poll.commit = self.had(arrived),
+                None => return Ok(Bytes::new()),
+            }
+        }
+        self.poll.wait = wait.min(self.due().map_or(wait, |due| due.max(PAUSE)));
+        let polled = loop {
+            let polled = tokio::select! {
+                polled = self.broker.poll(&self.group, &self.poll) => polled,
+                () = self.stop.cancelled() => return Ok(Bytes::new()),
+            };
+            match polled {
+                Ok(polled) => match self.behind(&polled) {
+                    None => break polled,
+                    Some(position) => {
+                        (self.poll.generation, self.poll.position) = (polled.generation, position);
+                    }
+                },
+                Err(error) => self.mend(error)?,
+            }
+        };
+        // Before more is sent: what is on its way cannot be told from what was before it.
+        let arrived = self.line.arrived().await;
+        if polled.portions.is_empty() && arrived.is_none() {
+            return Ok(Bytes::new());
+        }
+        let member = (polled.member, polled.generation);
+        self.cursor.member = Some(member);
+        self.lives
+            .send_if_modified(|known| known.replace(member) != Some(member));
+        let mut parting = VecDeque::new();
+        for (at, end, places) in &self.sent {
+            let mut places = places.clone();
+            places.retain(|place| {
+                let has = polled.assignment.get(&place.topic);
+                !has.is_some_and(|partitions| partitions.contains(&place.partition))
+            });
+            if !places.is_empty() {
+                parting.push_back((*at, *end, places));
+            }
+        }
+        self.parting = (!parting.is_empty()).then_some((self.poll.generation, parting));
+        // What is read again after a reset, or by others after a rebalance, is not finished.
+        for (.., places) in &mut self.sent {
+            places.retain(|place| {
+                let mut from = polled.read_from.iter();
+                from.any(|from| {
+                    (&from.topic, from.partition) == (&place.topic, place.partition)
+                        && place.offset <= from.offset
+                })
+            });
+        }
+        let events = self.write(&polled)?;
+        let events = self.line.send(events).await?;
+        self.poll.go_on(&polled);
+        let mut sent = std::mem::take(&mut self.poll.commit);
+        if !sent.is_empty() {
+            if !self.commits {
+                // Only how far the client has got: it says itself what is finished of that.
+                let before = self.sent.drain(..).flat_map(|(.., places)| places);
+                let known: Vec<Place> = before.filter(|place| !is_among(place, &sent)).collect();
+                sent.extend(known);
+            }
+            self.sent.push_back((Instant::now(), self.line.sent, sent));
+        }
+        // What is committed may lie ahead of a client that has come back.
+        self.poll.position = polled.reads_on;
+        Ok(events)
+    }
+
+    /// Commits what the client has had of partitions that go to others with the next poll: they would get it
+    /// again. If the commit is refused, they have them already.
+    async fn part(&mut self, generation: u64, sent: VecDeque<Sent>) {
+        let patience = Instant::now() + 2 * HAD;
+        if !self.commits {
+            let places: Vec<Place> = sent.into_iter().flat_map(|(.., places)| places).collect();
+            while Instant::now() < patience && !self.stop.is_cancelled() {
+                if self.are_finished(&places).await {
+                    return;
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+            return;
+        }
+        for (at, end, places) in sent {
+            tokio::time::sleep(HAD.saturating_sub(at.elapsed())).await;
+            loop {
+                match self.line.arrived().await {
+                    Some(arrived) if end <= arrived => break,
+                    Some(_) if Instant::now() < patience && !self.stop.is_cancelled() => {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    _ => return,
+                }
+            }
+            let member = Some((self.poll.member, generation));
+            let _ = self.broker.commit(&self.group, member, &places).await;
+        }
+    }
+
+    /// Whether the client has committed all that it had of these partitions.
+    async fn are_finished(&self, places: &[Place]) -> bool {
+        let Ok(known) = self.broker.describe_group(&self.group).await else {
+            return true;
+        };
+        let finished = |place: &Place| {
+            let mut known = known.partitions.iter();
+            let at = known.find(|at| (&at.topic, at.partition) == (&place.topic, place.partition));
+            at.is_none_or(|at| Some(place.offset) <= at.offset)
+        };
+        places.iter().all(finished)
+    }
+
+    /// Where a client goes on whose member was given up while it was away: what was committed meanwhile may
+    /// lie ahead of what it has had. None if it is to go on as it was answered.
+    fn behind(&mut self, polled: &Polled) -> Option<Vec<Place>> {
+        let mut had = std::mem::take(&mut self.again);
+        had.retain(|place| {
+            let mut from = polled.read_from.iter();
+            from.any(|from| {
+                (&from.topic, from.partition) == (&place.topic, place.partition)
+                    && place.offset < from.offset
+            })
+        });
+        (!had.is_empty()).then_some(had)
+    }
+
+    /// How soon the first of what was sent counts as had, if it has arrived.
+    fn due(&self) -> Option<Duration> {
+        let first = self.sent.front().filter(|_| self.commits);
+        first.map(|(at, ..)| HAD.saturating_sub(at.elapsed()))
+    }
+
+    /// How far the client has had everything, if so many bytes have arrived.
+    fn had(&mut self, arrived: u64) -> Vec<Place> {
+        let mut had = BTreeMap::new();
+        let is_had = |(at, end, _): &mut (Instant, u64, _)| HAD <= at.elapsed() && *end <= arrived;
+        while let Some((_, _, places)) = self.sent.pop_front_if(is_had) {
+            for place in places {
+                had.insert((place.topic.clone(), place.partition), place);
+            }
+        }
+        had.into_values().collect()
+    }
+
+    /// Joins anew if the group has given the member up, and leaves what others have by now to them.
+    fn mend(&mut self, error: GroupError) -> Result<(), ApiError> {
+        match error.code() {
+            Code::UnknownMember | Code::GroupNotFound => {
+                self.poll.member = Poll::join(&[])?.member;
+                self.poll.generation = 0;
+                if self.commits {
+                    self.again = self.cursor.places();
+                }
+            }
+            Code::StaleMember
+            | Code::NotOwner
+            | Code::TopicNotFound
+            | Code::PartitionNotFound
+            | Code::OffsetOutOfRange
+                if !(self.poll.commit.is_empty() && self.poll.position.is_empty()) => {}
+            _ => return Err(error.into()),
+        }
+        self.poll.commit.clear();
+        self.poll.position.clear();
+        self.sent.clear();
+        self.cursor = Cursor::default();
+        Ok(())
+    }
+
+    fn write(&mut self, polled: &Polled) -> Result<Vec<u8>, ApiError> {
+        let mut out = Vec::new();
+        if self.generation != Some(polled.generation) {
+            // Tells a browser at once that it is connected, and how soon to connect again.
+            out.extend_from_slice(b"retry: 1000\nevent: assignment\ndata: ");
+            put(&mut out, &membership(polled));
+            out.extend_from_slice(b"\n\n");
+            self.generation = Some(polled.generation);
+        }
+        // Also where nothing has come yet: what comes there may be committed when the client comes back
+        // with the id of an earlier event.
+        let from = polled.read_from.iter();
+        let from = from.map(|place| ((place.topic.clone(), place.partition), place.offset));
+        let mut from: BTreeMap<_, _> = from.collect();
+        if NAMED < from.len() {
+            // What is committed need not be named.
+            let sent = self.sent.iter().flat_map(|(.., places)| places);
+            let sent: BTreeSet<_> = sent.map(|at| (&at.topic, at.partition)).collect();
+            from.retain(|(topic, partition), _| sent.contains(&(topic, *partition)));
+        }
+        self.cursor.had = from;
+        for portion in &polled.portions {
+            let place = (portion.topic.clone(), portion.partition);
+            portion.each(|record| {
+                self.cursor
+                    .had
+                    .insert(place.clone(), Offset(record.offset.0 + 1));
+                out.extend_from_slice(
+                    format!("id: {}\ndata: {{\"topic\":", self.cursor).as_bytes(),
+                );
+                put(&mut out, portion.topic.as_str());
+                out.push(b',');
+                put_fields(&mut out, portion.partition, record, Layout::OneLine);
+                out.extend_from_slice(b"\n\n");
+            })?;
+        }
+        if out.is_empty() {
+            out.extend_from_slice(b": heartbeat\n\n");
+        }
+        Ok(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_member_has_had_comes_back_as_it_was_told() {
+        let cursor = Cursor {
+            member: Some((MemberId(17), 4)),
+            had: BTreeMap::from([
+                (("a.b-c_1".parse().unwrap(), Partition(0)), Offset(7)),
+                (("d".parse().unwrap(), Partition(0)), Offset(3)),
+                (("d".parse().unwrap(), Partition(12)), Offset(0)),
+            ]),
+        };
+        let text = "0000000000000011.4;a.b-c_1/0:7;d/0:3,12:0";
+        assert_eq!(cursor.to_string(), text);
+        assert_eq!(Cursor::parse(text).unwrap(), cursor);
+        for bad in [
+            "",
+            "x",
+            "1",
+            "1.2;a",
+            "1.2;a/0",
+            "1.2;a/0:x",
+            "1.2;/0:1",
+            "1.2;a/-1:1",
+        ] {
+            assert!(Cursor::parse(bad).is_err(), "{bad:?}");
+        }
+    }
+}

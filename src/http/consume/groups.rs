@@ -1,0 +1,510 @@
+//! Consumer groups: members poll, commit and leave; operators look and reset.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::http::request::Parts;
+use axum::http::{Response, StatusCode};
+use bytes::Bytes;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use uuid::Uuid;
+
+use crate::api::v1::{
+    self, AssignedTopic, BATCHES, CommitRequest, GroupList, GroupMember, GroupOffset,
+    GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
+    PollRequest, Problem, SkippedRecords,
+};
+use crate::auth::{Operation, Resource};
+use crate::broker::{
+    From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
+};
+use crate::group::{MemberId, Phase, Subscription};
+use crate::http::App;
+use crate::http::codec::json_out::{Layout, put, put_fields};
+use crate::http::conn::middleware::Peer;
+use crate::http::conn::response_budget::Desk;
+use crate::http::conn::tcp_acks::Ends;
+use crate::http::error::ApiError;
+use crate::http::extract::{Group, Json, Params, duration, page_limit, wait, within};
+use crate::http::fetch::position::From;
+use crate::http::router::{known_peer, may};
+use crate::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
+
+/// Who asks, for rights that depend on the body.
+pub(crate) struct Caller(Arc<Peer>);
+
+impl<S: Sync> axum::extract::FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        known_peer(&parts.extensions).cloned().map(Self)
+    }
+}
+
+impl Caller {
+    /// Whether the caller may read these topics; patterns find only what it may read.
+    pub(crate) fn may_read<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), ApiError> {
+        for name in topics.into_iter().filter(|name| !name.contains('*')) {
+            self.may(Operation::Read, Resource::Topic(name.try_into()?))?;
+        }
+        Ok(())
+    }
+
+    /// The caller's connection.
+    pub(crate) fn ends(&self) -> Ends {
+        self.0.ends
+    }
+
+    pub(crate) fn may(&self, operation: Operation, resource: Resource) -> Result<(), ApiError> {
+        may(&self.0, operation, &resource)
+    }
+}
+
+pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
+    Ok(Place {
+        topic: TopicName::try_from(position.topic.as_str())?,
+        partition: Partition(position.partition),
+        offset: Offset(position.offset),
+        from: position.from.map(Offset),
+    })
+}
+
+pub(crate) fn member(id: &str) -> Result<MemberId, ApiError> {
+    id.parse()
+        .map_err(|_| ApiError::invalid("member is not one that a poll has answered"))
+}
+
+pub(crate) fn who(
+    id: Option<&String>,
+    generation: Option<u64>,
+) -> Result<Option<(MemberId, u64)>, ApiError> {
+    match (id, generation) {
+        (Some(id), Some(generation)) => Ok(Some((member(id)?, generation))),
+        (None, None) => Ok(None),
+        _ => Err(ApiError::invalid(
+            "member and generation belong together: give both as the last poll answered them",
+        )),
+    }
+}
+
+/// Where to begin.
+pub(crate) fn start(text: Option<&str>) -> Result<Begin, ApiError> {
+    match From::parse(text.unwrap_or("earliest")) {
+        Ok(From::Every(begin)) => Ok(begin),
+        _ => Err(ApiError::invalid(
+            "start is one of earliest, latest and timestamp:MILLISECONDS (or RFC 3339)",
+        )),
+    }
+}
+
+const SESSION_MIN: Duration = Duration::from_secs(1);
+const SESSION_MAX: Duration = Duration::from_secs(3600);
+
+fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiError> {
+    let known = who(request.member.as_ref(), request.generation)?;
+    if known.is_none() && request.topics.is_empty() {
+        return Err(ApiError::invalid(
+            "the first poll of a member names its topics",
+        ));
+    }
+    let instance = request.instance.as_ref();
+    if instance.is_some_and(|name| !(1..=limits::GROUP_NAME_BYTES).contains(&name.len())) {
+        return Err(ApiError::invalid(format!(
+            "instance is a name of 1 to {} bytes that no other member has, or absent",
+            limits::GROUP_NAME_BYTES
+        )));
+    }
+    let session = request.session_timeout.as_deref();
+    let session = session.map(|text| duration("session_timeout", text, SESSION_MAX));
+    let session = session.transpose()?.unwrap_or(SESSION);
+    if session < SESSION_MIN {
+        return Err(ApiError::invalid("session_timeout must be at least 1s"));
+    }
+    let topics = (!request.topics.is_empty()).then(|| request.topics.clone());
+    let (member, generation) =
+        known.unwrap_or_else(|| (MemberId(Uuid::new_v4().as_u64_pair().0), 0));
+    Ok(Poll {
+        unpacks: true,
+        member,
+        generation,
+        topics: topics.map(Subscription::try_from).transpose()?,
+        instance: request.instance.clone(),
+        client,
+        session,
+        commit: request.commit.iter().map(place).collect::<Result<_, _>>()?,
+        position: request
+            .position
+            .iter()
+            .map(place)
+            .collect::<Result<_, _>>()?,
+        start: request
+            .start
+            .as_deref()
+            .map(|text| start(Some(text)))
+            .transpose()?,
+        limit: within(
+            "limit",
+            request.limit.unwrap_or(limits::READ_RECORDS_DEFAULT),
+            limits::READ_RECORDS_MAX,
+        )?,
+        max_bytes: within(
+            "max_bytes",
+            request.max_bytes.unwrap_or(limits::READ_BYTES_DEFAULT),
+            limits::READ_BYTES_MAX,
+        )?,
+        wait: request
+            .wait
+            .as_deref()
+            .map(wait)
+            .transpose()?
+            .unwrap_or_default(),
+    })
+}
+
+/// Reads records as a member of a group: joins, shows that it is alive, commits, and reads, in one
+/// request.
+///
+/// The first poll names `topics`. Every further one gives `member` and `generation` of the last
+/// answer and, once its records are finished, its `next` as `commit`. What was not committed comes
+/// again. Topics that do not exist yet are named in `missing`, and waited for.
+/// `Accept: application/vnd.pilgrimage.batches` gives the records as batches, with the rest of the
+/// answer in the header `pilgrimage-membership`.
+#[utoipa::path(post, path = "/v1/groups/{group}/poll", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group; made if it does not exist")),
+    request_body(content = PollRequest),
+    responses(
+        (status = 200, body = v1::Polled),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, description = "What is committed names a partition that does not exist", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The member is gone, or what it commits is no longer its own; the code says how to go on", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn poll(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    caller: Caller,
+    headers: HeaderMap,
+    desk: Desk,
+    Json(request): Json<PollRequest>,
+) -> Result<Response<Body>, ApiError> {
+    caller.may_read(request.topics.iter().map(String::as_str))?;
+    let client = headers.get(header::USER_AGENT);
+    let client = client.and_then(|client| client.to_str().ok());
+    let client = client.map(|client| client.chars().take(64).collect());
+    let mut poll = poll_of(&request, client)?;
+    let accepts = headers
+        .get(header::ACCEPT)
+        .and_then(|accept| accept.to_str().ok());
+    let as_batches = accepts.is_some_and(|accept| accept.contains(BATCHES));
+    poll.unpacks = !as_batches;
+    let answer = |polled: Polled| match as_batches {
+        true => batches(&membership(&polled), &polled.portions),
+        false => page(&membership(&polled), &polled.portions),
+    };
+    // From here on it may have joined, and what it commits be kept.
+    let unknown = |error: ApiError| error.with_outcome(Outcome::Unknown);
+    let (headers, pieces) = tokio::select! {
+        answer = app.broker.poll_into(&group, &poll, answer) => answer??,
+        () = app.stop.cancelled() => {
+            let error = ApiError::new(Code::NotReady, "the node is shutting down");
+            return Err(unknown(error));
+        }
+    };
+    let body = match desk.body(pieces).await {
+        Ok(body) => body,
+        Err(error) if poll.generation == 0 && poll.commit.is_empty() && poll.instance.is_none() => {
+            // Whoever asks again may do so as somebody else.
+            let left = app.broker.leave_group(&group, poll.member).await;
+            return Err(if left.is_ok() { error } else { unknown(error) });
+        }
+        Err(error) => return Err(unknown(error)),
+    };
+    let mut response = Response::new(body);
+    *response.headers_mut() = headers;
+    Ok(response)
+}
+
+/// An answer to a poll: what it says in its head, and its body.
+type Answer = (HeaderMap, Vec<Bytes>);
+
+pub(crate) fn membership(polled: &Polled) -> Membership {
+    let next = polled.next().into_iter().map(|place| GroupPosition {
+        topic: place.topic.into(),
+        partition: place.partition.0,
+        offset: place.offset.0,
+        from: place.from.map(|from| from.0),
+    });
+    let skipped = polled.skipped.iter().map(|skipped| SkippedRecords {
+        topic: skipped.topic.to_string(),
+        partition: skipped.partition.0,
+        from: skipped.offsets.start.0,
+        to: skipped.offsets.end.0,
+    });
+    Membership {
+        member: polled.member.to_string(),
+        generation: polled.generation,
+        assignment: assigned(&polled.assignment),
+        missing: polled.missing.clone(),
+        next: next.collect(),
+        skipped: skipped.collect(),
+    }
+}
+
+fn assigned<'a>(
+    partitions: impl IntoIterator<Item = (&'a TopicName, &'a Vec<Partition>)>,
+) -> Vec<AssignedTopic> {
+    let topics = partitions
+        .into_iter()
+        .map(|(topic, partitions)| AssignedTopic {
+            topic: topic.to_string(),
+            partitions: partitions.iter().map(|partition| partition.0).collect(),
+        });
+    topics.collect()
+}
+
+fn batches(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiError> {
+    let bytes: usize = portions.iter().map(|portion| portion.batches.len()).sum();
+    let text = serde_json::to_string(membership).unwrap_or_default();
+    let too_many = |_| ApiError::invalid("the names of the topics do not fit into a header");
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        HEADER_MEMBERSHIP,
+        HeaderValue::try_from(text).map_err(too_many)?,
+    );
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(BATCHES));
+    headers.insert(header::CONTENT_LENGTH, bytes.into());
+    // As they were read: they are many bytes, and are not put together for the way.
+    let pieces = portions.iter().map(|portion| portion.batches.clone());
+    Ok((headers, pieces.collect()))
+}
+
+/// The records as `api::v1::GroupRecord`, straight from their batches.
+fn page(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiError> {
+    let bytes: usize = portions.iter().map(|portion| portion.batches.len()).sum();
+    let mut out = Vec::with_capacity(1024 + 2 * bytes);
+    put(&mut out, membership);
+    out.pop();
+    out.extend_from_slice(b",\"records\":[");
+    let mut first = true;
+    for portion in portions {
+        let mut topic = b"{\"topic\":".to_vec();
+        put(&mut topic, portion.topic.as_str());
+        topic.push(b',');
+        portion.each(|record| {
+            if !std::mem::take(&mut first) {
+                out.push(b',');
+            }
+            out.extend_from_slice(&topic);
+            put_fields(&mut out, portion.partition, record, Layout::Verbatim);
+        })?;
+    }
+    out.extend_from_slice(b"]}");
+    let json = HeaderValue::from_static("application/json");
+    let headers = [
+        (header::CONTENT_TYPE, json),
+        (header::CONTENT_LENGTH, out.len().into()),
+    ];
+    Ok((headers.into_iter().collect(), vec![out.into()]))
+}
+
+/// Commits offsets apart from a poll.
+#[utoipa::path(post, path = "/v1/groups/{group}/commit", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group")),
+    request_body(content = CommitRequest),
+    responses(
+        (status = 204, description = "All of it is kept"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Nothing is kept; the code says how to go on", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn commit(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    Json(request): Json<CommitRequest>,
+) -> Result<StatusCode, ApiError> {
+    let member = who(request.member.as_ref(), request.generation)?;
+    let places: Vec<Place> = request.commit.iter().map(place).collect::<Result<_, _>>()?;
+    app.broker.commit(&group, member, &places).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Takes a member out of its group: its partitions go to the others at once.
+#[utoipa::path(post, path = "/v1/groups/{group}/leave", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group")),
+    request_body(content = LeaveRequest),
+    responses(
+        (status = 204, description = "It is not a member"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn leave(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    Json(request): Json<LeaveRequest>,
+) -> Result<StatusCode, ApiError> {
+    app.broker
+        .leave_group(&group, member(&request.member)?)
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn state(phase: Phase) -> GroupState {
+    match phase {
+        Phase::Empty => GroupState::Empty,
+        Phase::Stable => GroupState::Stable,
+        Phase::Reconciling => GroupState::Reconciling,
+    }
+}
+
+/// Which groups or queues a list shows.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct PageParams {
+    /// Most names of this page, 1 to 1000; absent = 100.
+    limit: Option<usize>,
+    /// `next_page_token` of the page before.
+    page_token: Option<String>,
+}
+
+impl PageParams {
+    pub(crate) fn page(&self) -> Result<Page, ApiError> {
+        let after = self.page_token.as_deref().map(str::parse).transpose();
+        let wrong = |_| ApiError::invalid("page_token is not one of a list of groups or queues");
+        Ok(Page {
+            after: after.map_err(wrong)?,
+            limit: Some(page_limit(self.limit)?),
+        })
+    }
+}
+
+/// What is listed, and why that may not be all; an error if nothing is known.
+pub(crate) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), ApiError> {
+    match listed.missing {
+        Some(error) if listed.all.is_empty() => Err(error.into()),
+        missing => Ok((listed.all, missing.map(|error| error.to_string()))),
+    }
+}
+
+/// The consumer groups by name, page by page.
+#[utoipa::path(get, path = "/v1/groups", tag = "Groups", params(PageParams), responses(
+    (status = 200, body = GroupList),
+    (status = 400, body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn list_groups(
+    State(app): State<Arc<App>>,
+    Params(params): Params<PageParams>,
+) -> Result<axum::Json<GroupList>, ApiError> {
+    let listed = app.broker.groups(&params.page()?).await;
+    let last = listed.all.last().filter(|_| listed.more);
+    let next_page_token = last.map(|last| last.name.to_string());
+    let (groups, missing) = known(listed)?;
+    let groups = groups.into_iter().map(|group| GroupSummary {
+        group: group.name.to_string(),
+        state: state(group.phase),
+        members: group.members,
+        lag: group.lag,
+    });
+    Ok(axum::Json(GroupList {
+        groups: groups.collect(),
+        missing,
+        next_page_token,
+    }))
+}
+
+/// Who is in a group, who has what, and how far it is.
+#[utoipa::path(get, path = "/v1/groups/{group}", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group")),
+    responses(
+        (status = 200, body = v1::Group),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_group(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+) -> Result<axum::Json<v1::Group>, ApiError> {
+    let described = app.broker.describe_group(&group).await?;
+    let offsets = described.partitions.iter().map(offset_of);
+    let members = described.group.members.into_iter().map(|member| {
+        let mut has: Vec<AssignedTopic> = Vec::new();
+        for at in described
+            .partitions
+            .iter()
+            .filter(|at| at.member == Some(member.id))
+        {
+            match has
+                .last_mut()
+                .filter(|last| last.topic == at.topic.as_str())
+            {
+                Some(last) => last.partitions.push(at.partition.0),
+                None => has.push(AssignedTopic {
+                    topic: at.topic.to_string(),
+                    partitions: vec![at.partition.0],
+                }),
+            }
+        }
+        GroupMember {
+            member: member.id.to_string(),
+            instance: member.instance,
+            client: member.client,
+            topics: member.subscription.into(),
+            assignment: has,
+        }
+    });
+    Ok(axum::Json(v1::Group {
+        group: group.to_string(),
+        state: state(described.group.phase),
+        generation: described.group.generation,
+        members: members.collect(),
+        lag: described.partitions.iter().filter_map(|at| at.lag()).sum(),
+        offsets: offsets.collect(),
+    }))
+}
+
+pub(crate) fn offset_of(at: &PartitionOffset) -> GroupOffset {
+    GroupOffset {
+        topic: at.topic.to_string(),
+        partition: at.partition.0,
+        offset: at.offset.map(|offset| offset.0),
+        high_watermark: at.bounds.map(|(_, end)| end.0),
+        lag: at.lag(),
+        lag_ms: at.waits.map(|waits| waits.as_millis() as u64),
+        member: at.member.map(|member| member.to_string()),
+    }
+}
+
+/// Of which topic a group forgets how far it is.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ForgetParams {
+    /// Only this topic; absent = the group goes.
+    topic: Option<String>,
+}
+
+/// Deletes a group without members, or its offsets in one topic.
+#[utoipa::path(delete, path = "/v1/groups/{group}", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group"), ForgetParams),
+    responses(
+        (status = 204, description = "It is gone"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It has members", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn delete_group(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    Params(params): Params<ForgetParams>,
+) -> Result<StatusCode, ApiError> {
+    let topic = params.topic.map(TopicName::try_from).transpose()?;
+    app.broker.delete_group(&group, topic.as_ref()).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A queue's name, which is a group's.
+pub(crate) fn default_topic(name: &GroupName) -> Result<TopicName, ApiError> {
+    Ok(TopicName::try_from(name.as_str())?)
+}

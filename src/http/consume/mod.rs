@@ -1,0 +1,7 @@
+//! The routes of consumer groups, queues and transactions.
+
+pub(super) mod group_sse;
+pub(super) mod groups;
+pub(super) mod offsets;
+pub(super) mod queues;
+pub(super) mod transactions;

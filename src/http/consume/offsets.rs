@@ -1,0 +1,152 @@
+//! How far groups are, and setting that.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::response::IntoResponse;
+
+use super::groups::offset_of;
+use crate::api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
+use crate::broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
+use crate::http::App;
+use crate::http::error::ApiError;
+use crate::http::extract::{Group, Json, cut};
+use crate::http::fetch::position::From;
+use crate::record::Fingerprint;
+use crate::types::{Code, Partition, TopicName};
+
+/// What the offsets of a group are, for [`reset_offsets`] to compare (PROTOCOL G6).
+fn tag_of(partitions: &[PartitionOffset]) -> String {
+    let mut sum = Fingerprint::default();
+    for at in partitions {
+        let place = at.offset.map(|offset| (&at.topic, at.partition, offset));
+        sum.add_bytes(format!("{place:?}").as_bytes());
+    }
+    format!("\"{:032x}\"", u128::from_le_bytes(sum.finish()))
+}
+
+/// Whether `If-Match` names the tag, if it is there at all.
+fn matches(headers: &HeaderMap, tag: &str) -> bool {
+    let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
+    let names = |value: &HeaderValue| {
+        let value = value.to_str().unwrap_or_default();
+        value.split(',').any(|one| ["*", tag].contains(&one.trim()))
+    };
+    wanted.peek().is_none() || wanted.any(names)
+}
+
+/// How far a group is, by topic and partition.
+#[utoipa::path(get, path = "/v1/groups/{group}/offsets", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group")),
+    responses(
+        (status = 200, body = GroupOffsets, headers(("etag" = String, description = "Of these offsets, for `If-Match`"))),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_offsets(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+) -> Result<impl IntoResponse, ApiError> {
+    let described = app.broker.describe_group(&group).await?;
+    let offsets = described.partitions.iter().map(offset_of).collect();
+    let tag = [(header::ETAG, tag_of(&described.partitions))];
+    Ok((tag, axum::Json(GroupOffsets { offsets })))
+}
+
+/// Sets offsets of a group, forward or back, also while members read: they go on from there.
+///
+/// With `dry_run` nothing is changed, and the answer says what would be. With `If-Match`, nothing is
+/// changed if the group has moved since its offsets were read: of several who try that at once, one
+/// succeeds.
+#[utoipa::path(put, path = "/v1/groups/{group}/offsets", tag = "Groups",
+    params(
+        ("group" = String, Path, description = "Name of the group"),
+        ("if-match" = Option<String>, Header, description = "The `etag` of the offsets as they were read"),
+    ),
+    request_body(content = ResetRequest),
+    responses(
+        (status = 200, body = ResetResult),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 412, description = "The offsets are not those of `If-Match`", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn reset_offsets(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    headers: HeaderMap,
+    Json(request): Json<ResetRequest>,
+) -> Result<axum::Json<ResetResult>, ApiError> {
+    let reset = wanted(&request)?;
+    let resets = match headers.contains_key(header::IF_MATCH) {
+        false => app.broker.reset_group(&group, &reset).await?,
+        true => {
+            let seen = app.broker.describe_group(&group).await?;
+            if !matches(&headers, &tag_of(&seen.partitions)) {
+                return Err(ApiError::new(
+                    Code::OffsetMismatch,
+                    "the group's offsets are not what they were when their etag was read: read them again",
+                ));
+            }
+            app.broker
+                .reset_group_as_seen(&group, &seen, &reset)
+                .await?
+        }
+    };
+    result(resets, request.dry_run).map(axum::Json)
+}
+
+/// What a request asks for.
+pub(crate) fn wanted(request: &ResetRequest) -> Result<ResetOffsets, ApiError> {
+    let parse = |to: &str| {
+        From::parse(to).map_err(|_| {
+            ApiError::invalid(format!(
+                "to {:?} is none of earliest, latest, an offset and timestamp:MILLISECONDS (or RFC 3339)",
+                cut(to)
+            ))
+        })
+    };
+    let to = match request.to.as_deref().map(parse).transpose()? {
+        None if request.shift == 0 => {
+            return Err(ApiError::invalid(
+                "say where to: with to, with shift, or with both",
+            ));
+        }
+        Some(From::Each(_)) => {
+            return Err(ApiError::invalid("to is one place, not one per partition"));
+        }
+        Some(From::Every(begin)) => Some(begin),
+        Some(From::At(at)) => Some(Begin::Offset(at.offset)),
+        None => None,
+    };
+    Ok(ResetOffsets {
+        topic: request
+            .topic
+            .as_deref()
+            .map(TopicName::try_from)
+            .transpose()?,
+        partition: request.partition.map(Partition),
+        to,
+        shift: request.shift,
+        dry_run: request.dry_run,
+    })
+}
+
+/// What was done.
+pub(crate) fn result(resets: Vec<OffsetReset>, dry_run: bool) -> Result<ResetResult, ApiError> {
+    if resets.is_empty() {
+        return Err(ApiError::new(
+            Code::PartitionNotFound,
+            "there is no such partition to set an offset in",
+        ));
+    }
+    let offsets = resets.into_iter().map(|reset| OffsetMoved {
+        topic: reset.after.topic.to_string(),
+        partition: reset.after.partition.0,
+        before: reset.before.map(|offset| offset.0),
+        after: reset.after.offset.0,
+    });
+    Ok(ResetResult {
+        offsets: offsets.collect(),
+        dry_run,
+    })
+}

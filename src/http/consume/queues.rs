@@ -1,0 +1,448 @@
+//! Queues: consumers acquire messages and say what became of them; operators look and change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{self, HeaderValue};
+use axum::response::Response;
+use bytes::Bytes;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::groups::{Caller, PageParams, default_topic, known, start};
+use super::offsets::{result, wanted};
+use crate::api::v1::{
+    self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
+    QueueCounts, QueueList, QueuePartition, QueuePatch, QueueSettings, QueueSummary,
+    RedriveRequest, Redriven, ResetRequest, ResetResult,
+};
+use crate::broker::{Acquire, ListedQueue, Message, QueueDescription};
+use crate::http::App;
+use crate::http::codec::json_out::{put, put_stored};
+use crate::http::conn::response_budget::Desk;
+use crate::http::error::ApiError;
+use crate::http::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
+use crate::queue::{Action, Settings, Token};
+use crate::types::{Code, GroupName, TopicName, limits};
+
+const LOCK_MAX: Duration = Duration::from_millis(limits::QUEUE_LOCK_MS_MAX as u64);
+const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
+/// Dead letters that are sent back unless the request says how many.
+const REDRIVEN: usize = 1_000;
+/// There has to be room for such an answer before messages are looked for.
+const ROOM: usize = 1024 * 1024;
+
+fn millis(name: &str, text: &str) -> Result<u32, ApiError> {
+    Ok(duration(name, text, LOCK_MAX)?.as_millis() as u32)
+}
+
+/// What a queue of that name does unless it is told otherwise.
+fn defaults(queue: &GroupName) -> Result<Settings, ApiError> {
+    default_topic(queue)?;
+    Ok(Settings::of(queue))
+}
+
+fn names(topics: &[String]) -> Result<BTreeSet<TopicName>, ApiError> {
+    let names = topics.iter().map(|name| TopicName::try_from(name.as_str()));
+    Ok(names.collect::<Result<_, _>>()?)
+}
+
+fn patched(mut settings: Settings, patch: &QueuePatch) -> Result<Settings, ApiError> {
+    if let Some(topics) = &patch.topics {
+        settings.topics = names(topics)?;
+    }
+    if let Some(lock) = &patch.lock {
+        settings.lock_ms = millis("lock", lock)?;
+    }
+    if let Some(backoff) = &patch.backoff {
+        settings.backoff_ms = millis("backoff", backoff)?;
+    }
+    if let Some(backoff) = &patch.max_backoff {
+        settings.backoff_max_ms = millis("max_backoff", backoff)?;
+    }
+    if let Some(topic) = &patch.dead_letter {
+        settings.dead_letter = match topic.as_str() {
+            "" => None,
+            name => Some(TopicName::try_from(name)?),
+        };
+    }
+    settings.max_deliveries = patch.max_deliveries.unwrap_or(settings.max_deliveries);
+    settings.key_ordered = patch.key_ordered.unwrap_or(settings.key_ordered);
+    settings.max_in_flight = patch.max_in_flight.unwrap_or(settings.max_in_flight);
+    settings.keep_unfinished = patch.keep_unfinished.unwrap_or(settings.keep_unfinished);
+    Ok(settings)
+}
+
+/// Makes a queue, or changes settings of one that is there; what the body does not name stays.
+#[utoipa::path(put, path = "/v1/queues/{group}", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    request_body(content = QueuePatch, description = "May be left out"),
+    responses(
+        (status = 200, description = "It has these settings now", body = v1::Queue),
+        (status = 201, description = "It was made", body = v1::Queue),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is a consumer group's", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn put_queue(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    caller: Caller,
+    OptionalJson(patch): OptionalJson<QueuePatch>,
+) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
+    let before = match app.broker.describe_queue(&queue).await {
+        Ok(described) => described.settings,
+        Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,
+        Err(error) => return Err(error.into()),
+    };
+    let settings = patched(before, &patch)?;
+    caller.may_read(settings.topics.iter().map(TopicName::as_str))?;
+    let start = start(patch.start.as_deref())?;
+    let status = match app.broker.put_queue(&queue, settings, start).await? {
+        true => StatusCode::CREATED,
+        false => StatusCode::OK,
+    };
+    let described = app.broker.describe_queue(&queue).await?;
+    Ok((status, axum::Json(wire(&queue, &described))))
+}
+
+fn counts(at: &crate::broker::QueuePartition) -> QueueCounts {
+    let counts = &at.standing.counts;
+    QueueCounts {
+        ready: at.unseen() + counts.waiting,
+        in_flight: counts.in_flight,
+        delayed: counts.delayed,
+        dead: counts.dead,
+        expired: counts.expired,
+    }
+}
+
+fn sum(all: impl Iterator<Item = QueueCounts>) -> QueueCounts {
+    all.fold(QueueCounts::default(), |sum, one| QueueCounts {
+        ready: sum.ready + one.ready,
+        in_flight: sum.in_flight + one.in_flight,
+        delayed: sum.delayed + one.delayed,
+        dead: sum.dead + one.dead,
+        expired: sum.expired + one.expired,
+    })
+}
+
+pub(crate) fn counts_of(queue: &ListedQueue) -> QueueCounts {
+    sum(queue.partitions.iter().map(counts))
+}
+
+fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
+    let settings = &described.settings;
+    let partitions = described.partitions.iter().map(|at| QueuePartition {
+        topic: at.topic.to_string(),
+        partition: at.standing.partition.0,
+        done: at.standing.done.0,
+        counts: counts(at),
+    });
+    let partitions: Vec<QueuePartition> = partitions.collect();
+    v1::Queue {
+        queue: queue.to_string(),
+        settings: QueueSettings {
+            topics: settings.topics.iter().map(TopicName::to_string).collect(),
+            lock_ms: settings.lock_ms,
+            max_deliveries: settings.max_deliveries,
+            backoff_ms: settings.backoff_ms,
+            max_backoff_ms: settings.backoff_max_ms,
+            key_ordered: settings.key_ordered,
+            dead_letter: settings.dead_letter.as_ref().map(TopicName::to_string),
+            max_in_flight: settings.max_in_flight,
+            keep_unfinished: settings.keep_unfinished,
+        },
+        counts: sum(partitions.iter().map(|at| at.counts)),
+        partitions,
+    }
+}
+
+/// What a queue does, and where its messages are.
+#[utoipa::path(get, path = "/v1/queues/{group}", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    responses(
+        (status = 200, body = v1::Queue),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_queue(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+) -> Result<axum::Json<v1::Queue>, ApiError> {
+    let described = app.broker.describe_queue(&queue).await?;
+    Ok(axum::Json(wire(&queue, &described)))
+}
+
+/// The queues by name, page by page.
+#[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
+    (status = 200, body = QueueList),
+    (status = 400, body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn list_queues(
+    State(app): State<Arc<App>>,
+    Params(params): Params<PageParams>,
+) -> Result<axum::Json<QueueList>, ApiError> {
+    let listed = app.broker.queues(&params.page()?).await;
+    let last = listed.all.last().filter(|_| listed.more);
+    let next_page_token = last.map(|last| last.name.to_string());
+    let (queues, missing) = known(listed)?;
+    let queues = queues.into_iter().map(|queue| QueueSummary {
+        queue: queue.name.to_string(),
+        counts: counts_of(&queue),
+    });
+    Ok(axum::Json(QueueList {
+        queues: queues.collect(),
+        missing,
+        next_page_token,
+    }))
+}
+
+/// Forgets a queue. Its topics and their messages stay.
+#[utoipa::path(delete, path = "/v1/queues/{group}", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    responses(
+        (status = 204, description = "It is gone"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn delete_queue(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+) -> Result<StatusCode, ApiError> {
+    app.broker.delete_queue(&queue).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Hands out messages. The consumer has them to itself until their lock ends, and says with
+/// `acknowledge` what became of each.
+///
+/// A queue that does not exist is made, with the topic of its own name or the given ones.
+#[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    request_body(content = AcquireRequest, description = "May be left out"),
+    responses(
+        (status = 200, description = "Up to `max` messages; none if there are none in time", body = Acquired),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is a consumer group's", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn acquire(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    caller: Caller,
+    desk: Desk,
+    OptionalJson(request): OptionalJson<AcquireRequest>,
+) -> Result<Response, ApiError> {
+    let mut settings = defaults(&queue)?;
+    if let Some(topics) = &request.topics {
+        settings.topics = names(topics)?;
+    }
+    caller.may_read(settings.topics.iter().map(TopicName::as_str))?;
+    let lock = request
+        .lock
+        .as_deref()
+        .map(|text| duration("lock", text, LOCK_MAX))
+        .transpose()?;
+    if lock.is_some_and(|lock| lock.is_zero()) {
+        return Err(ApiError::invalid("lock must be more than 0"));
+    }
+    let acquire = Acquire {
+        max: within("max", request.max.unwrap_or(1), limits::QUEUE_ACQUIRE_MAX)?,
+        lock,
+        wait: request
+            .wait
+            .as_deref()
+            .map(wait)
+            .transpose()?
+            .unwrap_or_default(),
+        make: Some((settings, start(None)?)),
+    };
+    // Once messages are locked it is too late to turn their client away: they would count as tried.
+    drop(desk.take(ROOM).await?);
+    let messages = tokio::select! {
+        messages = app.broker.acquire(&queue, &acquire) => messages?,
+        () = app.stop.cancelled() => Vec::new(),
+    };
+    let mut out = b"{\"messages\":[".to_vec();
+    for (index, message) in messages.iter().enumerate() {
+        if index != 0 {
+            out.push(b',');
+        }
+        put_message(&mut out, message);
+    }
+    out.extend_from_slice(b"]}");
+    let out = Bytes::from(out);
+    let body = desk.body(vec![out.clone()]).await;
+    let mut response = Response::new(body.unwrap_or_else(|_| out.into()));
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    Ok(response)
+}
+
+/// Writes a message as `api::v1::Message`.
+fn put_message(out: &mut Vec<u8>, message: &Message) {
+    out.extend_from_slice(b"{\"token\":");
+    put(out, &message.token.to_string());
+    out.extend_from_slice(b",\"attempt\":");
+    put(out, &message.attempt);
+    out.extend_from_slice(b",\"lock_ms\":");
+    put(out, &(message.lock.as_millis() as u64));
+    out.extend_from_slice(b",\"topic\":");
+    put(out, message.topic.as_str());
+    out.push(b',');
+    put_stored(out, message.partition, &message.record);
+}
+
+/// Takes in what became of messages: `accept` them, `release` them to others, `reject` them for
+/// good, or `renew` their lock.
+#[utoipa::path(post, path = "/v1/queues/{group}/acknowledge", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    request_body(content = AcknowledgeRequest),
+    responses(
+        (status = 200, body = Acknowledged),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn acknowledge(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    Json(request): Json<AcknowledgeRequest>,
+) -> Result<axum::Json<Acknowledged>, ApiError> {
+    let actions = actions(&request)?;
+    // None is what a script has to say of an empty queue.
+    within(
+        "the number of messages",
+        actions.len().max(1),
+        limits::QUEUE_ACQUIRE_MAX,
+    )?;
+    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
+    let answers = app.broker.acknowledge(&queue, actions).await?;
+    let lost = tokens
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_err());
+    let lost: Vec<String> = lost.map(|(token, _)| token.to_string()).collect();
+    Ok(axum::Json(Acknowledged {
+        acknowledged: answers.len() - lost.len(),
+        lost,
+    }))
+}
+
+pub(crate) fn actions(request: &AcknowledgeRequest) -> Result<Vec<(Token, Action)>, ApiError> {
+    let token = |text: &str| {
+        let parsed = text.parse::<Token>();
+        parsed.map_err(|error| {
+            ApiError::invalid(format!("{:?}: {error}", crate::http::extract::cut(text)))
+        })
+    };
+    let mut actions = Vec::new();
+    for accepted in &request.accept {
+        actions.push((token(accepted)?, Action::Accept));
+    }
+    for released in &request.release {
+        let delay = released
+            .delay
+            .as_deref()
+            .map(|text| duration("delay", text, DELAY_MAX));
+        let delay_ms = delay.transpose()?.map(|delay| delay.as_millis() as u64);
+        actions.push((token(&released.token)?, Action::Release { delay_ms }));
+    }
+    for rejected in &request.reject {
+        let reason = rejected.reason.clone();
+        actions.push((token(&rejected.token)?, Action::Reject { reason }));
+    }
+    for renewed in &request.renew {
+        let lock_ms = millis("lock", &renewed.lock)?;
+        actions.push((token(&renewed.token)?, Action::Renew { lock_ms }));
+    }
+    Ok(actions)
+}
+
+/// How many dead letters to show.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct LettersParams {
+    /// At most so many, the newest: 1 to 100,000; absent = 100.
+    limit: Option<usize>,
+}
+
+/// The newest dead letters of a queue, the oldest of them first, and no more than 16 MiB of them.
+///
+/// Headers `dead-letter-*` tell where each came from, after how many deliveries, and why. Where several
+/// queues have one topic for their letters, the newest 100,000 records of each partition are looked at.
+#[utoipa::path(get, path = "/v1/queues/{group}/dead-letters", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue"), LettersParams),
+    responses(
+        (status = 200, body = DeadLetters),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn dead_letters(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    Params(params): Params<LettersParams>,
+    caller: Caller,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
+    let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
+    let settings = app.broker.describe_queue(&queue).await?.settings;
+    caller.may_read(settings.dead_letter.iter().map(TopicName::as_str))?;
+    let room = desk.take(ROOM).await?;
+    let letters = app.broker.dead_letters(&queue, limit).await?;
+    let mut out = b"{\"topic\":".to_vec();
+    put(
+        &mut out,
+        &settings.dead_letter.filter(|_| letters.is_some()),
+    );
+    out.extend_from_slice(b",\"records\":[");
+    for (index, (partition, letter)) in letters.iter().flatten().enumerate() {
+        out.extend_from_slice(if index == 0 { b"{" } else { b",{" });
+        put_stored(&mut out, *partition, letter);
+    }
+    out.extend_from_slice(b"]}");
+    let mut response = Response::new(Body::from(desk.hand_out(room, out.into())?));
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    Ok(response)
+}
+
+/// Sends dead letters back to the topics that they came from, each once. Everybody who reads those
+/// topics gets them again.
+#[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    request_body(content = RedriveRequest, description = "May be left out"),
+    responses(
+        (status = 200, body = Redriven),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn redrive(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    OptionalJson(request): OptionalJson<RedriveRequest>,
+) -> Result<axum::Json<Redriven>, ApiError> {
+    let max = request.max.unwrap_or(REDRIVEN);
+    let redriven = app.broker.redrive(&queue, max).await?;
+    Ok(axum::Json(Redriven { redriven }))
+}
+
+/// Lets a queue begin anew elsewhere, forward or back. What consumers have of it is void.
+///
+/// With `dry_run` nothing is changed, and the answer says what would be.
+#[utoipa::path(put, path = "/v1/queues/{group}/offsets", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    request_body(content = ResetRequest),
+    responses(
+        (status = 200, body = ResetResult),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn reset_queue(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+    Json(request): Json<ResetRequest>,
+) -> Result<axum::Json<ResetResult>, ApiError> {
+    let resets = app.broker.reset_queue(&queue, &wanted(&request)?).await?;
+    result(resets, request.dry_run).map(axum::Json)
+}

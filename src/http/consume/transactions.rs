@@ -1,0 +1,183 @@
+//! Transactions of one request.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Request;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::groups::{Caller, place, who};
+use super::queues::actions;
+use crate::api::v1::{
+    Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
+    TransactionRequest,
+};
+use crate::auth::{Operation, Resource};
+use crate::broker::{self, FinishedMessages, FinishedOffsets, Once};
+use crate::http::App;
+use crate::http::codec::body::read_admitted;
+use crate::http::codec::json_in::{Listed, record_of_line, too_many};
+use crate::http::error::ApiError;
+use crate::http::extract::{expect_json, parse};
+use crate::http::produce::idempotency::{once, put_replayed};
+use crate::types::{Durability, GroupName, TopicName, limits};
+
+/// `api::v1::TransactionRequest`, with records as they stand in the body.
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, default)]
+struct Wire<'a> {
+    #[serde(borrow, deserialize_with = "each_once")]
+    records: BTreeMap<String, Listed<'a>>,
+    group: Option<TransactionGroup>,
+    queue: Option<TransactionQueue>,
+}
+
+/// A topic that is named twice would have only the records of the last time.
+fn each_once<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, Listed<'de>>, D::Error> {
+    struct Topics;
+    impl<'de> Visitor<'de> for Topics {
+        type Value = BTreeMap<String, Listed<'de>>;
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("records by topic")
+        }
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            let (mut topics, mut count) = (BTreeMap::new(), 0);
+            while let Some((topic, records)) = map.next_entry::<String, Listed<'de>>()? {
+                count += records.0.len();
+                if limits::JSON_RECORDS < count {
+                    return Err(serde::de::Error::custom(too_many()));
+                }
+                if let Some(twice) = topics.insert(topic.clone(), records).map(|_| topic) {
+                    let why =
+                        format!("topic {twice:?} is named twice: put its records into one list");
+                    return Err(serde::de::Error::custom(why));
+                }
+            }
+            Ok(topics)
+        }
+    }
+    deserializer.deserialize_map(Topics)
+}
+
+/// Appends records to any topics and finishes what they were made of, all of it or nothing.
+///
+/// Offsets of a consumer group, and messages of a queue, are finished in the same step: what reads,
+/// works and writes does so exactly once. Sent again under its `Idempotency-Key` a transaction
+/// happens once; a key counts among those that finish something of the same group and queue. An answer of 503 or 504 leaves open whether it did: repeat it under its key.
+#[utoipa::path(post, path = "/v1/transactions", tag = "Records",
+    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's name, 1 to 255 characters")),
+    request_body(content = TransactionRequest),
+    responses(
+        (status = 200, description = "All of it has happened", body = Transacted),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "What it would finish belongs to somebody else by now; nothing has happened", body = Problem, content_type = "application/problem+json"),
+        (status = 413, body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "Another transaction was sent under this key", body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, description = "It is decided, and not all of it is there yet", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn transact(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
+    let (parts, body) = request.into_parts();
+    expect_json(&parts.headers)?;
+    let max = limits::JSON_BODY_BYTES;
+    let (bytes, _share) = read_admitted(&parts.headers, body, max, Some(&app.admission)).await?;
+    let wire: Wire<'_> = parse(&bytes)?;
+    let key = match once(&parts.headers, None)? {
+        Once::No => None,
+        Once::Key(key) => Some(key),
+        Once::Sequence(_) => {
+            return Err(ApiError::invalid(
+                "a transaction has an idempotency key, not a sequence",
+            ));
+        }
+    };
+    let asked = broker::TransactionRequest {
+        key,
+        records: records(&wire.records, &caller)?,
+        offsets: wire
+            .group
+            .map(|asked| offsets(asked, &caller))
+            .transpose()?,
+        messages: wire
+            .queue
+            .map(|asked| messages(asked, &caller))
+            .transpose()?,
+    };
+    let mut records = BTreeMap::<String, Vec<Position>>::new();
+    let mut durability = Ack::Fsync;
+    let done = app.broker.transact(&asked).await?;
+    for (topic, placed) in done.places {
+        // The weakest of the topics is what holds for all of it.
+        if !records.contains_key(topic.as_str())
+            && matches!(app.broker.durability(&topic), Ok(Durability::Replicated))
+        {
+            durability = Ack::Replicated;
+        }
+        let of_topic = records.entry(topic.to_string()).or_default();
+        of_topic.push(crate::http::produce::publish::position(&placed));
+    }
+    let transacted = Transacted {
+        records,
+        durability,
+    };
+    let mut response = axum::Json(transacted).into_response();
+    put_replayed(&mut response, done.replayed);
+    Ok(response)
+}
+
+type Records = Vec<(
+    TopicName,
+    Option<crate::types::Partition>,
+    crate::record::Record,
+)>;
+
+fn records(topics: &BTreeMap<String, Listed<'_>>, caller: &Caller) -> Result<Records, ApiError> {
+    let mut records = Records::new();
+    for (name, of_topic) in topics {
+        let topic = TopicName::try_from(name.as_str())?;
+        caller.may(Operation::Write, Resource::Topic(topic.clone()))?;
+        for raw in &of_topic.0 {
+            let record = record_of_line(&Bytes::copy_from_slice(raw.get().as_bytes()))?;
+            records.push((topic.clone(), record.0, record.1));
+        }
+    }
+    Ok(records)
+}
+
+fn offsets(asked: TransactionGroup, caller: &Caller) -> Result<FinishedOffsets, ApiError> {
+    let group = GroupName::try_from(asked.group)?;
+    caller.may(Operation::Read, Resource::Group(group.clone()))?;
+    Ok(FinishedOffsets {
+        group,
+        member: who(asked.member.as_ref(), asked.generation)?,
+        places: asked.commit.iter().map(place).collect::<Result<_, _>>()?,
+    })
+}
+
+fn messages(asked: TransactionQueue, caller: &Caller) -> Result<FinishedMessages, ApiError> {
+    let queue = GroupName::try_from(asked.queue)?;
+    caller.may(Operation::Read, Resource::Group(queue.clone()))?;
+    let asked = AcknowledgeRequest {
+        accept: asked.accept,
+        release: asked.release,
+        reject: asked.reject,
+        renew: Vec::new(),
+    };
+    Ok(FinishedMessages {
+        queue,
+        actions: actions(&asked)?,
+    })
+}

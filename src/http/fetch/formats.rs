@@ -1,0 +1,96 @@
+//! Records in the three forms of JSON in which they are read.
+
+use super::records::Shape;
+use super::scan::{Scan, Sink};
+use crate::http::codec::json_out::{Layout, put_record};
+use crate::http::error::ApiError;
+use crate::record::RecordRef;
+use crate::types::Partition;
+
+/// Writes records in one of the three JSON forms.
+pub(crate) struct Renderer {
+    pub(crate) out: Vec<u8>,
+    pub(crate) shape: Shape,
+    pub(crate) count: usize,
+    pub(crate) every_position: bool,
+}
+
+impl Renderer {
+    pub(crate) fn begin(&mut self, scan: &Scan) {
+        match self.shape {
+            Shape::Page => self.out.extend_from_slice(b"{\"records\":["),
+            // Tells a browser at once that it is connected, and how soon and from where to connect
+            // again: `latest` may mean another place by then.
+            Shape::Events => {
+                let begin = format!("retry: 1000\nid: {}\n\n", scan.next());
+                self.out.extend_from_slice(begin.as_bytes());
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn end(&mut self, scan: &Scan) {
+        if self.shape == Shape::Page {
+            self.out.extend_from_slice(b"],\"next\":\"");
+            self.out.extend_from_slice(scan.next().as_bytes());
+            self.out.extend_from_slice(b"\",\"high_watermark\":");
+            self.out
+                .extend_from_slice(scan.high_watermark().to_string().as_bytes());
+            self.out.push(b'}');
+        }
+    }
+
+    /// Says where a stretch of events ends, if the events themselves do not.
+    pub(crate) fn mark_position(&mut self, scan: &Scan) {
+        if self.shape == Shape::Events && !self.every_position && self.count != 0 {
+            self.show_life(scan);
+        }
+    }
+
+    /// Says how far a stream of events is that has none to give: whoever comes back with that is not looked
+    /// through again what the filters have held back.
+    pub(crate) fn show_life(&mut self, scan: &Scan) {
+        self.out
+            .extend_from_slice(format!("id: {}\n\n", scan.next()).as_bytes());
+    }
+
+    pub(crate) fn problem(&mut self, error: &ApiError) {
+        self.out.extend_from_slice(b"event: problem\ndata: ");
+        // A problem is made of texts and numbers: it can always be written as JSON.
+        self.out
+            .extend_from_slice(&serde_json::to_vec(error.problem()).unwrap_or_default());
+        self.out.extend_from_slice(b"\n\n");
+    }
+}
+
+impl Sink for Renderer {
+    fn held(&self) -> usize {
+        self.out.len()
+    }
+
+    fn put(&mut self, partition: Partition, record: &RecordRef<'_>, next: &dyn Fn() -> String) {
+        match self.shape {
+            Shape::Page => {
+                if self.count != 0 {
+                    self.out.push(b',');
+                }
+                put_record(&mut self.out, partition, record, Layout::Verbatim);
+            }
+            Shape::Events => {
+                if self.every_position {
+                    self.out.extend_from_slice(b"id: ");
+                    self.out.extend_from_slice(next().as_bytes());
+                    self.out.push(b'\n');
+                }
+                self.out.extend_from_slice(b"data: ");
+                put_record(&mut self.out, partition, record, Layout::OneLine);
+                self.out.extend_from_slice(b"\n\n");
+            }
+            _ => {
+                put_record(&mut self.out, partition, record, Layout::OneLine);
+                self.out.push(b'\n');
+            }
+        }
+        self.count += 1;
+    }
+}

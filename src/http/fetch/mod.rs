@@ -1,0 +1,7 @@
+//! The routes that read records by position.
+
+pub(super) mod formats;
+pub(super) mod position;
+pub(super) mod raw;
+pub(super) mod records;
+pub(super) mod scan;

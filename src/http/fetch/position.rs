@@ -1,0 +1,215 @@
+//! Where a read begins, and on which copy.
+
+use tokio::time::Instant;
+
+use crate::broker::{Broker, FetchError, From as Begin, Source};
+use crate::http::error::ApiError;
+use crate::http::extract::{cut, plain_number};
+use crate::types::{FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicName};
+
+/// The beginning of a read.
+#[derive(Debug, Clone)]
+pub(crate) struct Start {
+    pub(crate) from: From,
+    pub(crate) replica: ReadReplica,
+    /// How far the copies must have come that are read.
+    pub(crate) min_offset: Option<From>,
+    /// All partitions share one wait for that.
+    pub(crate) asked: Instant,
+}
+
+/// A reader's place in one partition.
+#[derive(Debug, Clone)]
+pub(crate) struct Cursor {
+    pub(crate) source: Source,
+    pub(crate) at: FetchPosition,
+    pub(crate) high_watermark: Offset,
+    /// Began at the beginning and has read nothing: goes along when that moves on.
+    pub(crate) floating: bool,
+}
+
+impl Start {
+    /// From `from=`, `replica=` and `min_offset=`.
+    pub(crate) fn parse(
+        from: &str,
+        replica: ReadReplica,
+        min_offset: Option<&str>,
+    ) -> Result<Self, ApiError> {
+        let min_offset = min_offset.map(|text| match From::parse(text) {
+            // What a reader is given as `next` that has had nothing yet is one, too.
+            Ok(min @ (From::At(_) | From::Each(_) | From::Every(Begin::Earliest))) => Ok(min),
+            _ => Err(ApiError::invalid(format!(
+                "min_offset {:?} is neither an offset nor what an earlier answer gave as next",
+                cut(text)
+            ))),
+        });
+        Ok(Self {
+            from: From::parse(from)?,
+            replica,
+            min_offset: min_offset.transpose()?,
+            asked: Instant::now(),
+        })
+    }
+
+    /// Where that is in a partition now.
+    pub(crate) async fn cursor(
+        &self,
+        broker: &Broker,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Result<Cursor, FetchError> {
+        let mut source = broker.source(topic, partition, self.replica);
+        if let Some(seen) = self.min_offset.as_ref().and_then(|min| min.of(partition)) {
+            source.reach(seen, self.asked).await?;
+        }
+        let (at, floating) = self.from.resolve(broker, topic, &source).await?;
+        Ok(Cursor {
+            high_watermark: source.high_watermark().await?,
+            source,
+            at,
+            floating,
+        })
+    }
+}
+
+/// Where a read begins, as clients write it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum From {
+    /// The same in every partition.
+    Every(Begin),
+    /// At this offset in every partition.
+    At(FetchPosition),
+    /// At an offset of its own in each; partitions that are not named begin at their beginning.
+    Each(Vec<(Partition, FetchPosition)>),
+}
+
+impl From {
+    /// `earliest`, `latest`, `OFFSET`, `timestamp:T` or `PARTITION:OFFSET,...`.
+    pub(crate) fn parse(text: &str) -> Result<Self, ApiError> {
+        let refused = || {
+            ApiError::invalid(format!(
+                "from {:?} is none of earliest, latest, OFFSET, timestamp:MILLISECONDS (or RFC 3339) and PARTITION:OFFSET,...",
+                cut(text)
+            ))
+        };
+        match text {
+            "earliest" => return Ok(Self::Every(Begin::Earliest)),
+            "latest" => return Ok(Self::Every(Begin::Latest)),
+            _ => {}
+        }
+        if let Some(time) = text.strip_prefix("timestamp:") {
+            let millis = plain_number::<i64>(time).or_else(|| {
+                time.parse::<jiff::Timestamp>()
+                    .ok()
+                    .map(|time| time.as_millisecond())
+            });
+            return millis
+                .map(|t| Self::Every(Begin::Timestamp(Timestamp(t))))
+                .ok_or_else(refused);
+        }
+        if let Some(at) = FetchPosition::parse(text) {
+            return Ok(Self::At(at));
+        }
+        let mut each: Vec<(Partition, FetchPosition)> = Vec::new();
+        for part in text.split(',') {
+            let (partition, at) = part.split_once(':').ok_or_else(refused)?;
+            let partition = Partition(plain_number(partition).ok_or_else(refused)?);
+            if each.iter().any(|(other, _)| *other == partition) {
+                return Err(refused());
+            }
+            each.push((partition, FetchPosition::parse(at).ok_or_else(refused)?));
+        }
+        Ok(Self::Each(each))
+    }
+
+    /// The offset that it names for a partition.
+    fn of(&self, partition: Partition) -> Option<FetchPosition> {
+        match self {
+            Self::Every(_) => None,
+            Self::At(at) => Some(*at),
+            Self::Each(each) => {
+                let mut each = each.iter();
+                each.find(|(named, _)| *named == partition)
+                    .map(|(_, at)| *at)
+            }
+        }
+    }
+
+    /// Where that is in a partition now, and whether it is its beginning.
+    async fn resolve(
+        &self,
+        broker: &Broker,
+        topic: &TopicName,
+        source: &Source,
+    ) -> Result<(FetchPosition, bool), FetchError> {
+        let partition = source.partition();
+        if let Some(at) = self.of(partition) {
+            source.check_position(at).await?;
+            return Ok((at, false));
+        }
+        let begin = match self {
+            Self::Every(begin) => *begin,
+            _ => Begin::Earliest,
+        };
+        let mut at = FetchPosition::from(source.resolve(begin).await?);
+        // The reader may keep it for long: by the reign of the record before it is told when that one is gone.
+        if begin != Begin::Earliest
+            && let Some(before) = at.offset.0.checked_sub(1)
+            && let Ok(read) = broker.fetch(topic, partition, Offset(before), 1).await
+        {
+            at.epoch = read.next.epoch;
+        }
+        Ok((at, begin == Begin::Earliest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LeaderEpoch;
+
+    #[test]
+    fn positions_are_read_as_clients_write_them() {
+        let read = |offset, epoch| FetchPosition {
+            offset: Offset(offset),
+            epoch: Some(LeaderEpoch(epoch)),
+        };
+        let at = |offset| Ok(From::At(Offset(offset).into()));
+        let time = |ms| Ok(From::Every(Begin::Timestamp(Timestamp(ms))));
+        let each = |pairs: &[(u32, u64)]| {
+            Ok(From::Each(
+                pairs
+                    .iter()
+                    .map(|(p, o)| (Partition(*p), Offset(*o).into()))
+                    .collect(),
+            ))
+        };
+        for (text, wanted) in [
+            ("earliest", Ok(From::Every(Begin::Earliest))),
+            ("latest", Ok(From::Every(Begin::Latest))),
+            ("0", at(0)),
+            ("18446744073709551615", at(u64::MAX)),
+            ("timestamp:17", time(17)),
+            ("timestamp:1970-01-01T00:00:01Z", time(1000)),
+            ("0:17,1:4", each(&[(0, 17), (1, 4)])),
+            ("17@3", Ok(From::At(read(17, 3)))),
+            ("1:4@2", Ok(From::Each(vec![(Partition(1), read(4, 2))]))),
+            ("17@", Err(())),
+            ("17@+3", Err(())),
+            ("17@3@4", Err(())),
+            ("", Err(())),
+            ("-1", Err(())),
+            ("+1", Err(())),
+            ("1e3", Err(())),
+            ("18446744073709551616", Err(())),
+            ("timestamp:-1", Err(())),
+            ("timestamp:9223372036854775808", Err(())),
+            ("0:1,0:2", Err(())),
+            ("0:1,", Err(())),
+            ("4294967296:1", Err(())),
+            ("Latest", Err(())),
+        ] {
+            assert_eq!(From::parse(text).map_err(|_| ()), wanted, "{text:?}");
+        }
+    }
+}

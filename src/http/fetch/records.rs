@@ -1,0 +1,552 @@
+//! `GET …/records`: pages, lines and events over one partition or all of a topic.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::stream::unfold;
+use serde::Deserialize;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use utoipa::IntoParams;
+
+use super::formats::Renderer;
+use super::position::Start;
+use super::raw;
+use super::scan::{Bounds, Filter, Scan, Step};
+use crate::api::v1::{
+    BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE,
+};
+use crate::http::App;
+use crate::http::codec::body::flowing;
+use crate::http::conn::response_budget::{Desk, Room};
+use crate::http::error::ApiError;
+use crate::http::extract::{Params, PathPartition, Topic, wait, within};
+use crate::http::redirect::Direct;
+use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
+
+/// Where to begin, how much to read, how long to wait, what to let through.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ReadParams {
+    /// `earliest` (the default), `latest`, an offset, `timestamp:MILLISECONDS` (or RFC 3339), or
+    /// what an earlier answer gave as `next`.
+    pub(crate) from: Option<String>,
+    /// Which copy is read: the leader's, or that of this node if it has one in sync.
+    #[serde(default)]
+    #[param(inline, required = false)]
+    pub(crate) replica: ReadReplica,
+    /// Read only from a copy that has come so far: an offset, or what an earlier answer gave as `next`. With it no
+    /// node shows less than another has shown.
+    pub(crate) min_offset: Option<String>,
+    /// Most records, 1 to 100,000; absent = 100, or unbounded with `follow`.
+    pub(crate) limit: Option<usize>,
+    /// Most bytes to read, up to 64 MiB; absent = 1 MiB, and 64 MiB with a filter, which counts
+    /// what it holds back as well. One batch is always read whole.
+    pub(crate) max_bytes: Option<usize>,
+    /// How long to wait for the first record, such as `10s` or `500ms`; at most 60 s.
+    pub(crate) wait: Option<String>,
+    /// Go on for ever: for lines and events.
+    pub(crate) follow: Option<bool>,
+    /// Only records with this key.
+    pub(crate) key: Option<String>,
+    /// Only records with this header: `NAME:VALUE`; with all of several, each in a line of its own.
+    pub(crate) header: Option<String>,
+    /// Only JSON records that have this value there: `/POINTER:VALUE`; or several, as with `header`.
+    pub(crate) json: Option<String>,
+}
+
+/// What to read, checked.
+pub(crate) struct Wanted {
+    pub(crate) start: Start,
+    pub(crate) limit: Option<usize>,
+    pub(crate) max_bytes: usize,
+    pub(crate) wait: Duration,
+    pub(crate) follow: bool,
+    pub(crate) filter: Filter,
+}
+
+impl Wanted {
+    fn new(params: ReadParams, headers: &HeaderMap) -> Result<Self, ApiError> {
+        let limit = params
+            .limit
+            .map(|limit| within("limit", limit, limits::READ_RECORDS_MAX))
+            .transpose()?;
+        let filter = Filter::parse(params.key, params.header.as_deref(), params.json.as_deref())?;
+        let max_bytes = params.max_bytes.unwrap_or(if filter.is_open() {
+            limits::READ_BYTES_DEFAULT
+        } else {
+            limits::READ_BYTES_MAX
+        });
+        // An event stream that broke off goes on where it was.
+        let from = match headers.get("last-event-id") {
+            Some(id) => Some(
+                id.to_str()
+                    .map_err(|_| ApiError::invalid("Last-Event-ID is not a position"))?,
+            ),
+            None => params.from.as_deref(),
+        };
+        Ok(Self {
+            start: Start::parse(
+                from.unwrap_or("earliest"),
+                params.replica,
+                params.min_offset.as_deref(),
+            )?,
+            limit,
+            max_bytes: within("max_bytes", max_bytes, limits::READ_BYTES_MAX)?,
+            wait: params
+                .wait
+                .as_deref()
+                .map(wait)
+                .transpose()?
+                .unwrap_or_default(),
+            follow: params.follow.unwrap_or(false),
+            filter,
+        })
+    }
+}
+
+/// The forms in which records are given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shape {
+    Page,
+    Lines,
+    Events,
+    Batches,
+    Raw,
+}
+
+/// The form that the client likes best among those there are.
+fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
+    let default = if follow { Shape::Lines } else { Shape::Page };
+    let mut best: Option<(f32, Shape)> = None;
+    let (mut asked, mut asked_for_pages) = (false, false);
+    for value in headers.get_all(header::ACCEPT) {
+        for range in value.to_str().unwrap_or_default().split(',') {
+            asked = true;
+            let (kind, quality) = media_range(range);
+            let shape = match kind.as_str() {
+                // A page ends.
+                "application/json" if follow => {
+                    asked_for_pages = true;
+                    continue;
+                }
+                "application/json" => Shape::Page,
+                "application/x-ndjson" => Shape::Lines,
+                "text/event-stream" => Shape::Events,
+                "application/octet-stream" => Shape::Raw,
+                BATCHES => Shape::Batches,
+                "*/*" | "application/*" => default,
+                _ => continue,
+            };
+            if 0.0 < quality && best.is_none_or(|(other, _)| other < quality) {
+                best = Some((quality, shape));
+            }
+        }
+    }
+    match best {
+        None if asked_for_pages => Err(ApiError::new(
+            Code::NotAcceptable,
+            format!("follow=true never ends: ask for {NDJSON} or {SSE}"),
+        )),
+        None if asked => Err(ApiError::new(
+            Code::NotAcceptable,
+            format!(
+                "records are given as application/json, {NDJSON}, {SSE}, {BATCHES} or, singly, as application/octet-stream"
+            ),
+        )),
+        None => Ok(default),
+        Some((_, shape)) => Ok(shape),
+    }
+}
+
+fn media_range(range: &str) -> (String, f32) {
+    let mut parts = range.split(';').map(str::trim);
+    let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
+    let quality = parts
+        .find_map(|part| part.strip_prefix("q="))
+        .map_or(1.0, |q| q.parse().unwrap_or(0.0));
+    (kind, quality)
+}
+
+/// Reads records of all partitions of a topic.
+///
+/// As a page (`application/json`), as lines (`application/x-ndjson`), as events
+/// (`text/event-stream`; `Last-Event-ID` resumes), or one record raw (`application/octet-stream`
+/// with `limit=1`).
+#[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "Records",
+    params(("topic" = String, Path, description = "Name of the topic"), ReadParams),
+    responses(
+        (status = 200, description = "In the form that Accept names", content(
+            (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
+            (Vec<u8> = "application/octet-stream"),
+        )),
+        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 406, body = Problem, content_type = "application/problem+json"),
+        (status = 410, description = "The records there are deleted", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "The offset lies beyond the end", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The records there are damaged and are not served", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn read_topic(
+    State(app): State<Arc<App>>,
+    Topic(topic): Topic,
+    Params(params): Params<ReadParams>,
+    desk: Desk,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    read(app, topic, None, params, desk, &headers).await
+}
+
+/// Reads records of one partition.
+///
+/// As for a topic; also as batches in the log's own layout (`application/vnd.pilgrimage.batches`).
+#[utoipa::path(get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "Records",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("partition" = u32, Path, description = "Index of the partition"),
+        ReadParams,
+    ),
+    responses(
+        (status = 200, description = "In the form that Accept names", content(
+            (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
+            (Vec<u8> = "application/octet-stream"), (Vec<u8> = "application/vnd.pilgrimage.batches"),
+        )),
+        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
+        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 406, body = Problem, content_type = "application/problem+json"),
+        (status = 410, description = "The records there are deleted", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "The offset lies beyond the end", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The records there are damaged and are not served", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn read_partition(
+    State(app): State<Arc<App>>,
+    _: Direct,
+    Topic(topic): Topic,
+    PathPartition(partition): PathPartition,
+    Params(params): Params<ReadParams>,
+    desk: Desk,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    read(app, topic, Some(partition), params, desk, &headers).await
+}
+
+async fn read(
+    app: Arc<App>,
+    topic: TopicName,
+    partition: Option<Partition>,
+    params: ReadParams,
+    desk: Desk,
+    headers: &HeaderMap,
+) -> Result<Response, ApiError> {
+    let wanted = Wanted::new(params, headers)?;
+    let shape = shape(headers, wanted.follow)?;
+    match (shape, partition) {
+        (Shape::Batches, _) if !wanted.filter.is_open() => Err(ApiError::invalid(
+            "batches are given as they stand in the log: filters do not go with them",
+        )),
+        (Shape::Batches, Some(partition)) => {
+            raw::batches(app, topic, partition, wanted, desk).await
+        }
+        (Shape::Batches, None) => Err(ApiError::new(
+            Code::NotAcceptable,
+            "batches are given for one partition at a time: read …/partitions/{partition}/records",
+        )),
+        (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, desk).await,
+        (Shape::Page | Shape::Lines | Shape::Events, _) => {
+            rendered(app, topic, partition, wanted, shape, desk).await
+        }
+    }
+}
+
+/// Bytes of records that are gathered before they are sent on in a stream.
+const CHUNK: usize = 64 * 1024;
+/// Bytes up to which an answer is finished before its head is sent, so that errors are seen in time.
+const WHOLE: usize = 1024 * 1024;
+/// How often an event stream with nothing to say says so.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// Partitions up to which every event carries its position; beyond that it would outweigh the event.
+const POSITION_PER_EVENT: usize = 16;
+
+async fn rendered(
+    app: Arc<App>,
+    topic: TopicName,
+    partition: Option<Partition>,
+    wanted: Wanted,
+    shape: Shape,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let follow = wanted.follow || shape == Shape::Events;
+    let (records, bytes) = if follow {
+        (wanted.limit.unwrap_or(usize::MAX), usize::MAX)
+    } else {
+        (
+            wanted.limit.unwrap_or(limits::READ_RECORDS_DEFAULT),
+            wanted.max_bytes,
+        )
+    };
+    let bounds = Bounds { records, bytes };
+    let scan = Scan::begin(
+        app.broker.clone(),
+        topic,
+        partition,
+        &wanted.start,
+        wanted.filter,
+        bounds,
+    )
+    .await?;
+    let every_position = scan.partitions() <= POSITION_PER_EVENT;
+    let mut flow = Flow {
+        scan,
+        renderer: Renderer {
+            out: Vec::new(),
+            shape,
+            count: 0,
+            every_position,
+        },
+        desk,
+        room: None,
+        stop: app.stop.clone(),
+        until: Instant::now() + wanted.wait,
+        follow,
+        ended: false,
+        spoke: Instant::now(),
+    };
+    flow.renderer.begin(&flow.scan);
+    let first = if follow {
+        None
+    } else {
+        flow.chunk(WHOLE).await?
+    };
+    if flow.ended && flow.scan.is_early() {
+        return Ok(too_early(&flow.scan.next(), flow.scan.high_watermark()));
+    }
+    let mut response = Response::new(Body::empty());
+    let headers = response.headers_mut();
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static(match shape {
+            Shape::Lines => NDJSON,
+            Shape::Events => SSE,
+            _ => "application/json",
+        }),
+    );
+    if follow {
+        // Keeps proxies from holding back what comes in.
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    } else if flow.ended {
+        put_marks(headers, &flow.scan.next(), flow.scan.high_watermark());
+    }
+    *response.body_mut() = match first {
+        Some(whole) if flow.ended => Body::from(whole),
+        first => stream(flow, first),
+    };
+    Ok(response)
+}
+
+/// Puts on an answer where the next read begins and where readers' view ends.
+pub(crate) fn put_marks(headers: &mut HeaderMap, next: &str, high_watermark: u64) {
+    if let Ok(next) = HeaderValue::try_from(next) {
+        headers.insert(HEADER_NEXT, next);
+    }
+    headers.insert(HEADER_HIGH_WATERMARK, high_watermark.into());
+}
+
+/// A follower cannot tell an offset that it has not heard of from one that there is not (PROTOCOL R4).
+pub(crate) fn too_early(next: &str, high_watermark: u64) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response.headers_mut().insert(header::RETRY_AFTER, 1.into());
+    put_marks(response.headers_mut(), next, high_watermark);
+    response
+}
+
+fn stream(flow: Flow, first: Option<Bytes>) -> Body {
+    flowing(unfold((Some(flow), first), |(flow, first)| async {
+        let mut flow = flow?;
+        if let Some(first) = first {
+            return Some((Ok(first), (Some(flow), None)));
+        }
+        match flow.chunk(CHUNK).await {
+            Ok(Some(chunk)) => Some((Ok(chunk), (Some(flow), None))),
+            Ok(None) => None,
+            Err(error) if flow.renderer.shape == Shape::Events => {
+                flow.renderer.problem(&error);
+                let last = std::mem::take(&mut flow.renderer.out);
+                Some((Ok(last.into()), (None, None)))
+            }
+            // A page or a list of lines that breaks off must not look whole: the connection is cut.
+            Err(error) => Some((Err(error), (None, None))),
+        }
+    }))
+}
+
+/// An answer in the making.
+struct Flow {
+    scan: Scan,
+    renderer: Renderer,
+    desk: Desk,
+    /// For what the renderer holds.
+    room: Option<Room>,
+    stop: CancellationToken,
+    /// How long to wait for the first record.
+    until: Instant,
+    follow: bool,
+    ended: bool,
+    /// When something was last sent.
+    spoke: Instant,
+}
+
+impl Flow {
+    /// The next piece of the answer, of about `size` bytes or what there is; none at its end.
+    async fn chunk(&mut self, size: usize) -> Result<Option<Bytes>, ApiError> {
+        while !self.ended && self.renderer.out.len() < size {
+            let room = match &mut self.room {
+                Some(room) => room,
+                none => none.insert(self.desk.take(self.scan.step_bytes()).await?),
+            };
+            let step = match self.scan.step(&mut self.renderer).await {
+                // What was read already is given; the next read meets the error first. Lines whose
+                // head is sent can no longer say where that begins.
+                Err(_)
+                    if !self.follow
+                        && self.renderer.count != 0
+                        && (size == WHOLE || self.renderer.shape == Shape::Page) =>
+                {
+                    Step::Full
+                }
+                step => step?,
+            };
+            match step {
+                Step::Went => {
+                    self.desk.cover(room, self.renderer.out.len())?;
+                    let is_silent =
+                        self.renderer.out.is_empty() && HEARTBEAT <= self.spoke.elapsed();
+                    if is_silent && self.renderer.shape == Shape::Events {
+                        self.renderer.show_life(&self.scan);
+                        break;
+                    }
+                }
+                Step::Full => self.end(),
+                Step::CaughtUp if self.follow => {
+                    if !self.renderer.out.is_empty() {
+                        break;
+                    }
+                    self.room = None;
+                    self.wait_for_more().await;
+                }
+                Step::CaughtUp => {
+                    if self.renderer.count != 0 {
+                        self.end();
+                    } else if !self.wait_for_first().await {
+                        self.scan.check_end()?;
+                        self.end();
+                    }
+                }
+            }
+        }
+        if self.renderer.out.is_empty() {
+            return Ok(None);
+        }
+        self.renderer.mark_position(&self.scan);
+        self.spoke = Instant::now();
+        let out = std::mem::take(&mut self.renderer.out);
+        let room = match self.room.take() {
+            Some(room) => room,
+            None => self.desk.take(out.len()).await?,
+        };
+        self.desk.hand_out(room, out.into()).map(Some)
+    }
+
+    fn end(&mut self) {
+        self.ended = true;
+        self.renderer.end(&self.scan);
+    }
+
+    /// Whether there may be a record before the time is up.
+    async fn wait_for_first(&mut self) -> bool {
+        self.room = None;
+        tokio::select! {
+            more = self.scan.wait() => more,
+            () = tokio::time::sleep_until(self.until) => false,
+            () = self.stop.cancelled() => false,
+        }
+    }
+
+    async fn wait_for_more(&mut self) {
+        tokio::select! {
+            more = self.scan.wait() => self.ended = !more,
+            () = self.stop.cancelled() => self.ended = true,
+            () = tokio::time::sleep_until(self.spoke + HEARTBEAT), if self.renderer.shape == Shape::Events => {
+                self.renderer.show_life(&self.scan);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_form_is_the_one_that_the_client_likes_best() {
+        let of = |accept: &str, follow| {
+            let headers = HeaderMap::from_iter([(header::ACCEPT, accept.parse().unwrap())]);
+            shape(&headers, follow).map_err(|error| error.code())
+        };
+        assert_eq!(shape(&HeaderMap::new(), false).unwrap(), Shape::Page);
+        for (accept, follow, wanted) in [
+            ("*/*", false, Ok(Shape::Page)),
+            ("*/*", true, Ok(Shape::Lines)),
+            (
+                "text/html,application/xhtml+xml,*/*;q=0.8",
+                false,
+                Ok(Shape::Page),
+            ),
+            (
+                "application/json;q=0.5, application/x-ndjson",
+                false,
+                Ok(Shape::Lines),
+            ),
+            ("text/event-stream", false, Ok(Shape::Events)),
+            ("Application/JSON", true, Err(Code::NotAcceptable)),
+            ("application/json;q=0", false, Err(Code::NotAcceptable)),
+            ("image/png", false, Err(Code::NotAcceptable)),
+            (BATCHES, false, Ok(Shape::Batches)),
+        ] {
+            assert_eq!(of(accept, follow), wanted, "{accept}");
+        }
+    }
+
+    #[test]
+    fn waits_are_times_of_at_most_a_minute() {
+        for (text, wanted) in [
+            ("500ms", Some(500)),
+            ("10s", Some(10_000)),
+            ("1m", Some(60_000)),
+            ("0s", Some(0)),
+            ("61s", None),
+            ("10", None),
+            ("-1s", None),
+            ("1e3ms", None),
+            ("18446744073709551615m", None),
+            ("s", None),
+            ("é", None),
+        ] {
+            assert_eq!(
+                super::wait(text).ok(),
+                wanted.map(Duration::from_millis),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,470 @@
+//! A reader's walk through one partition or all of a topic: where it stands, what it lets through.
+
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use super::position::{Cursor, From, Start};
+use crate::broker::{Broker, FetchError};
+use crate::http::codec::json_pointer;
+use crate::http::error::ApiError;
+use crate::record::{Batch, Format, RecordRef};
+use crate::types::{
+    Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
+};
+
+/// Most headers and JSON values that a filter asks for.
+const CONDITIONS: usize = 16;
+/// Most names in the pointers of a filter, all together: for each the record may have to be read once more.
+const POINTED: usize = 32;
+
+/// Which records a reader wants.
+#[derive(Debug, Default)]
+pub(crate) struct Filter {
+    key: Option<String>,
+    headers: Vec<(String, String)>,
+    json: Vec<(String, Value)>,
+}
+
+impl Filter {
+    /// From `key=`, `header=NAME:VALUE` and `json=/POINTER:VALUE`.
+    pub(crate) fn parse(
+        key: Option<String>,
+        header_lines: Option<&str>,
+        json: Option<&str>,
+    ) -> Result<Self, ApiError> {
+        let lines = |text: Option<&str>| -> Vec<String> {
+            let lines = text.into_iter().flat_map(|text| text.split('\n'));
+            lines.map(str::to_owned).collect()
+        };
+        let header = |line: &String| {
+            let (name, value) = line
+                .split_once(':')
+                .ok_or_else(|| ApiError::invalid("header must be NAME:VALUE"))?;
+            Ok((name.to_owned(), value.trim_start().to_owned()))
+        };
+        let headers: Result<_, ApiError> = lines(header_lines).iter().map(header).collect();
+        let part = |line: &String| {
+            pointer_and_value(line).ok_or_else(|| {
+                ApiError::invalid("json must be /POINTER:VALUE, a JSON pointer and a JSON value (texts in quotes)")
+            })
+        };
+        let json: Result<_, ApiError> = lines(json).iter().map(part).collect();
+        let (headers, json): (Vec<_>, Vec<(String, Value)>) = (headers?, json?);
+        let pointed = json.iter().flat_map(|(pointer, _)| pointer.matches('/'));
+        if CONDITIONS < headers.len() + json.len() || POINTED < pointed.count() {
+            return Err(ApiError::invalid(format!(
+                "a filter may ask for {CONDITIONS} headers and JSON values, whose pointers have {POINTED} names in all"
+            )));
+        }
+        Ok(Self { key, headers, json })
+    }
+
+    /// Whether it lets everything through.
+    pub(crate) fn is_open(&self) -> bool {
+        self.key.is_none() && self.headers.is_empty() && self.json.is_empty()
+    }
+
+    fn lets_through(&self, record: &RecordRef<'_>) -> bool {
+        if let Some(key) = &self.key
+            && record.key != Some(key.as_bytes())
+        {
+            return false;
+        }
+        let has = |(name, value): &(String, String)| {
+            record
+                .headers()
+                .any(|(n, v)| n.eq_ignore_ascii_case(name) && v == value.as_bytes())
+        };
+        if !self.headers.iter().all(has) {
+            return false;
+        }
+        if self.json.is_empty() {
+            return true;
+        }
+        let value = record.value.filter(|_| record.format == Format::Json);
+        let Some(text) = value.and_then(|value| std::str::from_utf8(value).ok()) else {
+            return false;
+        };
+        let is_there =
+            |(pointer, wanted): &(String, Value)| json_pointer::is_at(text, pointer, wanted);
+        self.json.iter().all(is_there)
+    }
+}
+
+/// A pointer may contain colons itself: the first one behind which there is a JSON value counts.
+fn pointer_and_value(text: &str) -> Option<(String, Value)> {
+    if !text.starts_with(['/', ':']) {
+        return None;
+    }
+    text.match_indices(':').find_map(|(at, _)| {
+        let value = serde_json::from_str(&text[at + 1..]).ok()?;
+        Some((text[..at].to_owned(), value))
+    })
+}
+
+/// What takes the records of a scan.
+pub(crate) trait Sink {
+    /// Takes one record. `next` tells where a reader goes on that has seen everything up to it.
+    fn put(&mut self, partition: Partition, record: &RecordRef<'_>, next: &dyn Fn() -> String);
+
+    /// Bytes that it holds.
+    fn held(&self) -> usize;
+}
+
+/// How much one step of a scan found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// It went on; some records may have been let through.
+    Went,
+    /// There is nothing more yet.
+    CaughtUp,
+    /// As much as was asked for has been read.
+    Full,
+}
+
+/// How much a scan may read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(crate) records: usize,
+    pub(crate) bytes: usize,
+}
+
+/// A walk through one partition or all of a topic.
+pub(crate) struct Scan {
+    broker: Broker,
+    topic: TopicName,
+    cursors: Vec<Cursor>,
+    turn: usize,
+    all_partitions: bool,
+    replica: ReadReplica,
+    /// No step has found anything yet.
+    stands: bool,
+    filter: Filter,
+    left: Bounds,
+    progress: watch::Receiver<u64>,
+    /// Why there may be more than the last step has found.
+    open_end: Option<FetchError>,
+}
+
+/// Bytes that one step reads.
+const STEP_BYTES: usize = 256 * 1024;
+/// What one step may leave in its sink, about: a text may be six times as long as JSON.
+const SINK_BYTES: usize = 16 * 1024 * 1024;
+
+impl Scan {
+    /// Begins a walk; `partition` none = all of the topic.
+    pub(crate) async fn begin(
+        broker: Broker,
+        topic: TopicName,
+        partition: Option<Partition>,
+        start: &Start,
+        filter: Filter,
+        left: Bounds,
+    ) -> Result<Self, ApiError> {
+        let from = &start.from;
+        // Subscribed before the first look, so that nothing that comes in between is missed.
+        let progress = broker.progress(&topic).await?;
+        let count = broker.partition_count(&topic)?;
+        let partitions = match partition {
+            Some(partition) => partition.0..partition.0.saturating_add(1),
+            None => 0..count,
+        };
+        if let From::Each(each) = from
+            && let Some((stranger, _)) = each
+                .iter()
+                .find(|(named, _)| !partitions.contains(&named.0))
+        {
+            return Err(ApiError::new(
+                Code::PartitionNotFound,
+                format!(
+                    "from names partition {stranger}, which is not read here; topic {topic} has {count} partitions"
+                ),
+            ));
+        }
+        if let (Some(From::Each(seen)), None) = (&start.min_offset, partition)
+            && let Some((stranger, _)) = seen.iter().find(|(named, _)| count <= named.0)
+        {
+            return Err(ApiError::new(
+                Code::PartitionNotFound,
+                format!(
+                    "min_offset names partition {stranger}; topic {topic} has {count}, as far as this node has heard"
+                ),
+            ));
+        }
+        let mut cursors = Vec::with_capacity(partitions.len());
+        for partition in partitions.map(Partition) {
+            cursors.push(start.cursor(&broker, &topic, partition).await?);
+        }
+        let all_partitions = partition.is_none();
+        // Who reads on page by page gets to all partitions, however much there is in the first.
+        let turn = match from {
+            From::Each(each) => each.iter().fold(0, |sum, (partition, at)| {
+                crc32c::crc32c_append(sum, &(u64::from(partition.0) ^ at.offset.0).to_le_bytes())
+            }),
+            From::Every(_) | From::At(_) => 0,
+        };
+        Ok(Self {
+            broker,
+            topic,
+            cursors,
+            turn: turn as usize,
+            all_partitions,
+            replica: start.replica,
+            stands: true,
+            filter,
+            left,
+            progress,
+            open_end: None,
+        })
+    }
+
+    /// Reads on in the next partition that has something.
+    pub(crate) async fn step(&mut self, sink: &mut (impl Sink + Send)) -> Result<Step, ApiError> {
+        if self.left.records == 0 || self.left.bytes == 0 || SINK_BYTES < sink.held() {
+            return Ok(Step::Full);
+        }
+        if self.progress.has_changed().is_err() {
+            // Another one may go by its name by now; or the node closes.
+            self.broker.partition_count(&self.topic)?;
+            return Err(FetchError::TopicNotFound(self.topic.clone()).into());
+        }
+        self.progress.borrow_and_update();
+        self.open_end = None;
+        self.take_in_new_partitions()?;
+        for _ in 0..self.cursors.len() {
+            let turn = self.turn % self.cursors.len();
+            self.turn = turn + 1;
+            let batches = self.fetch(turn).await?;
+            if !batches.is_empty() {
+                self.stands = false;
+                self.take(turn, batches, sink)?;
+                return Ok(Step::Went);
+            }
+        }
+        Ok(Step::CaughtUp)
+    }
+
+    /// Whether everything was read that is there.
+    ///
+    /// # Errors
+    /// As long as one of the partitions cannot tell.
+    pub(crate) fn check_end(&mut self) -> Result<(), ApiError> {
+        self.open_end
+            .take()
+            .map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Whether nothing was found, and a follower has not come as far as the reader (PROTOCOL R4).
+    pub(crate) fn is_early(&self) -> bool {
+        let is_ahead = |cursor: &Cursor| cursor.high_watermark < cursor.at.offset;
+        self.replica == ReadReplica::Local && self.stands && self.cursors.iter().any(is_ahead)
+    }
+
+    /// Waits until there may be more; false when the topic is gone.
+    pub(crate) async fn wait(&mut self) -> bool {
+        self.progress.changed().await.is_ok()
+    }
+
+    /// Number of partitions that are read.
+    pub(crate) fn partitions(&self) -> usize {
+        self.cursors.len()
+    }
+
+    /// Where a reader goes on that has seen all so far.
+    pub(crate) fn next(&self) -> String {
+        position_of(&self.cursors, self.all_partitions)
+    }
+
+    /// The end of what readers may see: of the partition, or summed over all.
+    pub(crate) fn high_watermark(&self) -> u64 {
+        self.cursors
+            .iter()
+            .map(|cursor| cursor.high_watermark.0)
+            .sum()
+    }
+
+    fn take_in_new_partitions(&mut self) -> Result<(), ApiError> {
+        if self.all_partitions {
+            let count = self.broker.partition_count(&self.topic)?;
+            for partition in self.cursors.len() as u32..count {
+                self.cursors.push(Cursor {
+                    source: self
+                        .broker
+                        .source(&self.topic, Partition(partition), self.replica),
+                    at: FetchPosition::default(),
+                    high_watermark: Offset::ZERO,
+                    floating: true,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes that the next step reads. Few records need few; a batch always comes whole.
+    pub(crate) fn step_bytes(&self) -> usize {
+        (64 * 1024 + 1024 * self.left.records.min(1024))
+            .min(self.left.bytes)
+            .min(STEP_BYTES)
+    }
+
+    async fn fetch(&mut self, turn: usize) -> Result<Bytes, ApiError> {
+        let want = self.step_bytes();
+        let cursor = &mut self.cursors[turn];
+        let fetched = match cursor.source.fetch(cursor.at, want).await {
+            Err(FetchError::Trimmed { start, .. }) if cursor.floating => {
+                cursor.at = start.into();
+                cursor.source.fetch(cursor.at, want).await
+            }
+            fetched => fetched,
+        };
+        let fetched = match fetched {
+            // The others go on meanwhile.
+            Err(error) if error.leaves_end_open() => {
+                self.open_end = Some(error);
+                return Ok(Bytes::new());
+            }
+            fetched => fetched?,
+        };
+        self.cursors[turn].high_watermark = fetched.high_watermark;
+        Ok(fetched.batches)
+    }
+
+    fn take(
+        &mut self,
+        turn: usize,
+        mut batches: Bytes,
+        sink: &mut impl Sink,
+    ) -> Result<(), ApiError> {
+        self.cursors[turn].floating = false;
+        // Few bytes may unpack to many: what is not taken now is read again with the next step.
+        let mut taken = 0;
+        while !batches.is_empty() && self.left.records != 0 && taken < STEP_BYTES {
+            let partition = self.cursors[turn].source.partition();
+            let (topic, offset) = (&self.topic, self.cursors[turn].at.offset);
+            let corrupt = move |_| FetchError::Corrupt {
+                partition: TopicPartition {
+                    topic: topic.clone(),
+                    partition,
+                },
+                offset,
+                goes_on: None,
+            };
+            let batch = Batch::take(&mut batches).map_err(corrupt)?;
+            let bytes = batch.bytes().len().max(batch.header.unpacked_len as usize);
+            taken += bytes;
+            self.left.bytes = self.left.bytes.saturating_sub(bytes);
+            let unpacked = batch.unpack().map_err(corrupt)?;
+            let epoch = Some(batch.header.leader_epoch);
+            let mut whole = true;
+            for record in unpacked.records() {
+                let record = record.map_err(corrupt)?;
+                if record.offset < self.cursors[turn].at.offset {
+                    continue;
+                }
+                if self.left.records == 0 || SINK_BYTES < sink.held() {
+                    whole = false;
+                    break;
+                }
+                self.cursors[turn].at = FetchPosition {
+                    offset: Offset(record.offset.0 + 1),
+                    epoch,
+                };
+                if self.filter.lets_through(&record) {
+                    self.left.records -= 1;
+                    let next = || position_of(&self.cursors, self.all_partitions);
+                    sink.put(partition, &record, &next);
+                }
+            }
+            if !whole {
+                return Ok(());
+            }
+            // Past the offsets that compaction left out at the end of a batch.
+            let offset = batch.header.end_offset();
+            self.cursors[turn].at = FetchPosition { offset, epoch };
+        }
+        Ok(())
+    }
+}
+
+/// One partition's offset, or `PARTITION:OFFSET,...` without those that are at their beginning.
+fn position_of(cursors: &[Cursor], all_partitions: bool) -> String {
+    use std::fmt::Write;
+    if let ([cursor], false) = (cursors, all_partitions) {
+        return cursor.at.to_string();
+    }
+    let mut text = String::new();
+    // Who is still at the beginning goes along when that moves on; others are told what they miss.
+    let told = |cursor: &&Cursor| !cursor.floating;
+    for cursor in cursors.iter().filter(told) {
+        let comma = if text.is_empty() { "" } else { "," };
+        // Writing into a text does not fail.
+        let _ = write!(text, "{comma}{}:{}", cursor.source.partition(), cursor.at);
+    }
+    if text.is_empty() {
+        "earliest".into()
+    } else {
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{BatchBuilder, Codec, Producer, Record};
+    use crate::types::Timestamp;
+
+    fn passes(filter: &Filter, record: &Record) -> bool {
+        let mut builder = BatchBuilder::default();
+        builder.push(record, Timestamp(0));
+        let batch = builder.build(Codec::None, Producer::default()).unwrap();
+        let unpacked = batch.unpack().unwrap();
+        let record = unpacked.records().next().unwrap().unwrap();
+        filter.lets_through(&record)
+    }
+
+    #[test]
+    fn filters_look_at_key_header_and_json_and_all_must_hold() {
+        let json = Record::json(&serde_json::json!({"a:b": [1, {"c": "x"}], "n": null})).unwrap();
+        let record = json.with_key("k").with_header("Trace", "7");
+        for (key, header, json, wanted) in [
+            (None, None, None, true),
+            (Some("k"), Some("trace:7"), Some(r#"/a:b/1/c:"x""#), true),
+            (Some("K"), None, None, false),
+            (None, Some("trace:8"), None, false),
+            (None, None, Some("/a:b/0:1"), true),
+            (None, None, Some("/a:b/0:2"), false),
+            (None, None, Some("/n:null"), true),
+            (None, None, Some("/missing:null"), false),
+            (Some("k"), Some("trace:7"), Some("/a:b/0:2"), false),
+            (None, Some("trace:7\nother:1"), None, false),
+            (
+                None,
+                Some("trace:7\nTRACE: 7"),
+                Some("/n:null\n/a:b/0:1"),
+                true,
+            ),
+            (None, None, Some("/n:null\n/a:b/0:2"), false),
+        ] {
+            let filter = Filter::parse(key.map(str::to_owned), header, json).unwrap();
+            assert_eq!(
+                passes(&filter, &record),
+                wanted,
+                "{key:?} {header:?} {json:?}"
+            );
+        }
+        let text = Filter::parse(None, None, Some(":1")).unwrap();
+        assert!(!passes(&text, &Record::text("1")));
+        for (header, json) in [
+            (Some("no-colon"), None),
+            (None, Some("/a:x")),
+            (None, Some("a:1")),
+            (None, Some("")),
+        ] {
+            assert!(
+                Filter::parse(None, header, json).is_err(),
+                "{header:?} {json:?}"
+            );
+        }
+    }
+}

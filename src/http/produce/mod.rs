@@ -1,0 +1,7 @@
+//! The routes that write records.
+
+pub(super) mod forward;
+pub(super) mod idempotency;
+pub(super) mod ndjson;
+pub(super) mod publish;
+pub(super) mod records;

@@ -1,0 +1,278 @@
+//! `POST …/records`: many records in one request, in whatever form they come.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, Request};
+use axum::response::Response;
+use bytes::Bytes;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::forward::{Unnamed, pass_on};
+use super::idempotency::{OnceHeaders, once, put_replayed};
+use super::ndjson;
+use super::publish::{AcksParam, acknowledge, position, proof};
+use crate::api::v1::{
+    Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
+    ProduceRequest, Produced, ProducedBatches, StreamAck,
+};
+use crate::broker::{self, Once, Produce};
+use crate::http::App;
+use crate::http::codec::body::{Share, read_admitted};
+use crate::http::codec::cloudevents;
+use crate::http::codec::json_splitter::{Form, may_be_long, read_into};
+use crate::http::error::ApiError;
+use crate::http::extract::{Params, Topic, media_type, not_taken};
+use crate::http::redirect::Direct;
+use crate::partition::Appended;
+use crate::record::split_batches;
+use crate::types::{Code, Offset, Partition, TopicName, limits};
+
+/// Where the records go, and what to wait for.
+#[derive(Debug, Clone, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ProduceParams {
+    /// What to wait for.
+    #[serde(default)]
+    #[param(inline, required = false)]
+    pub(crate) acks: AcksParam,
+    /// Puts the records that name no partition of their own into this one; absent = by key, or any.
+    pub(crate) partition: Option<u32>,
+    /// Append only if the partition ends at this offset; needs all records in one partition.
+    pub(crate) expected_offset: Option<u64>,
+}
+
+/// Appends records: those of one partition together or not at all.
+///
+/// `application/json` is one request of up to 100,000 records. `application/x-ndjson`, one record per
+/// line, may be as long as it likes and is acknowledged once, at its end; with
+/// `Accept: application/x-ndjson` also stretch by stretch while it goes on. CloudEvents come singly
+/// or in batches. `application/vnd.pilgrimage.batches` are batches in the log's own layout.
+///
+/// The same request sent again under the same `Idempotency-Key`, or by the same producer under the
+/// same sequence, is answered as the first time and nothing is appended. Of an NDJSON stream that is
+/// sent again under its key, what had been appended is not appended again, and the rest is.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "Records",
+    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders),
+    request_body(content(
+        (ProduceRequest = "application/json"),
+        (crate::api::v1::NewRecord = "application/x-ndjson"),
+        (serde_json::Value = "application/cloudevents+json"),
+        (Vec<serde_json::Value> = "application/cloudevents-batch+json"),
+        (Vec<u8> = "application/vnd.pilgrimage.batches"),
+    )),
+    responses(
+        (status = 200, description = "By the form of the body", content(
+            (Produced = "application/json"), (StreamAck = "application/x-ndjson"), (ProducedBatches = "application/json"),
+        )),
+        (status = 202, description = "With acks=none: accepted, nothing more", body = Produced),
+        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 408, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The producer's sequence is not the one that is due", body = Problem, content_type = "application/problem+json"),
+        (status = 412, description = "The partition does not end at the expected offset", body = Problem, content_type = "application/problem+json"),
+        (status = 413, body = Problem, content_type = "application/problem+json"),
+        (status = 415, body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "Something else was sent under this key or sequence number", body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 507, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn produce(
+    State(app): State<Arc<App>>,
+    _: Direct,
+    Topic(topic): Topic,
+    Params(mut params): Params<ProduceParams>,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
+    let (kind, named) = (media_type(request.headers()), params.partition);
+    let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
+        ControlFlow::Break(answer) => return Ok(answer),
+        ControlFlow::Continue(request) => request,
+    };
+    let (parts, body) = request.into_parts();
+    let headers = &parts.headers;
+    match kind.as_deref() {
+        Some("application/json") => {
+            produce_list(&app, &topic, &params, Form::Records, headers, body).await
+        }
+        Some(NDJSON) => {
+            let key = match once(headers, None)? {
+                Once::No => None,
+                Once::Key(key) if STREAM_KEY_BYTES < key.len() => {
+                    return Err(ApiError::invalid(format!(
+                        "the idempotency key of a stream of lines has at most {STREAM_KEY_BYTES} characters"
+                    )));
+                }
+                Once::Key(key) if !key.is_empty() => Some(key),
+                _ => {
+                    return Err(ApiError::invalid(
+                        "a stream of lines takes an idempotency key, and no producer's sequence",
+                    ));
+                }
+            };
+            ndjson::produce(app, topic, params, key, headers, body).await
+        }
+        Some(CLOUDEVENT) => {
+            let (bytes, _share) = whole(&app, headers, body).await?;
+            let record = cloudevents::event_of(&bytes)?;
+            let once = once(headers, None)?;
+            produce_records(&app, &topic, &params, vec![(None, record)], once).await
+        }
+        Some(CLOUDEVENT_BATCH) => {
+            produce_list(&app, &topic, &params, Form::Events, headers, body).await
+        }
+        Some(BATCHES) => produce_batches(&app, &topic, &params, named, headers, body).await,
+        other => Err(not_taken(other, "application/json")),
+    }
+}
+
+/// Has the leader do it if the body is long and one leader is right for it. Lines, and lists for several leaders, go on
+/// in pieces.
+async fn place(
+    app: &App,
+    topic: &TopicName,
+    params: &mut ProduceParams,
+    kind: Option<&str>,
+    request: Request<Body>,
+) -> Result<ControlFlow<Response, Request<Body>>, ApiError> {
+    let once = once(request.headers(), None)?;
+    let unnamed = match kind {
+        Some(BATCHES) => Unnamed::together(None, &once),
+        Some("application/json" | CLOUDEVENT | CLOUDEVENT_BATCH) => Unnamed::Apart,
+        _ => return Ok(ControlFlow::Continue(request)),
+    };
+    pass_on(app, topic, &mut params.partition, unnamed, request).await
+}
+
+async fn whole(app: &App, headers: &HeaderMap, body: Body) -> Result<(Bytes, Share), ApiError> {
+    read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await
+}
+
+async fn produce_list(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    form: Form,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Response, ApiError> {
+    if may_be_long(headers)
+        && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
+    {
+        let partition = params.partition.map(Partition);
+        let (stamp, _share) = read_into(&mut list, app, form, partition, (headers, body)).await?;
+        let produced = list.finish(&params.how(once(headers, stamp)?)).await?;
+        return answer(app, topic, params, &produced);
+    }
+    let (bytes, _share) = whole(app, headers, body).await?;
+    let (records, stamp) = form.whole(&bytes)?;
+    produce_records(app, topic, params, records, once(headers, stamp)?).await
+}
+
+async fn produce_records(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    mut records: Vec<Addressed>,
+    once: Once,
+) -> Result<Response, ApiError> {
+    address(&mut records, params);
+    let how = params.how(once);
+    let produced = app.broker.produce_once(topic, records, &how).await?;
+    answer(app, topic, params, &produced)
+}
+
+fn answer(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    produced: &broker::Produced,
+) -> Result<Response, ApiError> {
+    let durability = proof(app, topic, params.acks)?;
+    let records = produced.places.iter().map(position).collect();
+    let mut response = acknowledge(
+        durability,
+        &Produced {
+            records,
+            durability,
+        },
+    );
+    put_replayed(&mut response, produced.replayed);
+    Ok(response)
+}
+
+impl ProduceParams {
+    fn how(&self, once: Once) -> Produce {
+        Produce {
+            acks: self.acks.acks(),
+            expected: self.expected_offset.map(Offset),
+            once,
+        }
+    }
+}
+
+/// Gives the request's partition to the records that name none.
+pub(crate) fn address(records: &mut [Addressed], params: &ProduceParams) {
+    if let Some(partition) = params.partition {
+        for (own, _) in records {
+            own.get_or_insert(Partition(partition));
+        }
+    }
+}
+
+/// Each group of lines has the stream's key and its place as its own.
+const STREAM_KEY_BYTES: usize = limits::IDEMPOTENCY_KEY_BYTES - 25;
+
+async fn produce_batches(
+    app: &App,
+    topic: &TopicName,
+    params: &ProduceParams,
+    named: Option<u32>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (bytes, _share) =
+        read_admitted(headers, body, limits::BATCH_BYTES, Some(&app.admission)).await?;
+    let batches = split_batches(bytes)
+        .map_err(|error| ApiError::new(Code::InvalidBody, crate::http::error::chain(&error)))?;
+    let once = once(headers, None)?;
+    if matches!(once, Once::Sequence(_)) {
+        return Err(ApiError::invalid(
+            "batches carry their producer and sequence in their own headers",
+        ));
+    }
+    // A repetition would not meet its first attempt in a partition that a node has chosen.
+    let is_counted = batches.iter().any(|batch| batch.header.is_marked());
+    let partition = if is_counted { named } else { params.partition }.map(Partition);
+    let appended = app
+        .broker
+        .produce_batches(topic, partition, batches, &params.how(once))
+        .await?;
+    let durability = proof(app, topic, params.acks)?;
+    let is_replay = |(_, batch): &(_, Appended)| batch.replayed.is_some();
+    let replayed = !appended.is_empty() && appended.iter().all(is_replay);
+    let batches = appended
+        .into_iter()
+        .map(|(partition, batch)| BatchPosition {
+            partition: partition.0,
+            base_offset: batch.base_offset.0,
+            count: batch.count,
+            append_time: batch.append_time.0,
+        })
+        .collect();
+    let mut response = acknowledge(
+        durability,
+        &ProducedBatches {
+            batches,
+            durability,
+        },
+    );
+    put_replayed(&mut response, replayed);
+    Ok(response)
+}
