@@ -1,9 +1,4 @@
-//! Answering another node.
-//!
-//! Long bodies of clients flow through a node piece by piece, each an append or a fetch of its own. What is
-//! appended together is held together: by its leader, which gets it as it comes in if it is long (see
-//! [`pass`], and [`parts`] for a list with several leaders); and what is short first by the node that a client sent
-//! it to.
+//! Maps the paths of peer requests to the parts that serve them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! How many copies topics have that leave that to the cluster: one on each node, up to [`COPIES`].
+//! The replication factor of topics that leave it to the cluster: one replica per node, up to
+//! [`COPIES`].
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! The controller: the node that leads the metadata watches the others, fences the dead, lets the
-//! living serve, and moves replicas where they belong. It decides nothing by itself that the
-//! metadata does not check again (PROTOCOL M6): a controller that was deposed without knowing it
-//! can only propose what is rejected.
+//! The controller's loop: fences dead nodes, activates live ones, and moves replicas and leaderships.
+//! The metadata validates every decision again (PROTOCOL M6), so the proposals of a deposed controller
+//! are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! Decides which nodes are dead and which may serve again. Pure: what was heard goes in with its
-//! time, probes and commands come out.
+//! Decides which nodes are dead and which may serve again. Pure: timed observations go in, probes and
+//! commands come out.
 //!
-//! A node is fenced because it was silent *and* direct probes failed (PROTOCOL E4): gossip, a lost
-//! connection or missed heartbeats only make the controller ask. Fencing a node that lives costs a
-//! moment of its leadership and never a record, so the bounds are short.
+//! A node is fenced when it is silent and direct probes fail, or after a much longer silence (PROTOCOL
+//! E4). Gossip, a lost connection or missed heartbeats only trigger a probe. Fencing a live node costs
+//! a moment of leadership and never a record, so the timeouts are short.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Signs of life, to whoever is the controller.
+//! Heartbeats: sent by every node, received by the controller.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! Moves leaderships away from nodes that live and cannot do a leader's work: the other copies do
-//! not hear them (PROTOCOL E5), or their disk takes seconds, or nothing (E6). Pure: what nodes report goes in
-//! with its time, moves come out.
+//! Moves leadership away from live nodes that cannot reach their followers (PROTOCOL E5) or whose disk
+//! is slow or full (E6). Pure: timed reports go in, moves come out.
 
 use std::collections::{BTreeMap, BTreeSet};
 

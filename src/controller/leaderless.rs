@@ -1,4 +1,5 @@
-//! Partitions that nobody leads, of topics that do not wait for an operator (PROTOCOL E3).
+//! Finds leaderless partitions that are due for an unclean election by their topic's policy (PROTOCOL
+//! E3).
 
 use std::collections::BTreeMap;
 

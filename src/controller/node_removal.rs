@@ -1,4 +1,4 @@
-//! Nodes that are to be forgotten: from the metadata, and from those who agree on it.
+//! Removes replaced nodes from the metadata and from the Raft membership.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Whether this node and its disk can do a leader's work, for the controller to know (PROTOCOL E5,
-//! E6).
+//! Measures what heartbeats report: which peers are unreachable, and whether the disk is slow (PROTOCOL
+//! E5, E6).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A controller that was killed is succeeded at once: who sees its connection break looks whether
-//! anybody listens at its address (PROTOCOL E4), and if not, does not wait for its lease to run out.
+//! Replaces a killed controller at once. A node whose connection to it breaks probes its address
+//! (PROTOCOL E4), and does not wait for the lease to expire if nothing listens there.
 
 use std::sync::Arc;
 use std::time::Duration;

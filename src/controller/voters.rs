@@ -1,5 +1,5 @@
-//! Who votes on the metadata: one node of a cluster of one or two, three of up to four, five of
-//! more. Pure.
+//! Chooses the Raft voters: one in a cluster of one or two nodes, three in one of up to four, otherwise
+//! five. Pure.
 
 use std::collections::BTreeSet;
 

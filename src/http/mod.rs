@@ -1,8 +1,8 @@
-//! HTTP (layer 6): one file per resource over the embedded broker, and the face around them.
+//! HTTP (layer 9): the REST API over the embedded broker.
 //!
-//! A request goes through [`serve`] (connections) and `face` (what holds for every request: guard,
-//! panics, headers), then through `router` (access and metrics of each route) to a handler, which
-//! takes it apart, calls the broker and wraps the answer.
+//! A request passes [`serve`] (connections), `conn::middleware` (browser guard, panics, headers) and
+//! `router` (access rule and metrics of each route). Its handler parses it, calls the broker and builds
+//! the response.
 
 mod admin;
 mod assets;

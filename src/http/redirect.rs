@@ -1,9 +1,9 @@
-//! Clients that would rather speak to a partition's leader themselves.
+//! Redirects clients that want to talk to a partition's leader directly.
 //!
-//! Any node answers anything, passing records on to whoever leads. A client that sends
-//! `Pilgrimage-Redirect: leader` with a request that names its partition is told where that is
-//! instead (307, RFC 9110 section 15.4.8), and spares the hop. Without a better place it is
-//! answered as always.
+//! Any node serves any request and forwards records to the leader. A client that sends
+//! `Pilgrimage-Redirect: leader` with a request that names its partition gets a redirect instead (307,
+//! RFC 9110 section 15.4.8) and saves the hop. If there is no better node, the request is served as
+//! usual.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! All routes, each with its access; and the document that describes them.
+//! All routes, each with its access rule, and the OpenAPI document that describes them.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,4 +1,4 @@
-//! Where the other nodes are: as gossip says, and as they say when they register.
+//! Tracks the addresses of other nodes, from gossip and from their registrations.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
-//! Becoming a node of a cluster, and staying one.
+//! Joining a cluster, and admitting nodes that join.
 //!
-//! A node with an empty directory begins a cluster of its own, or asks one of the nodes that it
-//! was told to join. Whoever leads the metadata takes it in as a learner; the controller makes it
-//! a voter when one is wanted. At every start the node registers its process (PROTOCOL N2), and
-//! leads and follows nothing before it has.
+//! A node with an empty directory founds a cluster, or asks one of its seed nodes to admit it. The
+//! metadata leader adds it as a learner; the controller makes it a voter when one is needed.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What a node that comes or goes finds out about the others by itself: in an outage of most of them, nobody
-//! tells it.
+//! Probes other nodes directly during start and shutdown, when there may be no quorum and so no
+//! controller.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

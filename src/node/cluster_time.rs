@@ -1,9 +1,8 @@
-//! What time it is for decisions that delete (PROTOCOL C3), and for messages that are scheduled.
+//! Cluster time, for retention (PROTOCOL C3) and for scheduled messages.
 //!
-//! A wall clock may jump years ahead, and records that are a minute old would be past their
-//! retention. So the time by which records are deleted is never later than what the middle one of
-//! the cluster's clocks says, and none at all once this node's own clock has moved against the
-//! clock that only counts.
+//! A wall clock may jump years ahead, which would put fresh records past their retention. So retention
+//! never uses a time later than the median of the cluster's clocks, and pauses once this node's wall
+//! clock has jumped against its monotonic clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The node's directory: one process has it to itself, for as long as it is there.
+//! Locks the data directory for one process, and notices when it is removed or replaced.
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! What ends a broker that nobody told to end.
+//! Failures after which a node cannot continue.
 
 use super::Node;
 

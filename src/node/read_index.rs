@@ -1,10 +1,10 @@
-//! Whether this node still leads a partition (PROTOCOL R2), and whether a topic does not exist.
+//! Read index: confirms that this node still leads a partition (PROTOCOL R2), or that a topic does not
+//! exist.
 //!
-//! A leader that was cut off does not know that another one leads by now and acknowledges records:
-//! where its own log ends says nothing. Before it answers for the end, it asks the metadata, in a
-//! round that begins after the question. A round over the followers would do as well while enough
-//! of them are in sync; the metadata can be asked in every case, and one round serves everybody
-//! who waits, whichever partition they ask about.
+//! A partitioned leader does not know that a newer one acknowledges records, so its own log end proves
+//! nothing. Before it reports the end, it reads the metadata in a round that starts after the request.
+//! A round over the followers would work only while enough of them are in sync; a metadata round always
+//! works, and one round serves all waiting requests, whatever their partitions.
 
 use std::sync::Arc;
 use std::time::Duration;

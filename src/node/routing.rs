@@ -1,4 +1,4 @@
-//! Whoever is asked answers: finds the node that leads a partition and asks it, if it is another.
+//! Routes a request to the leader of its partition, on this node or another.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a storage tells of the processes that ran on it before.
+//! Marker files that tell how earlier processes on this directory registered and shut down.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

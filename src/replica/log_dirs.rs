@@ -1,4 +1,4 @@
-//! Opens and removes the logs that this node hosts.
+//! Opens and removes the log directories of this node's replicas.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Fencing a node: what it leads goes to the in-sync copies that have most of it (PROTOCOL E1).
+//! Collects the log ends of replicas, so that an election picks the one with the most records (PROTOCOL
+//! E1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

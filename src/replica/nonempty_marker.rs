@@ -1,7 +1,7 @@
-//! Which of this node's copies have had records (PROTOCOL N7, S3).
+//! Records which local replicas have had records (PROTOCOL N3, S3).
 //!
-//! A log without a directory looks like one that nothing was appended to yet, and that has all there is. So a file
-//! apart from the logs remembers that there was something. It may lag, by a second.
+//! A replica whose directory is gone looks like a complete, empty one. A file outside the log
+//! directories tells them apart. It may lag by a second.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

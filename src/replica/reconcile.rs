@@ -1,5 +1,5 @@
-//! Makes this node's logs and tasks be what the metadata says (one owner, one direction: the
-//! metadata is never bent to what is here).
+//! Reconciles this node's logs and partition tasks with the metadata. It is the only writer of the
+//! topic table, and never adapts the metadata to what is on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

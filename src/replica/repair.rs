@@ -1,9 +1,9 @@
-//! Damaged records are fetched again from other copies (PROTOCOL D4, D5).
+//! Repairs corrupt records from other replicas (PROTOCOL D4, D5).
 //!
-//! Whoever finds that records cannot be read says so here: readers, followers that cannot be served,
-//! recovery, the scrubber. One task then looks at the whole segment, asks the other copies for what
-//! is missing, and has the partition put the mended segment in the place of the damaged one. What it
-//! has found is kept in a file, so that a restart forgets neither damage nor since when it is known.
+//! Reads, replication, recovery and the scrubber report unreadable records here. One task then surveys
+//! the whole segment, fetches what is missing from other replicas, and has the partition install the
+//! repaired segment. Findings are stored in a file, so a restart forgets neither the corruption nor
+//! when it was found.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,8 +1,9 @@
-//! Replication between two nodes: one stream for each leader's node that this one follows.
+//! Replication between two nodes: one stream to each node that leads a partition which this one
+//! follows.
 //!
-//! The follower's requests flow one way, the leader's answers the other; each partition has one
-//! question open at most, so that a stream holds what its partitions have to say and nothing
-//! else. A leader answers when there is something to tell: an idle partition costs nothing.
+//! Fetch requests go one way and responses the other. Each partition has at most one request
+//! outstanding, which bounds what a stream buffers. The leader responds only when it has something new,
+//! so an idle partition costs nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

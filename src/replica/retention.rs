@@ -1,4 +1,5 @@
-//! Logs are looked after: what is too old or too much goes, once every queue has finished it (PROTOCOL Q7).
+//! Runs log maintenance: deletes what is too old or too large, once every queue has finished it
+//! (PROTOCOL Q7).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

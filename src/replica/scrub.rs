@@ -1,8 +1,8 @@
-//! Every record is read again now and then, and copies are compared (PROTOCOL D6): what nobody asks
-//! for may change on a disk, and would be missed when the other copies are gone.
+//! The scrubber verifies every record periodically and compares replicas (PROTOCOL D6). Otherwise
+//! corruption in records that are never read would show only when the other replicas are gone.
 //!
-//! The leader of a partition goes through it piece by piece, and its followers say what the same
-//! piece comes to on their disks: so each copy is read once.
+//! The leader reads its partition piece by piece, and each follower returns a digest of the same piece,
+//! so every replica is read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! All groups and all queues, with where they stand.
+//! Lists groups and queues with their lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! How busy a node is: rates over the last seconds, and what its process takes.
+//! The load of this node: rates over the last seconds, and the process's CPU and memory use.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The cluster as people see it, and what they may ask of it.
+//! Administration: the state of the cluster, and the changes that operators request.
 
 pub(super) mod consumers;
 mod health;

@@ -1,4 +1,4 @@
-//! What people may ask of the cluster.
+//! Operator changes to nodes and partitions: drain, remove, replace, reassign and elect.
 
 use std::sync::Arc;
 

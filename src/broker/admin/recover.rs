@@ -1,4 +1,4 @@
-//! Going on with a topic whose complete copies are lost (PROTOCOL S6).
+//! Recovers a topic whose complete replicas are all lost (PROTOCOL S6).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What nodes say of themselves and of the partitions that they lead, when they are asked.
+//! Reports from each node about itself and the partitions that it leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

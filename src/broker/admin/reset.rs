@@ -1,4 +1,4 @@
-//! Setting how far groups and queues are, as people say it.
+//! Resets the offsets of groups and queues, on request or after an unclean election.
 
 use futures_util::future::join_all;
 

@@ -1,4 +1,4 @@
-//! How a broker is.
+//! The status of this node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! Why a group or a queue did not do what it was asked.
+//! Errors of group, queue and transaction requests.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Consumer groups and queues: finding the coordinator of one, wherever it is, and asking it.
+//! Finds the coordinator of a group or queue, on this node or another, and sends it requests.
 
 pub(super) mod error;
 pub(super) mod stable_offset;

@@ -1,10 +1,9 @@
-//! Readers see a transaction whole or not at all (PROTOCOL X4, invariant 27).
+//! The last stable offset: readers see a transaction whole or not at all (PROTOCOL X4, invariant 27).
 //!
-//! What several partitions get together, each of them keeps from its readers until all have it:
-//! until the coordinator's log says so. From then on every reader who comes to such a part sees it,
-//! because the partition's leader asks the coordinator before it says that there is nothing. So
-//! whoever has seen a record of a transaction finds all others, in whichever order and over whichever
-//! node it reads.
+//! Each partition hides its part of a transaction until the coordinator's log says that all partitions
+//! have theirs. From then on every reader sees it, because a leader asks the coordinator before it
+//! reports that there is nothing to read. So a reader that has seen one record of a transaction finds
+//! all others, in any order and through any node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a member of a group gets.
+//! The response to a poll.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! How much polls may read at once, and how many consumers of a queue look for messages.
+//! The memory budget for the records that polls read at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

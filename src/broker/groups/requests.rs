@@ -1,4 +1,4 @@
-//! What coordinators are asked about consumer groups, and how they answer.
+//! Consumer group requests to coordinators, and their handlers.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Messages for the consumers of a queue.
+//! Acquiring and acknowledging the messages of a queue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

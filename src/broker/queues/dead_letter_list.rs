@@ -1,4 +1,4 @@
-//! Looking at the dead letters of a queue.
+//! Lists the dead letters of a queue.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Dead messages: copied to their queue's dead-letter topic, and sent back from there.
+//! Copies dead messages to their queue's dead-letter topic, and redrives them from there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

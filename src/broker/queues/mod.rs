@@ -1,4 +1,4 @@
-//! What coordinators are asked about queues, and the calls for those who run them.
+//! Work queues: the requests to their coordinators, and their configuration.
 
 mod acquire;
 mod dead_letter_list;

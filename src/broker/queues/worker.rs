@@ -1,4 +1,4 @@
-//! A consumer of a queue in the process of its node.
+//! The embedded consumer of a queue.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Reading a partition from its leader, or from the copy at hand (PROTOCOL R4, R5; KIP-392).
+//! Reads a partition from its leader or from the local replica (PROTOCOL R4, R5; KIP-392).
 //!
-//! A follower shows what lies below its own high watermark. That is committed, and may be less than there is: so
-//! it never says where the partition ends, or that an offset lies beyond it. Whatever it cannot show of what it
-//! should have, because that is deleted or damaged, the leader is asked for.
+//! A follower serves what is below its own high watermark. That is committed but may not be everything,
+//! so a follower never reports the partition's end or an offset as out of range. Records that it should
+//! have but cannot serve, because they are deleted or corrupt, are fetched from the leader.
 
 use std::time::Duration;
 

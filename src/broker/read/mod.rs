@@ -1,4 +1,4 @@
-//! Giving records back.
+//! The read path: resolves offsets and fetches batches from the leader of a partition.
 
 mod follower;
 pub(super) mod peer;

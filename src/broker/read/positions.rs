@@ -1,9 +1,9 @@
-//! Durable positions: "the next message, please", for consumers that keep no state of their own.
+//! Durable positions for `/consume`, whose callers keep no state of their own.
 //!
-//! One task hands out the messages of a group, one after another, so that no two callers get the
-//! same one; groups are spread over a few tasks, so that one that waits for a partition does not
-//! hold up all others. The new position is on stable storage before the message is handed out: after a
-//! crash a group goes on behind the last message it was given (at most once).
+//! One task hands out a group's messages in order, so no two callers get the same one. Groups are
+//! sharded over a few tasks, so one that waits for a partition does not block all others. The new
+//! position is durable before the message is returned: after a crash the group continues behind it (at
+//! most once).
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;

@@ -1,9 +1,8 @@
-//! Readers that wait here for records that are led elsewhere.
+//! Wakes local readers that wait for records of partitions led elsewhere.
 //!
-//! A reader waits on its topic's progress and asks no node anything meanwhile. While somebody
-//! waits, one stream for each topic and leading node carries word of changes here; a word too
-//! many costs a look, a word too few would cost a record its reader, so whatever breaks counts as
-//! a change.
+//! A reader waits on its topic's progress and sends no requests meanwhile. While any reader waits, one
+//! stream per topic and leading node carries change notifications. A spurious notification costs one
+//! read, but a missed one would stall a reader, so a broken stream counts as a change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

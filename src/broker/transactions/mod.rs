@@ -1,16 +1,15 @@
-//! Transactions of one request: records for any partitions, with what a group and a queue have
-//! finished by them, all or nothing (PROTOCOL 2.14 X1).
+//! Single-request transactions: records for any partitions, together with a group's offsets and a
+//! queue's acknowledgements, all or nothing (PROTOCOL 2.14 X1).
 //!
-//! There is one decision: a record in the log of the group's or queue's coordinator, written in one
-//! batch with the committed offsets or the acknowledgements. It holds the batches themselves. Before
-//! it stands nothing has happened; once it stands everything will: whoever asked appends the batches,
-//! and if it does not live to see the end, the coordinator does. Each batch carries the
-//! transaction's key, so that its partition appends it once. So there is nothing to undo, and nothing
-//! for readers to skip. They see the records when all partitions have them: see
-//! [`parts`](super::parts).
+//! The decision is one record in the log of the group's or queue's coordinator, written in one batch
+//! with the offsets or acknowledgements. It contains the batches themselves. Before it is committed
+//! nothing has happened; afterwards the requesting node appends the batches, or the coordinator does if
+//! that node dies. Each batch carries the transaction's key, so its partition appends it once. There is
+//! nothing to undo and nothing for readers to skip. They see the records when all partitions have them:
+//! see `coordinators::stable_offset`.
 //!
-//! If it finishes something of both, the group's coordinator decides, and the queue's is prepared for it
-//! beforehand: see [`prepare`](super::prepare).
+//! If a transaction involves both a group and a queue, the group's coordinator decides and the queue's
+//! is prepared first: see [`two_phase`].
 
 pub(super) mod requests;
 pub(super) mod two_phase;

@@ -1,5 +1,5 @@
-//! What a group's or queue's coordinator decides of transactions: once a decision stands in its log, all of
-//! the transaction happens; before that, nothing has.
+//! Transaction requests to coordinators. Once a decision is committed to the coordinator's log, the
+//! whole transaction happens; before that, none of it has.
 
 use serde::{Deserialize, Serialize};
 

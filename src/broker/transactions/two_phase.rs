@@ -1,6 +1,6 @@
-//! Transactions that finish something of a group and of a queue, which have coordinators of their own: the
-//! queue's holds the messages, the group's decides, and the queue's hears of it. Whoever asks for the
-//! transaction goes from one to the other. If it dies on the way, the queue's coordinator asks the group's.
+//! Two-phase commit for a transaction over a group and a queue, which have separate coordinators. The
+//! queue's holds the messages, the group's decides, and the queue's is then informed. The requesting
+//! node drives these steps; if it dies, the queue's coordinator asks the group's.
 
 use std::collections::BTreeSet;
 

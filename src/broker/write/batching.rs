@@ -1,4 +1,4 @@
-//! Which partition a record goes to that names none.
+//! Partitioning: assigns records to partitions and builds one batch for each.
 
 use super::idempotence::Marking;
 use super::validate;

@@ -1,8 +1,8 @@
-//! Clients' requests that another node does as a whole, because their bodies are too long to be held here first.
+//! Forwards a whole client request to the leader when its body is too long to buffer here.
 //!
-//! What is appended together is held and checked by one node. For a long body that is the leader from the
-//! beginning: the bytes go on while the client still sends, and this node has no more of them than fits into
-//! the connection. Short ones are held by the node that was asked, which can ask the next leader if the lead moves.
+//! One node must buffer and validate what is appended together. For a long body that is the leader:
+//! bytes are forwarded while the client sends, and this node holds only what fits in the connection. A
+//! short body is buffered here, so that it can be retried on a new leader.
 
 use std::sync::Arc;
 use std::time::Duration;

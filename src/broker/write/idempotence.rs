@@ -1,4 +1,4 @@
-//! Producing exactly once: who produces, and what is known of it when it is sent again.
+//! Idempotent writes: idempotency keys and producer sequences.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

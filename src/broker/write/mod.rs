@@ -1,4 +1,4 @@
-//! Taking records in.
+//! The write path: validates records, builds batches and appends them at their leaders.
 
 pub(super) mod batching;
 pub(super) mod forward;

@@ -1,10 +1,10 @@
-//! Finding the first attempt of a request whose topic has grown since (PROTOCOL P6).
+//! Finds the original of a retried request whose topic has grown in between (PROTOCOL P6).
 //!
-//! A repetition meets the first attempt because its records go to the same partitions, and where keys
-//! choose, that depends on how many there are. So for as long as keys from before a growth are known,
-//! the partitions of that time are asked first, by an append that cannot happen: it expects an end
-//! that no log reaches. What is known again is answered all the same. What none of them
-//! has is refused there from then on, should the first attempt still be on its way.
+//! A retry is recognised because its records go to the same partitions, which for keyed records depends
+//! on the partition count. So while idempotency keys from before a growth are remembered, the earlier
+//! partitions are queried first, with an append that expects an impossible end offset. A known key
+//! still returns its original response. A key that none of them has is rejected there from then on, in
+//! case the original is still in flight.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

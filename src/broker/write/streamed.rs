@@ -1,8 +1,9 @@
-//! A list of records that is appended as one request, and goes to its leaders while it still comes in.
+//! A list of records that is appended as one request, and is streamed to its leaders while it arrives.
 //!
-//! None of it may be appended before all of it is checked, and no one leader is the right one for all of it. So each
-//! record is checked, placed and encoded here as it comes, and each leader [holds its part](super::parts) until the
-//! end. What stands in the logs then is what [`Broker::produce_once`] would have put there.
+//! Nothing may be appended before all of it is validated, and it may have several leaders. So each
+//! record is validated, partitioned and encoded here as it arrives, and each leader [buffers its
+//! part](super::streamed_leader) until the end. The logs then hold what [`Broker::produce_once`] would
+//! have written.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

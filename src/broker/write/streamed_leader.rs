@@ -1,8 +1,8 @@
-//! The parts of a long [list of records](super::RecordList), at the nodes that lead their partitions.
+//! The leader's side of a streamed [list of records](super::RecordList).
 //!
-//! A leader gets its records while the client still sends, encoded as they will stand in its log, and holds them. It
-//! appends them when it is told that the list has ended, all of it was good, and every leader has its part. A stream that ends without that word
-//! leaves nothing behind.
+//! A leader buffers its encoded records while the client is still sending. It appends them when told
+//! that the list has ended, was valid, and reached every leader. A stream that ends without that
+//! message leaves nothing behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The cluster: who is there, who leads what, and what people may move.
+//! The cluster: nodes, partition leaders, reassignments and elections.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The first release's console routes: JSON in, a JSON text or truth value out, also when they
-//! fail. A thin face over the same brokers.
+//! The first release's console routes: a thin layer over the same brokers that returns a JSON string or
+//! boolean, also on failure.
 
 use std::sync::Arc;
 use std::time::Duration;

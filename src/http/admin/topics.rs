@@ -1,4 +1,4 @@
-//! Topics: made, changed, described, deleted; their partitions, described and trimmed.
+//! Topics: create, alter, describe and delete; describe and trim their partitions.
 
 use std::sync::Arc;
 

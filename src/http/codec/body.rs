@@ -1,4 +1,4 @@
-//! Request bodies: their pace, their size, their share of memory.
+//! Limits on request bodies: speed, size and share of the memory budget.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! `Content-Encoding` of request bodies: gzip and zstd, decoded piece by piece under bounds that a
-//! decompression bomb runs into long before it fills memory.
+//! `Content-Encoding` of request bodies: gzip and zstd, decompressed piece by piece under limits that
+//! stop a decompression bomb long before it fills memory.
 
 use std::io::Write;
 

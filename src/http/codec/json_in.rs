@@ -1,4 +1,4 @@
-//! JSON in: the records of a body.
+//! Parses the records of a JSON body.
 
 use bytes::Bytes;
 use serde::Deserialize;

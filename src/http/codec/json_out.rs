@@ -1,4 +1,4 @@
-//! JSON out: records written straight from their batches into the answer's bytes.
+//! Renders records as JSON, straight from their batches into the response.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,5 @@
-//! A value somewhere in a JSON text, found without taking the rest of it apart: a few megabytes of
-//! small objects are hundreds of megabytes once they are.
+//! Finds a value in a JSON text without parsing the rest: a few megabytes of small objects take
+//! hundreds of megabytes as a tree.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Lists of records that are taken apart while they come in: see [`RecordList`].
+//! Splits a JSON list into records while it arrives: see [`RecordList`].
 
 use axum::body::Body;
 use axum::http::{HeaderMap, header};

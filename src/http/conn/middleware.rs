@@ -1,4 +1,4 @@
-//! What holds for every request before any route sees it, and for every answer after.
+//! Middleware that runs before every route and on every response.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;

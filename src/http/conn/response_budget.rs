@@ -1,8 +1,7 @@
-//! Memory for what has been read for clients and not yet been taken by them.
+//! The memory budget for responses that clients have not read yet.
 //!
-//! HTTP/2 lets a client ask hundreds of times on one connection and take none of the answers. All
-//! that waits to be taken shares one bound; when it is used up, who has left an answer lying for
-//! long makes room.
+//! HTTP/2 lets a client send hundreds of requests on one connection and read no response. All unread
+//! responses share one budget; when it is exhausted, those left unread for long are dropped.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! Whether what was sent to a connection's other end has arrived there, as the system tells.
+//! Tells from the kernel whether a connection's peer has acknowledged what was sent.
 //!
-//! A socket takes what is written to it, and nobody hears for a quarter of an hour that the other end is
-//! gone without a word. Linux tells of each socket how many bytes its peer has yet to confirm, and how
-//! often in a row the peer has not answered (`/proc/net/tcp`, proc_net_tcp(5)). A peer that is alive and
-//! reads slowly answers.
+//! A socket accepts writes for a quarter of an hour after its peer has vanished. Linux reports each
+//! socket's unacknowledged bytes and unanswered retransmissions (`/proc/net/tcp`, proc_net_tcp(5)). A
+//! live peer that reads slowly still acknowledges.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
-//! A connection's socket, with the patience that HTTP itself does not have.
+//! Socket timeouts that HTTP itself lacks.
 //!
-//! hyper bounds the time between two requests; what it cannot tell apart is a client that rests and
-//! one that sends its request head a byte at a time, and it does not bound how long a client may
-//! leave an answer unread. Both are seen here, at the socket, for every kind of answer. So are the
-//! bare refusals of request heads that hyper cannot read: they go out as problem documents.
+//! hyper bounds the time between two requests, but cannot tell an idle client from one that sends its
+//! request head byte by byte, and does not bound how long a response may stay unread. Both are enforced
+//! here, at the socket, for every kind of response. hyper's bare responses to unreadable request heads
+//! are also turned into problem documents here.
 
 use std::future::Future;
 use std::io::{self, IoSlice};

@@ -1,4 +1,4 @@
-//! Consumer groups: members poll, commit and leave; operators look and reset.
+//! Consumer groups: members poll, commit and leave; operators describe and delete.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How far groups are, and setting that.
+//! Reading and resetting a group's offsets.
 
 use std::sync::Arc;
 

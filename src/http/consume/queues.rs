@@ -1,4 +1,4 @@
-//! Queues: consumers acquire messages and say what became of them; operators look and change.
+//! Queues: consumers acquire and acknowledge messages; operators describe and configure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

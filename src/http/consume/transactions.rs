@@ -1,4 +1,4 @@
-//! Transactions of one request.
+//! Single-request transactions.
 
 use std::collections::BTreeMap;
 use std::fmt;

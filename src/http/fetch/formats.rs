@@ -1,4 +1,4 @@
-//! Records in the three forms of JSON in which they are read.
+//! The three JSON formats in which records are read.
 
 use super::records::Shape;
 use super::scan::{Scan, Sink};

@@ -1,4 +1,4 @@
-//! Where a read begins, and on which copy.
+//! Where a read starts, and from which replica.
 
 use tokio::time::Instant;
 

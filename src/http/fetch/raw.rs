@@ -1,4 +1,4 @@
-//! Records without a wrapping: one value as it was sent, or whole batches as they stand on disk.
+//! Unwrapped records: one value as it was sent, or whole batches as they are stored.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `GET …/records`: pages, lines and events over one partition or all of a topic.
+//! `GET …/records`: pages, NDJSON lines and events, over one partition or a whole topic.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A reader's walk through one partition or all of a topic: where it stands, what it lets through.
+//! Scans one partition or a whole topic for a reader, tracking its position and applying its filter.
 
 use bytes::Bytes;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Requests with long bodies go to the leader while they come in: see [`Broker::pass_on`].
+//! Streams requests with long bodies to the leader: see [`Broker::pass_on`].
 //!
 //! [`Broker::pass_on`]: crate::broker::Broker::pass_on
 

@@ -1,5 +1,5 @@
-//! How a request says that it is sent again: `Idempotency-Key`, or a producer's sequence; and the
-//! producers themselves.
+//! How a request identifies its retries (`Idempotency-Key` or a producer sequence), and the route that
+//! registers producers.
 
 use std::sync::Arc;
 

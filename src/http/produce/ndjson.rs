@@ -1,9 +1,9 @@
-//! NDJSON bodies: one record per line, as many lines as the client likes, in constant memory.
+//! NDJSON bodies: one record per line, any number of lines, in constant memory.
 //!
-//! Lines are gathered into groups; a group is appended when it is full or when the body pauses. A
-//! few groups are under way at once, handed to the broker in the order of the body. Under an
-//! idempotency key pauses end no group: a body that is sent again falls into the same groups, and
-//! each is known by the key and its first line.
+//! Lines are collected into groups; a group is appended when it is full or the body pauses. A few
+//! groups are in flight at once, passed to the broker in body order. With an idempotency key a pause
+//! does not end a group, so a retried body forms the same groups, each identified by the key and its
+//! first line.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;

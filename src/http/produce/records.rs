@@ -1,4 +1,4 @@
-//! `POST …/records`: many records in one request, in whatever form they come.
+//! `POST …/records`: many records in one request, in any of the supported formats.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

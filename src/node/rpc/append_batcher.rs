@@ -1,8 +1,8 @@
-//! Small appends to one partition that is led elsewhere travel together.
+//! Combines small appends to one remote partition into one request.
 //!
-//! What the way to another node costs is the message, not its bytes. While some messages are under way for a
-//! partition, what comes for it gathers and goes with the next. That costs little time: an append with `acks=all`
-//! cannot be acknowledged before those that stand in front of it.
+//! Forwarding costs mostly per request, not per byte. While requests for a partition are in flight,
+//! further appends collect and go with the next one. That adds little latency: an append with
+//! `acks=all` cannot be acknowledged before those in front of it.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,4 +1,4 @@
-//! Asking another node.
+//! Sends requests to other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

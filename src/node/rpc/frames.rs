@@ -1,4 +1,4 @@
-//! Messages one after another in a body that flows.
+//! Length-prefixed messages in a streaming body.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;

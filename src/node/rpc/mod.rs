@@ -1,6 +1,6 @@
-//! What brokers ask one another: one type per message, shared by who asks and who answers.
+//! RPC between nodes. Each message is a type, defined beside its handler.
 //!
-//! A message is a JSON part and, where there are records, their batches behind it as they are.
+//! A message is a JSON part, followed by raw batches if it carries records.
 
 mod append_batcher;
 mod client;

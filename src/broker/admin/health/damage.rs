@@ -1,4 +1,4 @@
-//! Damaged records, in words.
+//! Findings about corrupt records.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, in words. Pure: what is known goes in, sentences come out.
+//! Turns the cluster's state into findings for operators. Pure.
 
 mod damage;
 mod replicas;

@@ -1,4 +1,4 @@
-//! Partitions that have fewer copies than they should, or get more.
+//! Findings about partitions that have too few replicas, or are gaining some.
 
 use super::*;
 

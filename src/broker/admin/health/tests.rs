@@ -1,4 +1,4 @@
-//! What is said of which clusters.
+//! The findings for various cluster states.
 
 use Severity::{Critical, Notice, Warning};
 use uuid::Uuid;

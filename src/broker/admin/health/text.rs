@@ -1,4 +1,4 @@
-//! Things in a sentence: named, counted, and in their units.
+//! Formats lists, counts and durations for findings.
 
 use std::fmt::Display;
 
