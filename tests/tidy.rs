@@ -4,6 +4,8 @@
 
 #[path = "tidy/broker.rs"]
 mod broker;
+#[path = "tidy/protocol.rs"]
+mod protocol;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/source.rs"]
