@@ -8,6 +8,9 @@
 //!
 //! Who does not know the receiver's session is answered with it, in a datagram no longer than the
 //! shortest one, and gossips again; that answer is itself for one session only.
+//!
+//! chitchat sizes its messages for a whole datagram and cannot be told to leave space for encryption.
+//! A message that no longer fits is sent in two halves, each in a datagram of its own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -43,6 +46,10 @@ enum Kind {
     Gossip = 0,
     /// Tells the session of the sender to somebody who did not know it.
     Session = 1,
+    /// The first half of a message that is too long for one datagram.
+    FirstHalf = 2,
+    /// The second half, whose number follows that of the first.
+    SecondHalf = 3,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +62,13 @@ struct Head {
 }
 
 impl Head {
+    /// Whether this is the first half of the message that `second` completes.
+    fn precedes(self, second: Self) -> bool {
+        (self.kind, second.kind) == (Kind::FirstHalf, Kind::SecondHalf)
+            && self.session == second.session
+            && self.number.checked_add(1) == Some(second.number)
+    }
+
     fn write(self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         let fields = [VERSION, self.kind as u8]
@@ -74,6 +88,8 @@ impl Head {
         let kind = match front {
             [VERSION, 0] => Kind::Gossip,
             [VERSION, 1] => Kind::Session,
+            [VERSION, 2] => Kind::FirstHalf,
+            [VERSION, 3] => Kind::SecondHalf,
             _ => return None,
         };
         let (node, rest) = rest.split_first_chunk::<4>()?;
@@ -139,6 +155,8 @@ pub(super) struct Sealer {
     /// The session of whoever receives at an address.
     known: BTreeMap<SocketAddr, u64>,
     seen: BTreeMap<NodeId, VecDeque<Seen>>,
+    /// For each node in `seen`, at most one half of a message that waits for the other.
+    halves: BTreeMap<NodeId, (Head, Vec<u8>)>,
     refused: Refused,
 }
 
@@ -151,14 +169,31 @@ impl Sealer {
             number: 0,
             known: BTreeMap::new(),
             seen: BTreeMap::new(),
+            halves: BTreeMap::new(),
             refused,
         }
     }
 
+    /// The datagrams that carry this message to that address; none when two are not enough.
+    pub(super) fn datagrams(&mut self, to: SocketAddr, message: &[u8]) -> Option<Vec<Vec<u8>>> {
+        if let Some(whole) = self.seal(to, message) {
+            return Some(vec![whole]);
+        }
+        let (first, second) = message.split_at(message.len() / 2);
+        let to_session = self.session_at(to);
+        Some(vec![
+            self.seal_as(Kind::FirstHalf, to_session, first)?,
+            self.seal_as(Kind::SecondHalf, to_session, second)?,
+        ])
+    }
+
     /// The datagram that carries this gossip to that address; none when it would be too long.
     pub(super) fn seal(&mut self, to: SocketAddr, gossip: &[u8]) -> Option<Vec<u8>> {
-        let to_session = self.known.get(&to).copied().unwrap_or_default();
-        self.seal_as(Kind::Gossip, to_session, gossip)
+        self.seal_as(Kind::Gossip, self.session_at(to), gossip)
+    }
+
+    fn session_at(&self, address: SocketAddr) -> u64 {
+        self.known.get(&address).copied().unwrap_or_default()
     }
 
     fn seal_as(&mut self, kind: Kind, to_session: u64, content: &[u8]) -> Option<Vec<u8>> {
@@ -200,7 +235,7 @@ impl Sealer {
             // It may be a replay of what was meant for an earlier process: nothing of it is used
             // but the address and session to answer to.
             return match head.kind {
-                Kind::Gossip => self
+                Kind::Gossip | Kind::FirstHalf | Kind::SecondHalf => self
                     .seal_as(Kind::Session, head.session, &[])
                     .map_or(Opened::Nothing, Opened::Reply),
                 Kind::Session => Opened::Nothing,
@@ -217,6 +252,24 @@ impl Sealer {
         match head.kind {
             Kind::Gossip => Opened::Gossip(content),
             Kind::Session => Opened::Nothing,
+            Kind::FirstHalf | Kind::SecondHalf => self.join(head, content),
+        }
+    }
+
+    /// Joins the halves of a message in either order of arrival. A half whose partner was lost is
+    /// replaced by the next one from that node.
+    fn join(&mut self, head: Head, content: Vec<u8>) -> Opened {
+        match self.halves.remove(&head.node) {
+            Some((other, first)) if other.precedes(head) => {
+                Opened::Gossip([first, content].concat())
+            }
+            Some((other, second)) if head.precedes(other) => {
+                Opened::Gossip([content, second].concat())
+            }
+            _ => {
+                self.halves.insert(head.node, (head, content));
+                Opened::Nothing
+            }
         }
     }
 
@@ -383,5 +436,41 @@ mod tests {
             DATAGRAM_BYTES
         );
         assert_eq!(one.seal(at(2), &vec![0; most + 1]), None);
+    }
+
+    #[test]
+    fn every_message_of_chitchat_fits_and_only_the_longest_are_split() {
+        let (mut one, mut two) = acquainted();
+        let most = DATAGRAM_BYTES - CONTENT_AT - TAG_BYTES;
+        // chitchat 0.11 leaves three bytes of its header out of its own limit.
+        for (length, count) in [(most, 1), (most + 1, 2), (DATAGRAM_BYTES + 3, 2)] {
+            let message: Vec<u8> = (0..=250).cycle().take(length).collect();
+            let sent = one.datagrams(at(2), &message).unwrap();
+            assert_eq!(sent.len(), count);
+            assert!(sent.iter().all(|sent| sent.len() <= DATAGRAM_BYTES));
+            let mut opened: Vec<_> = sent.iter().map(|sent| two.open(at(1), sent)).collect();
+            opened.retain(|opened| *opened != Opened::Nothing);
+            assert!(opened == [Opened::Gossip(message)], "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn halves_are_joined_in_either_order_once_and_never_across_messages() {
+        let (mut one, mut two) = acquainted();
+        let message = |mark: u8| [vec![mark], vec![0; DATAGRAM_BYTES]].concat();
+        let [a, b, c] = [1, 2, 3].map(|mark| one.datagrams(at(2), &message(mark)).unwrap());
+        // The next process of the same node uses the same numbers.
+        let mut restarted = sealer(1);
+        restarted.known.insert(at(2), two.session);
+        restarted.number = one.number - 2;
+        let d = restarted.datagrams(at(2), &message(4)).unwrap();
+        for half in [&a[1], &b[0], &d[0], &c[1]] {
+            assert!(two.open(at(1), half) == Opened::Nothing);
+        }
+        assert!(two.open(at(1), &c[0]) == Opened::Gossip(message(3)));
+        for replayed in &c {
+            assert!(two.open(at(1), replayed) == Opened::Nothing);
+        }
+        assert_eq!(two.refused.datagrams(), 2);
     }
 }

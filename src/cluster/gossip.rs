@@ -308,14 +308,15 @@ impl Socket for SealedSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         self.outgoing.clear();
         message.serialize(&mut self.outgoing);
-        match self.sealer.seal(to, &self.outgoing) {
+        let Some(datagrams) = self.sealer.datagrams(to, &self.outgoing) else {
+            tracing::warn!(%to, "gossip is too long for two datagrams");
+            return Ok(());
+        };
+        for datagram in datagrams {
             // Lost, as any datagram may be: an unreachable node is no reason to stop.
-            Some(datagram) => {
-                if let Err(error) = self.socket.send_to(&datagram, to).await {
-                    tracing::debug!(%to, %error, "gossip was not sent");
-                }
+            if let Err(error) = self.socket.send_to(&datagram, to).await {
+                tracing::debug!(%to, %error, "gossip was not sent");
             }
-            None => tracing::warn!(%to, "gossip is too long for a datagram"),
         }
         Ok(())
     }

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 use tokio::net::UdpSocket;
 
 use super::*;
+use crate::cluster::datagram::{DATAGRAM_BYTES, Opened, Sealer};
+use crate::cluster::secret::Purpose;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 
@@ -135,4 +138,57 @@ async fn a_long_value_and_a_taken_address_are_refused() {
     };
     let refused = Gossip::start(taken, &tasks).await;
     assert!(matches!(refused, Err(GossipError::Listen { .. })));
+}
+
+/// A request whose digest names one process, with an id so long that the digest of the response
+/// leaves chitchat the 100 bytes that it needs for values. About 1,300 processes do the same.
+fn syn_with_a_full_digest(address: SocketAddr) -> Vec<u8> {
+    let syn = ChitchatMessage::Syn {
+        cluster_id: "pilgrimage/1".into(),
+        digest: Default::default(),
+    };
+    let empty = syn.serialize_to_vec();
+    // `Digest` has no public constructor: its entry goes between the header and the cluster id.
+    let mut bytes = empty[..4].to_vec();
+    1_u16.serialize(&mut bytes);
+    ChitchatId::new("x".repeat(65_321), 1, address).serialize(&mut bytes);
+    for heartbeat_or_version in [1_u64, 0, 0] {
+        heartbeat_or_version.serialize(&mut bytes);
+    }
+    bytes.extend(&empty[6..]);
+    bytes
+}
+
+#[tokio::test]
+async fn a_message_that_fills_a_datagram_before_encryption_arrives() {
+    let secret = ClusterSecret::generate();
+    // No rounds of its own: the node sends nothing but responses.
+    let quiet = GossipOptions {
+        interval: Duration::from_secs(3600),
+        ..options(&secret, 1, 5, &[])
+    };
+    let (node, _tasks) = start(quiet).await;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut sealer = Sealer::new(&secret.key(Purpose::Gossip), NodeId(2), Refused::default());
+    let syn = syn_with_a_full_digest(socket.local_addr().unwrap());
+    let mut buffer = vec![0; DATAGRAM_BYTES];
+    let exchange = async {
+        // The first request only learns the node's session.
+        for _ in 0..2 {
+            let request = sealer.seal(node.address(), &syn).unwrap();
+            socket.send_to(&request, node.address()).await.unwrap();
+            let (length, from) = socket.recv_from(&mut buffer).await.unwrap();
+            assert!(sealer.open(from, &buffer[..length]) == Opened::Nothing);
+        }
+        let (length, from) = socket.recv_from(&mut buffer).await.unwrap();
+        sealer.open(from, &buffer[..length])
+    };
+    let opened = tokio::time::timeout(PATIENCE, exchange).await;
+    let Opened::Gossip(response) = opened.expect("the response was not sent") else {
+        panic!("the response is incomplete");
+    };
+    let whole = sealer.seal(node.address(), &response);
+    assert!(whole.is_none(), "{} bytes are too few", response.len());
+    let response = ChitchatMessage::deserialize(&mut response.as_slice()).unwrap();
+    assert!(matches!(response, ChitchatMessage::SynAck { .. }));
 }
