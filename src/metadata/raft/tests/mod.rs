@@ -1,6 +1,7 @@
 //! The promises of the Raft log, and of a cluster that agrees by it.
 
 mod cluster;
+mod formats;
 mod log;
 mod suite;
 
