@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::TURN;
 use crate::shell::{Shell, run};
 
 #[tokio::test]
@@ -107,7 +106,6 @@ async fn a_log_that_is_larger_than_what_the_baseline_holds_is_still_compared_in_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusters_are_measured_and_give_back_what_they_acknowledged() {
-    let _turn = TURN.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let bench = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();

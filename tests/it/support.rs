@@ -14,6 +14,11 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");
 /// How long a condition may take before the test fails: generous, since machines are shared.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Bounds of the interval between polls. It grows with the wait, since a poll may start a process
+/// or send several requests, and tests share the cores.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Any free port of this machine.
 const ANY_PORT: &str = "127.0.0.1:0";
 
@@ -176,7 +181,7 @@ impl Node {
                 return status;
             }
             assert!(Instant::now() < deadline, "the node did not stop");
-            std::thread::yield_now();
+            std::thread::sleep(MIN_POLL_INTERVAL);
         }
     }
 }
@@ -220,12 +225,14 @@ pub async fn wait_for<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut look: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let began = Instant::now();
     loop {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "{what} did not happen");
-        tokio::time::sleep(Duration::from_millis(5)).await; // wait_until
+        let waited = began.elapsed();
+        assert!(waited < PATIENCE, "{what} did not happen");
+        let interval = (waited / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        tokio::time::sleep(interval).await; // wait_until
     }
 }

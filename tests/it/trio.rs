@@ -4,9 +4,7 @@ use std::path::PathBuf;
 
 use pilgrimage::client::Client;
 use pilgrimage::types::{TopicName, TopicPatch};
-use tokio::sync::MutexGuard;
 
-use crate::cluster::TURN;
 use crate::crash::PARTITIONS;
 use crate::support::{Node, wait_until};
 
@@ -15,17 +13,14 @@ pub(crate) const NAMES: [&str; 3] = ["one", "two", "three"];
 pub(crate) struct Cluster {
     dir: tempfile::TempDir,
     pub(crate) nodes: Vec<Node>,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     pub(crate) async fn start() -> Self {
-        let turn = TURN.lock().await;
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Self {
             dir,
             nodes: Vec::new(),
-            _turn: turn,
         };
         for name in NAMES {
             let node = cluster.run(name).await;

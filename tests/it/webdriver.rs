@@ -101,9 +101,8 @@ impl Browser {
 
     async fn open_session(&mut self) {
         let profile = format!("--user-data-dir={}", self._profile.path().display());
-        let arguments = [
+        let mut arguments = vec![
             "--headless",
-            "--no-sandbox",
             "--disable-gpu",
             "--disable-quic",
             "--disable-dev-shm-usage",
@@ -114,6 +113,10 @@ impl Browser {
             "--window-size=1280,900",
             &profile,
         ];
+        // Chromium refuses to start its sandbox as root.
+        if rustix::process::geteuid().is_root() {
+            arguments.push("--no-sandbox");
+        }
         let capabilities = json!({ "capabilities": { "alwaysMatch": {
             "goog:loggingPrefs": { "browser": "ALL" },
             "goog:chromeOptions": { "args": arguments },

@@ -4,20 +4,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::nodes::TURN;
-
 /// Set for the process that is in it already.
 const INSIDE: &str = "PILGRIMAGE_TEST_APART";
 
-/// Says that nothing was tested. Where everything is to be, that is a failure.
-pub(super) fn skipped(name: &str, why: &str) {
-    println!("{name} is skipped: {why}");
-    assert!(std::env::var_os("PILGRIMAGE_SKIP_NOTHING").is_none());
-}
-
-/// Starts the test called `name` once more, apart from everybody else, and is content if that
-/// succeeds; there, it does `run`. Says so and does nothing where that cannot be done: it needs
-/// root and these `tools`.
+/// Runs the test called `name` again in new namespaces, where it calls `run`. Fails without root or
+/// one of the `tools`. Mark the test `#[ignore = "needs root"]`: `.ci/test` includes it for root.
 pub(super) fn apart<F: Future<Output = ()>>(name: &str, tools: &[&str], run: impl FnOnce() -> F) {
     if std::env::var_os(INSIDE).is_some() {
         // The place of the names of networks.
@@ -26,18 +17,15 @@ pub(super) fn apart<F: Future<Output = ()>>(name: &str, tools: &[&str], run: imp
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         return runtime.enable_all().build().unwrap().block_on(run());
     }
-    if !rustix::process::geteuid().is_root() {
-        return skipped(name, "it needs root");
+    assert!(rustix::process::geteuid().is_root(), "{name} needs root");
+    for tool in tools {
+        assert!(is_there(tool), "{tool} is not installed: run .ci/run");
     }
-    if let Some(missing) = tools.iter().find(|tool| !is_there(tool)) {
-        return skipped(name, &format!("{missing} is not installed"));
-    }
-    let _turn = TURN.blocking_lock();
     let ended = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child"])
         .arg("--mount-proc")
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture", "--test-threads", "1"])
+        .args(["--exact", name, "--ignored", "--nocapture"])
         .env(INSIDE, "1")
         .output()
         .unwrap();

@@ -3,19 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::apart::skipped;
 use super::nodes::{Cluster, NAMES, Seat, loopback};
 use super::run::{Run, rounds};
 
 /// Where Debian and Ubuntu put it.
-pub(super) fn library() -> Option<PathBuf> {
-    let dirs = std::fs::read_dir("/usr/lib").ok()?.flatten();
-    let found = dirs.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
-    found.into_iter().find(|library| library.exists())
+fn library() -> PathBuf {
+    let dirs = std::fs::read_dir("/usr/lib").unwrap().flatten();
+    let mut found = dirs.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
+    let library = found.find(|library| library.exists());
+    library.expect("libfaketime is not installed: run .ci/run")
 }
 
 /// On loopback, each with a clock that its file sets.
-pub(super) fn seats(dir: &Path, library: &Path, monotonic: bool) -> Vec<Seat> {
+pub(super) fn seats(dir: &Path, monotonic: bool) -> Vec<Seat> {
+    let library = library();
     let seats = loopback(dir).into_iter().enumerate();
     let seats = seats.map(|(node, mut seat)| {
         seat.environment = vec![
@@ -51,11 +52,8 @@ pub(super) fn set(dir: &Path, node: usize, offset: &str) {
 const LOOKED_AT: Duration = Duration::from_secs(7);
 
 async fn jumps(what: &'static str, monotonic: bool, offset: impl Fn(usize) -> String) {
-    let Some(library) = library() else {
-        return skipped(what, "libfaketime is not installed");
-    };
     let dir = tempfile::tempdir().unwrap();
-    let seats = seats(dir.path(), &library, monotonic);
+    let seats = seats(dir.path(), monotonic);
     let mut run = Run::start(what, Cluster::seated(dir, seats).await).await;
     for round in 0..rounds(2) {
         let node = match round % 2 {

@@ -8,7 +8,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish};
 use pilgrimage::types::TopicPatch;
 
 use super::PARTITIONS;
-use super::apart::{apart, done, skipped};
+use super::apart::{apart, done};
 use super::clock;
 use super::network::{self, CUTS};
 use super::nodes::Cluster;
@@ -30,6 +30,7 @@ async fn pipeline(cluster: &Cluster) -> Pipeline {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
     let name = "cluster::consumers::a_pipeline_over_cut_networks_makes_one_record_of_each";
     apart(name, network::TOOLS, || async {
@@ -55,14 +56,8 @@ fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
-    let Some(library) = clock::library() else {
-        return skipped(
-            "a pipeline whose clocks jump",
-            "libfaketime is not installed",
-        );
-    };
     let dir = tempfile::tempdir().unwrap();
-    let seats = clock::seats(dir.path(), &library, false);
+    let seats = clock::seats(dir.path(), false);
     let cluster = Cluster::seated(dir, seats).await;
     let pipeline = pipeline(&cluster).await;
     for round in 0..rounds(3) {
@@ -79,6 +74,7 @@ async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
 const READER: &str = "40000";
 
 #[test]
+#[ignore = "needs root"]
 fn a_reader_of_events_that_vanishes_without_a_word_takes_no_record_with_it() {
     let name = "cluster::consumers::a_reader_of_events_that_vanishes_without_a_word_takes_no_record_with_it";
     apart(name, &["curl", "iptables-legacy", "unshare"], || async {

@@ -41,6 +41,7 @@ fn fill(storage: &Path, left: u64) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
     let name = "cluster::disk::full_disks_refuse_and_recover_by_themselves_and_lose_nothing";
     apart(name, &["mount", "unshare"], || async {
@@ -66,6 +67,7 @@ fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more() {
     let name = "cluster::disk::a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more";
     apart(name, &["mount", "unshare"], || async {
@@ -91,12 +93,14 @@ fn a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more() {
             .unwrap();
         let value = Publish::new("x".repeat(512 * 1024));
         let options = ProduceOptions::default();
-        wait_until("the copy to stop", || async {
+        for sent in 0.. {
+            assert!(sent < 1_000, "500 MiB fit on a disk of {SIZE}");
             client.publish(&topic, &value, &options).await.unwrap();
             let list = client.partitions(&topic).await.unwrap();
-            list.partitions[0].isr.len() == 2
-        })
-        .await;
+            if list.partitions[0].isr.len() == 2 {
+                break;
+            }
+        }
         let nodes = client.cluster().await.unwrap().nodes;
         let left = nodes.iter().find(|node| node.name == NAMES[2]).unwrap();
         let left = left.report.as_ref().unwrap().disk_free;
@@ -171,6 +175,7 @@ fn newest_segment(storage: &Path, topic: &str, partition: u32) -> PathBuf {
 const SEGMENT: u64 = 64 << 20;
 
 #[test]
+#[ignore = "needs root"]
 fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
     let name = "cluster::disk::a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged";
     apart(name, &["strace", "unshare"], || async {
@@ -212,6 +217,7 @@ fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
     let name = "cluster::disk::a_slow_disk_slows_down_what_is_on_it_and_loses_nothing";
     apart(name, &["strace", "unshare"], || async {
@@ -236,6 +242,7 @@ fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leaderships_leave_a_disk_that_takes_seconds() {
     let name = "cluster::disk::leaderships_leave_a_disk_that_takes_seconds";
     apart(name, &["strace", "unshare"], || async {

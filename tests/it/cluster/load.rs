@@ -15,8 +15,14 @@ use super::history::{History, Outcome, Seen, Sent, value};
 
 /// Two for each partition, so that they compete.
 const PRODUCERS: usize = 2 * PARTITIONS as usize;
-/// A producer sends no faster than this: the machine has to carry three nodes as well.
-const PACE: Duration = Duration::from_millis(10);
+/// A producer sends no faster than this: the machine has to carry three nodes as well, and
+/// outside `.ci/soak` those of other tests.
+fn send_interval() -> Duration {
+    let soak = std::env::var_os("PILGRIMAGE_SOAK").is_some();
+    Duration::from_millis(if soak { 10 } else { 40 })
+}
+/// A reader reads no faster than this.
+const READ_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a client waits before it turns to another node.
 pub(super) const REQUEST: Duration = Duration::from_secs(3);
 
@@ -117,7 +123,7 @@ impl Producer {
             partition: Some(Partition(partition)),
             ..ProduceOptions::default()
         };
-        let mut pace = tokio::time::interval(PACE);
+        let mut pace = tokio::time::interval(send_interval());
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut history, mut refusals) = (Vec::new(), Refusals::new());
         // Those of one partition begin at different nodes.
@@ -168,7 +174,7 @@ async fn read(
 ) -> Vec<Seen> {
     let (mut history, mut next) = (Vec::new(), 0);
     let mut turns = clients.iter().cycle();
-    let mut pace = tokio::time::interval(10 * PACE);
+    let mut pace = tokio::time::interval(READ_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while let Some(client) = turns.next().filter(|_| !stop.load(Ordering::Relaxed)) {
         pace.tick().await;

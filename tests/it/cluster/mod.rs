@@ -3,7 +3,7 @@
 //! Each run has load that never ends and a number of rounds, in each of which something is done to
 //! the nodes: few rounds in the default run, as many as `PILGRIMAGE_CLUSTER_ROUNDS` says on
 //! demand, such as
-//! `PILGRIMAGE_CLUSTER_ROUNDS=100 cargo test -p pilgrimage-cli --test it cluster::kill -- --nocapture`.
+//! `PILGRIMAGE_CLUSTER_ROUNDS=100 .ci/soak cluster::kill`.
 //! Afterwards the copies of every partition must be the same, byte for byte, and hold what was
 //! promised.
 
@@ -36,7 +36,6 @@ use crate::crash::read_all;
 use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
 use nodes::Cluster;
-pub(crate) use nodes::TURN;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_through_one_node_is_read_through_every_other_at_once() {

@@ -2,16 +2,15 @@
 //! restarts, and what can be done to them.
 
 use std::fs::File;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use pilgrimage::api::v1::{Cluster as Seen, PartitionInfo, PartitionList};
 use pilgrimage::client::{Client, ClientOptions};
 use pilgrimage::record::partition_for_key;
 use pilgrimage::types::{GroupName, TopicName, TopicPatch, limits};
 use rustix::process::Signal;
-use tokio::sync::{Mutex, MutexGuard};
 
 use super::PARTITIONS;
 use super::load::REQUEST;
@@ -21,10 +20,6 @@ pub(super) const NAMES: [&str; 3] = ["one", "two", "three"];
 pub(super) const NODES: usize = NAMES.len();
 const CLIENTS: u16 = 8080;
 const PEERS: u16 = 9080;
-
-/// One cluster at a time: on a machine with few cores, several would wait for each other so long
-/// that nodes are taken for dead.
-pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
 
 /// Where a node runs, and how it is started.
 #[derive(Debug, Clone)]
@@ -53,7 +48,6 @@ pub(super) struct Cluster {
     /// For load and looks: each try is an event of its own, and none takes long.
     hasty: Vec<Client>,
     dir: tempfile::TempDir,
-    _turn: Option<MutexGuard<'static, ()>>,
 }
 
 impl Cluster {
@@ -66,16 +60,6 @@ impl Cluster {
 
     /// Three voters, ready when this returns.
     pub(super) async fn seated(dir: tempfile::TempDir, seats: Vec<Seat>) -> Self {
-        let turn = TURN.lock().await;
-        Self::within(dir, seats, Some(turn)).await
-    }
-
-    /// As [`seated`](Self::seated), by who has the turn already.
-    pub(super) async fn within(
-        dir: tempfile::TempDir,
-        seats: Vec<Seat>,
-        turn: Option<MutexGuard<'static, ()>>,
-    ) -> Self {
         let options = ClientOptions {
             connect_timeout: REQUEST,
             timeout: REQUEST,
@@ -94,7 +78,6 @@ impl Cluster {
             seats,
             joins: true,
             dir,
-            _turn: turn,
         };
         // Makes the secret that the others need.
         cluster.run(&[0]).await;
@@ -324,16 +307,28 @@ const SHOWN: usize = 40;
 
 /// Seats on loopback that no other cluster of this machine has.
 pub(super) fn loopback(dir: &Path) -> Vec<Seat> {
-    static CLUSTERS: AtomicU32 = AtomicU32::new(0);
-    let cluster = CLUSTERS.fetch_add(1, Ordering::Relaxed);
-    let net = std::process::id().wrapping_mul(8).wrapping_add(cluster) % (1 << 14);
+    let net = reserve_subnet();
     let seat = |node: usize| Seat {
-        host: format!("127.{}.{}.{}", 64 + (net >> 8), net & 255, node + 1),
+        host: format!("{net}.{}", node + 1),
         storage: dir.join(NAMES[node]),
         before: Vec::new(),
         environment: Vec::new(),
     };
     (0..NODES).map(seat).collect()
+}
+
+/// Reserves a /24 of loopback until this process ends, by binding a socket in it. Tests run in
+/// parallel processes, so only the kernel can arbitrate.
+fn reserve_subnet() -> String {
+    const SUBNETS: u32 = 1 << 14;
+    // Starting at the process id avoids nodes that an interrupted run left behind.
+    let numbers = (0..SUBNETS).map(|n| (std::process::id() + n) % SUBNETS);
+    let mut subnets = numbers.map(|n| format!("127.{}.{}", 64 + (n >> 8), n & 255));
+    let free = subnets.find(|subnet| {
+        let socket = UdpSocket::bind(format!("{subnet}.254:{PEERS}"));
+        socket.map(std::mem::forget).is_ok()
+    });
+    free.expect("a free loopback subnet")
 }
 
 fn all_well(seen: &Seen) -> bool {
