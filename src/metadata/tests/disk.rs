@@ -7,6 +7,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::*;
 use crate::storage::tests::sim::{Faults, SimDisk};
 
+/// Distance between the bytes that a test damages: `full` in `.ci/soak`, otherwise five times that.
+fn stride(full: usize) -> usize {
+    std::env::var_os("PILGRIMAGE_SOAK").map_or(5 * full, |_| full)
+}
+
 #[tokio::test]
 async fn reopening_gives_the_same_view_positions_and_identity() {
     let place = Place::new();
@@ -338,9 +343,9 @@ async fn damaged_files_are_refused_or_harmless_and_never_panic() {
         "garbage was not called damaged"
     );
 
-    // One flipped bit in each stretch of every page. What opens must say what was written.
+    // One flipped bit at a time, across the file. What opens must say what was written.
     let mut refused = 0;
-    for at in (0..whole.len()).step_by(1009) {
+    for at in (0..whole.len()).step_by(stride(1009)) {
         let mut bytes = whole.clone();
         bytes[at] ^= 1 << (at % 8);
         let image = Place::new();
@@ -398,7 +403,7 @@ async fn a_damaged_write_ahead_log_is_refused_or_made_good_by_the_raft_log() {
     assert_eq!(open_image(&image, &wal).await.unwrap(), view);
 
     let mut refused = 0;
-    for at in (0..wal.len()).step_by(2503) {
+    for at in (0..wal.len()).step_by(stride(2503)) {
         let mut bytes = wal.clone();
         bytes[at] ^= 1 << (at % 8);
         match open_image(&image, &bytes).await {
@@ -419,7 +424,10 @@ async fn a_damaged_write_ahead_log_is_refused_or_made_good_by_the_raft_log() {
 async fn a_torn_write_ahead_log_loses_nothing_that_the_raft_log_has() {
     let (image, opened, view) = image_of_a_dead_process(&history()).await;
     let wal = std::fs::read(wal_of(&image)).unwrap();
-    for length in (opened..=wal.len()).step_by(20_011).chain([wal.len()]) {
+    for length in (opened..=wal.len())
+        .step_by(stride(20_011))
+        .chain([wal.len()])
+    {
         assert_eq!(
             open_image(&image, &wal[..length]).await.unwrap(),
             view,

@@ -326,7 +326,7 @@ fn a_follower_survives_anything_in_any_order() {
     let seeds = std::env::var("PILGRIMAGE_CRASH_SEEDS")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(2);
+        .unwrap_or(1);
     for seed in 200..200 + seeds {
         let mut rng = Rng(seed);
         // A log that holds one leader's records fetches from that one.

@@ -31,6 +31,7 @@ fn the_specification_holds_in_every_state_within_small_bounds() {
 }
 
 #[test]
+#[ignore = "soak: takes half a minute"]
 fn the_variants_that_are_allowed_hold_in_every_state_within_small_bounds() {
     check(VARIANTS, 1);
 }
@@ -80,13 +81,13 @@ fn far_walks_find_what_must_break_and_nothing_else() {
 }
 
 #[test]
-#[ignore = "takes minutes and gigabytes: `cargo test -p pilgrimage-model -- --ignored --nocapture`"]
+#[ignore = "soak: takes minutes and gigabytes"]
 fn the_specification_holds_in_every_state_within_large_bounds() {
     check(LARGE, 2);
 }
 
 #[test]
-#[ignore = "takes minutes: `cargo test -p pilgrimage-model -- --ignored --nocapture`"]
+#[ignore = "soak: takes minutes"]
 fn millions_of_far_walks_find_what_must_break_and_nothing_else() {
     for walks in WALKS {
         walks

@@ -134,8 +134,10 @@ fn a_seed_is_a_whole_run() {
 #[test]
 fn every_rule_that_is_taken_away_is_missed() {
     // Most are missed by one of the first ten seeds; a refused attempt with another on its way is
-    // rare. Enough seeds that a change of the simulation's dice does not matter.
-    let survives = |mutant: &Mutant| (0..3_000).all(|seed| run(seed, Some(*mutant)).is_ok());
+    // rare, so the seed that finds it goes first. Enough seeds that a change of the simulation's
+    // dice does not matter.
+    let seeds = || [2_152].into_iter().chain(0..3_000);
+    let survives = |mutant: &Mutant| seeds().all(|seed| run(seed, Some(*mutant)).is_ok());
     let survivors: Vec<Mutant> = MUTANTS.into_iter().filter(survives).collect();
     assert_eq!(survivors, []);
 }
