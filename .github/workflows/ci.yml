@@ -23,8 +23,11 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            target
+            ~/.cargo/bin/cargo-nextest
+            ~/.cache/pilgrimage
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
           restore-keys: cargo-${{ runner.os }}-
       # As root: networks are cut and disks filled in namespaces of their own.
-      - run: sudo --preserve-env env "PATH=$PATH" PILGRIMAGE_SKIP_NOTHING=1 .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      # The cache is saved by the runner's own user.
+      - run: sudo chown -R "$USER" ~/.cache/pilgrimage ~/.cargo
