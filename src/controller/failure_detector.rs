@@ -23,7 +23,7 @@ pub(super) struct Patience {
     silence: Millis,
     /// Silence after which a node that is starting counts as gone.
     pub(super) start: Millis,
-    /// Fences within a minute after which a node is held down (E7).
+    /// Recent fences after which a node is held down (E7).
     flaps: usize,
 }
 

@@ -15,8 +15,10 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// Watches the connection to whoever leads the metadata.
 pub(super) async fn watch(local: Arc<Node>) {
-    let (node, store, peering) = (local.id(), local.store(), local.peering());
+    let (node, store, peering) = (local.id(), local.store().clone(), &local.peering().clone());
     let (patience, stop) = (probe_patience(&local), local.tasks().stopping());
+    // A probe does not end with `stop`, and must not keep the directory locked.
+    drop(local);
     let mut leader = store.leader();
     let mut told = None;
     loop {

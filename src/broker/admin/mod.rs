@@ -378,7 +378,6 @@ fn held(view: &View, node: NodeId, asked: &Asked) -> (Vec<Shown>, bool) {
 /// A partition, its name and its record.
 type Shown = (PartitionKey, TopicPartition, Arc<PartitionRecord>);
 
-/// Counts partitions, and picks those of which something is to be said and those that are moved.
 /// Keeps the gauges of the whole cluster, as this node knows it.
 pub(super) async fn publish_gauges(node: Arc<Node>) {
     let local = &*node;
@@ -440,6 +439,7 @@ fn without(record: &PartitionRecord, lost: &BTreeSet<NodeId>) -> PartitionRecord
     record
 }
 
+/// Counts partitions, and picks those that have findings and those that are being moved.
 fn survey(view: &View, lost: &BTreeSet<NodeId>) -> (PartitionCounts, Vec<Ailing>, Vec<Shown>) {
     let mut counts = PartitionCounts::default();
     let (mut ailing, mut moving) = (Vec::new(), Vec::new());

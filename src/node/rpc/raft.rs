@@ -25,7 +25,7 @@ pub(in crate::node) struct Wires(std::sync::OnceLock<Peering>);
 
 impl Wires {
     pub(in crate::node) fn connect(&self, peering: Peering) {
-        // Called once, by the broker that made both.
+        // Called once, by `Opened::connect`.
         let _ = self.0.set(peering);
     }
 }
