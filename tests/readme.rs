@@ -151,3 +151,91 @@ fn every_metric_in_the_documents_is_exported() {
         assert_eq!(unknown, Vec::<&str>::new(), "{document}");
     }
 }
+
+/// The lines of the code blocks in `text`, split into words, without prompts and comments.
+fn commands(text: &str) -> Vec<Vec<&str>> {
+    let blocks = text.split("```").skip(1).step_by(2);
+    blocks
+        .flat_map(str::lines)
+        .map(|line| {
+            let words = line.trim_start_matches("$ ").split_whitespace();
+            words.take_while(|word| *word != "#").collect()
+        })
+        .collect()
+}
+
+fn option<'a>(command: &[&'a str], name: &str) -> Option<&'a str> {
+    let pair = command.windows(2).find(|pair| pair[0] == name)?;
+    Some(pair[1])
+}
+
+/// The name `pilgrimage` on crates.io belongs to another project.
+#[test]
+fn the_readme_installs_from_git_and_never_from_crates_io() {
+    let readme = read("README.md");
+    let installs: Vec<String> = commands(&readme)
+        .into_iter()
+        .filter(|command| matches!(command[..], ["cargo", "install" | "add", ..]))
+        .map(|command| command.join(" "))
+        .collect();
+    assert_eq!(
+        installs,
+        ["cargo install --locked --git URL pilgrimage-cli"]
+    );
+    assert!(read("cli/Cargo.toml").contains("\nname = \"pilgrimage-cli\"\n"));
+    for line in readme.lines() {
+        if let Some(source) = line.strip_prefix("pilgrimage = ") {
+            assert!(
+                source.starts_with("{ path = ") || source.starts_with("{ git = "),
+                "{line}"
+            );
+        }
+    }
+}
+
+/// The project has no public URL.
+#[test]
+fn no_manifest_names_a_repository() {
+    for manifest in ["Cargo.toml", "cli/Cargo.toml", "tests/model/Cargo.toml"] {
+        let text = read(manifest);
+        let line = text.lines().find(|line| line.starts_with("repository"));
+        assert_eq!(line, None, "{manifest}");
+    }
+}
+
+#[test]
+fn the_three_node_examples_reuse_no_running_id_port_or_data_directory() {
+    let readme = read("README.md");
+    let (examples, _) = readme.split_once("\n## The crate\n").unwrap();
+    let examples = examples.replace(section(&readme, "## The command line"), "");
+    // The reader is told in prose to press Ctrl-C, which stops every node of `start --nodes`.
+    let examples = examples.replace("with Ctrl-C", "```^C```");
+    let mut running: Vec<(String, u16)> = Vec::new();
+    let mut directories = BTreeSet::new();
+    let mut started = 0;
+    for command in commands(&examples) {
+        let id = option(&command, "--id");
+        match command[..] {
+            ["^C"] => running.clear(),
+            ["pilgrimage", "stop", ..] => running.retain(|(name, _)| Some(name.as_str()) != id),
+            ["pilgrimage", "start", ..] | ["cargo", "run", .., "start"] => {
+                let directory = option(&command, "--storage").unwrap_or("data");
+                assert!(directories.insert(directory), "{command:?}: {directory}");
+                let number = |name, default| {
+                    option(&command, name).map_or(default, |value| value.parse::<u16>().unwrap())
+                };
+                for node in 0..number("--nodes", 1) {
+                    let id = id.map_or_else(|| format!("broker{}", node + 1), str::to_owned);
+                    let port = number("--listen", 8080) + node;
+                    let taken = running.iter().find(|has| has.0 == id || has.1 == port);
+                    assert_eq!(taken, None, "{command:?}");
+                    running.push((id, port));
+                    started += 1;
+                }
+            }
+            _ => {}
+        }
+    }
+    // One node, three with one command, three with one command each.
+    assert_eq!(started, 7);
+}

@@ -1,6 +1,9 @@
 //! The version rule of `.ci/release`, on throw-away repositories with made-up histories.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[path = "release/workflow.rs"]
+mod workflow;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

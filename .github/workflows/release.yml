@@ -1,5 +1,6 @@
 # Every push to main is tested; when its commits ask for a release (the rule is in .ci/release), the version is
-# raised, committed, tagged and pushed, and the crates, the binary and the notes are published from that tag.
+# raised, committed, tagged and pushed, and the binary and the notes are published from that tag. Publishing to
+# crates.io is optional and comes last.
 name: release
 
 on:
@@ -9,7 +10,7 @@ on:
 permissions:
   contents: read
 
-# One release at a time, none cut short: a tag without its crates would be half a release.
+# One release at a time, none cut short: a tag without its binary would be half a release.
 concurrency:
   group: release
   cancel-in-progress: false
@@ -58,15 +59,32 @@ jobs:
         run: |
           cargo build --release --locked
           name="pilgrimage-$TAG-x86_64-unknown-linux-gnu"
-          mkdir "$name"
-          cp target/release/pilgrimage README.md LICENSE CHANGELOG.md "$name"
+          # Outside the checkout, where the archive cannot end up in a package.
+          mkdir "$RUNNER_TEMP/$name"
+          cp target/release/pilgrimage README.md LICENSE CHANGELOG.md "$RUNNER_TEMP/$name"
+          cd "$RUNNER_TEMP"
           tar -czf "$name.tar.gz" "$name"
           sha256sum "$name.tar.gz" >"$name.tar.gz.sha256"
+      - name: Publish the notes and the binary
+        run: |
+          gh release create "$TAG" --verify-tag --notes-from-tag --title "$TAG" \
+            "$RUNNER_TEMP"/pilgrimage-*.tar.gz "$RUNNER_TEMP"/pilgrimage-*.sha256
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  # Off by default: the name `pilgrimage` on crates.io belongs to another project. As a separate job it can fail,
+  # and be run again, without affecting the release.
+  crates:
+    needs: [version, publish]
+    if: ${{ vars.PUBLISH_CRATES == 'true' }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          ref: ${{ needs.version.outputs.tag }}
+          persist-credentials: false
       - name: Publish the crates
         run: cargo publish --workspace --locked
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
-      - name: Publish the notes and the binary
-        run: gh release create "$TAG" --verify-tag --notes-from-tag --title "$TAG" pilgrimage-*.tar.gz pilgrimage-*.sha256
-        env:
-          GH_TOKEN: ${{ github.token }}
