@@ -110,6 +110,10 @@ impl Browser {
             "--disable-background-networking",
             "--disable-component-update",
             "--disable-sync",
+            // Chromium's own pages and a software GPU would take a third of each start.
+            "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,PreloadTopChromeWebUI",
+            "--disable-software-rasterizer",
+            "--disable-extensions",
             "--window-size=1280,900",
             &profile,
         ];
