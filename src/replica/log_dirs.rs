@@ -189,10 +189,17 @@ impl Host {
     }
 }
 
+/// The age at which a segment is sealed. Retention deletes only sealed segments, so a short retention time
+/// shortens it.
+fn segment_ms(settings: &TopicSettings) -> u64 {
+    let by_retention = settings.retention_ms.map(|kept| (kept / 4).max(1_000));
+    settings.segment_ms.min(by_retention.unwrap_or(u64::MAX))
+}
+
 pub(super) fn log_options(settings: &TopicSettings, record: &PartitionRecord) -> LogOptions {
     LogOptions {
         segment_bytes: settings.segment_bytes,
-        segment_ms: settings.segment_ms,
+        segment_ms: segment_ms(settings),
         retention_ms: settings.retention_ms,
         retention_bytes: settings.retention_bytes,
         compression: settings.compression,

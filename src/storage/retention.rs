@@ -16,6 +16,8 @@ use crate::types::{Offset, Timestamp};
 /// Segments whose times say how old one is that does not say it. Among more there would always be a young one, and
 /// nothing would be deleted as long as somebody writes.
 const LATER: usize = 8;
+/// How far an append time may lie in the future and still be believed: leaders' clocks differ.
+const CLOCK_SKEW_MS: i64 = 24 * 3_600_000;
 
 /// What retention deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -96,10 +98,9 @@ impl PartitionLog {
         Ok(deleted)
     }
 
-    /// The time of the newest record of the first of these segments, which is sealed. One that lies in the future
-    /// says nothing, or a single wrong clock would keep the log for ever, and one without any record was damaged:
-    /// then it is when the segment was last appended to. Should that lie in the future, too, because it was the
-    /// leader's clock, the records are no younger than those that came later.
+    /// When the first of these segments, which is sealed, was last appended to. Its records' own times count only
+    /// if that is unknown or lies far in the future, because the leader's clock was wrong. If they do so too, the
+    /// records are no younger than those that came later.
     fn newest_time(
         &self,
         segments: &[Arc<Segment>],
@@ -111,6 +112,11 @@ impl PartitionLog {
             let [sealed, next] = pair else { continue };
             let newest = sealed.max_timestamp(&self.shared.place)?;
             let appended = next.header.as_ref().map(|header| header.prev_append_time);
+            if let Some(appended) = appended.filter(|time| at == 0 && LONG_AGO < *time)
+                && appended.0 <= now.0.saturating_add(CLOCK_SKEW_MS)
+            {
+                return Ok(appended);
+            }
             let times = [Some(newest), appended].into_iter().flatten();
             let mut times = times.filter(|time| LONG_AGO < *time && *time <= now);
             match at {

@@ -62,3 +62,23 @@ fn one_second_of_a_leaders_clock_in_the_future_does_not_keep_a_log_for_ever() {
         log.reader().stats()
     );
 }
+
+#[test]
+fn records_are_kept_from_their_append_whatever_their_own_time() {
+    let options = LogOptions {
+        retention_ms: Some(1_000),
+        ..small_segments(2_000)
+    };
+    let disk = SimDisk::default();
+    let (mut log, _) = open(&disk, options);
+    for _ in 0..3 {
+        append(&mut log, &[vec![b'x'; 700]], 1, 50_000);
+    }
+    // The first of these is behind the leader's clock.
+    let starts = [49_990, 50_900, 51_100].map(|now| {
+        log.enforce_retention(Timestamp(now), Offset(u64::MAX))
+            .unwrap();
+        log.log_start().0
+    });
+    assert_eq!(starts, [0, 0, 2]);
+}
