@@ -261,7 +261,11 @@ impl Broker {
             once: Once::Key(key),
             ..Produce::default()
         };
-        let sent = self.produce_once(to, vec![(None, record)], &how).await?;
+        // The message was accepted once. With the headers of a dead letter it may exceed the topic's limit, and
+        // must keep its value all the same.
+        let sent = self
+            .produce_within(to, vec![(None, record)], &how, Some(u32::MAX))
+            .await?;
         Ok(!sent.replayed)
     }
 

@@ -98,7 +98,7 @@ pub(super) fn checked_place(
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Option<u32>, ProduceError> {
-    validate::record(topic, index, addressed, now)?;
+    validate::record(topic, index, addressed, now, marking.max_record_bytes)?;
     Ok(match named {
         Some(partition) => Some(partition.0),
         None => place(record, marking.keyless.as_deref(), marking.partitions),

@@ -52,6 +52,8 @@ pub(in crate::broker) struct Marking {
     pub(in crate::broker) keyless: Option<Vec<u8>>,
     /// Among how many partitions keys choose.
     pub(in crate::broker) partitions: u32,
+    /// Replaces the topic's limit on the size of a record.
+    pub(super) max_record_bytes: Option<u32>,
 }
 
 impl Once {
@@ -133,6 +135,7 @@ impl Once {
             producer: Producer::default(),
             keyless: None,
             partitions: spread.partitions,
+            max_record_bytes: None,
         };
         match self {
             Self::No => {}

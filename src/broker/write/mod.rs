@@ -106,6 +106,17 @@ impl Broker {
         records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
+        self.produce_within(topic, records, how, None).await
+    }
+
+    /// As [`produce_once`](Self::produce_once); `max_record_bytes` replaces the limit of an existing topic.
+    pub(super) async fn produce_within(
+        &self,
+        topic: &TopicName,
+        records: Vec<(Option<Partition>, Record)>,
+        how: &Produce,
+        max_record_bytes: Option<u32>,
+    ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
         how.once.check()?;
         how.once
@@ -131,7 +142,8 @@ impl Broker {
         let topic = self.topic_for_produce(topic).await?;
         let now = self.node().now();
         let spread = self.spread_of(&topic, &records, &how.once, now).await?;
-        let marking = how.once.marking(&records, now, spread);
+        let mut marking = how.once.marking(&records, now, spread);
+        marking.max_record_bytes = max_record_bytes;
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
         let built = batching::batches(&topic, &records, now, &marking)?;

@@ -6,14 +6,16 @@ use crate::node::{Topic, UnknownPartition};
 use crate::record::{Batch, InvalidRecord, Record};
 use crate::types::{Partition, Timestamp, TopicName, TopicSettings};
 
-/// Validates the record at `index` of a request, and the partition that it names.
+/// Validates the record at `index` of a request, and the partition that it names. `max_bytes` replaces the
+/// topic's size limit.
 pub(super) fn record(
     topic: &Topic,
     index: usize,
     (named, record): &(Option<Partition>, Record),
     now: Timestamp,
+    max_bytes: Option<u32>,
 ) -> Result<(), ProduceError> {
-    content(&topic.entry.settings, record, now)
+    content(&topic.entry.settings, record, now, max_bytes)
         .map_err(|source| ProduceError::Record { index, source })?;
     Ok(partition(
         &topic.entry.name,
@@ -32,7 +34,8 @@ pub(in crate::broker) fn for_new_topic(
 ) -> Result<(), ProduceError> {
     for (index, (named, record)) in records.iter().enumerate() {
         partition(topic, *named, defaults.partitions)?;
-        content(defaults, record, now).map_err(|source| ProduceError::Record { index, source })?;
+        content(defaults, record, now, None)
+            .map_err(|source| ProduceError::Record { index, source })?;
     }
     Ok(())
 }
@@ -63,7 +66,12 @@ pub(in crate::broker) fn partition(
     }
 }
 
-fn content(settings: &TopicSettings, record: &Record, now: Timestamp) -> Result<(), InvalidRecord> {
-    record.check(settings.max_record_bytes)?;
+fn content(
+    settings: &TopicSettings,
+    record: &Record,
+    now: Timestamp,
+    max_bytes: Option<u32>,
+) -> Result<(), InvalidRecord> {
+    record.check(max_bytes.unwrap_or(settings.max_record_bytes))?;
     record.check_due(now, settings.retention_ms)
 }
