@@ -21,7 +21,7 @@ use self::error::Denial;
 use super::Broker;
 use crate::cluster::Lane;
 use crate::coordinator::{self, Coordinator, Desk, Keeping, Lost};
-use crate::metadata::{ApplyError, Command, NodeStatus, Rejected};
+use crate::metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
 use crate::node::rpc::{Ask, NotLeader, PartitionKey};
 use crate::node::{Node, Round, Topic, TopicError};
 use crate::partition::{PartitionHandle, Role};
@@ -319,7 +319,11 @@ impl Broker {
     /// three nodes to hold them, one once fewer are to stay. None while some of three are away.
     fn majority(&self) -> Option<u32> {
         let view = self.node().view();
-        let stay = || view.nodes().filter(|node| !node.draining);
+        // Brokers inside a server's process come and go with `/start` and `/stop`. Only in an embedded cluster
+        // has no node an HTTP address.
+        let has_servers = view.nodes().any(|node| !node.http.is_empty());
+        let counts = |node: &&Arc<NodeEntry>| !(has_servers && node.http.is_empty());
+        let stay = || view.nodes().filter(counts).filter(|node| !node.draining);
         let active = stay().filter(|node| node.status == NodeStatus::Active);
         match COPIES as usize {
             copies if copies <= active.count() => Some(2),
