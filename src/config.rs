@@ -5,6 +5,7 @@
 //! environment, then the file, then the default.
 
 mod nodes;
+mod units;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -28,18 +29,20 @@ pub(crate) use nodes::PEER_PORT;
 pub enum LogFormat {
     /// For people.
     #[default]
+    #[serde(alias = "Text", alias = "TEXT")]
     Text,
     /// One JSON object per line.
+    #[serde(alias = "Json", alias = "JSON")]
     Json,
 }
 
 impl std::str::FromStr for LogFormat {
     type Err = ConfigError;
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
-            other => Err(ConfigError::LogFormat(other.to_owned())),
+            _ => Err(ConfigError::LogFormat(text.to_owned())),
         }
     }
 }
@@ -83,13 +86,16 @@ pub struct Options {
     /// Where the node stands (rack, room, zone): copies are spread over different ones.
     pub rack: Option<String>,
     /// The longest round trip between nodes in milliseconds, 200 to 800. Default 200.
+    #[serde(default, deserialize_with = "units::millis")]
     pub round_trip_ms: Option<u64>,
     /// Whether producing to a topic that does not exist creates it. Default true.
     pub auto_create_topics: Option<bool>,
     /// Milliseconds within which every record is read again once, to see whether it is what it was.
     /// Default 7 days.
+    #[serde(default, deserialize_with = "units::millis")]
     pub scrub_interval_ms: Option<u64>,
     /// Bytes that the node reads in a second for that; 0 = none. Default 20,000,000.
+    #[serde(default, deserialize_with = "units::bytes")]
     pub scrub_bytes_per_second: Option<u64>,
     /// Hosts, besides loopback, that the node answers for: `HOST` or `HOST:PORT`.
     pub allowed_hosts: Option<Vec<String>>,

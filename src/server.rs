@@ -116,6 +116,8 @@ impl Running {
         options.auto_create_topics = config.auto_create_topics;
         options.scrub = config.scrub;
         options.cluster = cluster_options(&config, address).await?;
+        // Before the broker opens, or the counters that it registers would be lost.
+        let prometheus = prometheus();
         let waits = options.waits.subscribe();
         let broker = tokio::select! {
             broker = Broker::open(options) => broker?,
@@ -131,7 +133,6 @@ impl Running {
             );
         }
         let stop = CancellationToken::new();
-        let prometheus = prometheus();
         let face = http::Options {
             policy: config.policy(),
             allowed_hosts: config.allowed_hosts,

@@ -161,3 +161,7 @@ pub const RETENTION_PAUSED: &str = "pilgrimage_time_retention_paused";
 /// What was refused from other nodes, by what it was: handshakes and frames of connections,
 /// datagrams of gossip.
 pub const PEER_REFUSED: &str = "pilgrimage_peer_refused_total";
+/// Bytes of this node's replicas of a topic.
+pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
+/// Records that were ever committed to this node's replicas of a topic.
+pub const TOPIC_RECORDS: &str = "pilgrimage_topic_records_total";

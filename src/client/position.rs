@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::types::{FetchPosition, Offset, Timestamp};
+use crate::api::v1::compact;
+use crate::types::{
+    Clock, FetchPosition, Offset, SystemClock, Timestamp, parse_time, why_no_position,
+};
 
 /// Where a read begins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -36,26 +39,20 @@ impl fmt::Display for Start {
 
 /// A text that names no position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{0:?} is no position: use earliest, latest, an offset, timestamp:MILLISECONDS or PARTITION:OFFSET,..."
-)]
+#[error("{0:?} is no position: {why}", why = why_no_position(.0))]
 pub struct InvalidPosition(pub String);
 
 impl FromStr for Start {
     type Err = InvalidPosition;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let invalid = || InvalidPosition(text.to_owned());
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "earliest" => return Ok(Self::Earliest),
             "latest" => return Ok(Self::Latest),
             _ => {}
         }
-        if let Some(time) = text.strip_prefix("timestamp:") {
-            return time
-                .parse()
-                .map(|ms| Self::Timestamp(Timestamp(ms)))
-                .map_err(|_| invalid());
+        if let Some(time) = parse_time(text, SystemClock.now()) {
+            return Ok(Self::Timestamp(time));
         }
         Ok(match text.parse::<Next>()? {
             Next::One(FetchPosition {
@@ -121,6 +118,7 @@ impl FromStr for Next {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let invalid = || InvalidPosition(text.to_owned());
+        let text = &*compact::expand(text);
         // Of a topic without records.
         if text == "earliest" {
             return Ok(Self::Each(BTreeMap::new()));

@@ -1,20 +1,22 @@
 //! What handlers take out of a request. Every refusal is a problem document.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, FromRequestParts, Query, RawPathParams};
+use axum::extract::{FromRequest, FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, header};
+use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::App;
 use super::codec::body::read_whole;
 use super::codec::json_in::not_json;
+use super::codec::{query, text};
 use super::error::ApiError;
+use crate::api::v1::NDJSON;
 use crate::types::{Code, GroupName, Offset, Partition, TopicName, limits, parse_span};
 
 /// The topic of the path: the very name that the access check has judged.
@@ -100,7 +102,7 @@ pub(super) fn wait(text: &str) -> Result<Duration, ApiError> {
     )
 }
 
-/// `500ms`, `10s`, `1m` or `12h`, but not longer than `max`.
+/// A duration such as `500ms` or `1h30m`, but not longer than `max`.
 pub(super) fn duration(name: &str, text: &str, max: Duration) -> Result<Duration, ApiError> {
     match parse_span(text) {
         Some(span) if span <= max => Ok(span),
@@ -147,14 +149,7 @@ pub(super) struct Params<T>(pub(super) T);
 impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        match Query::<T>::try_from_uri(&parts.uri) {
-            Ok(Query(params)) => Ok(Self(params)),
-            // What is behind the first error says the same again.
-            Err(error) => Err(ApiError::invalid(match error.source() {
-                Some(field) => format!("query parameter {field}"),
-                None => error.to_string(),
-            })),
-        }
+        query::parse(&parts.uri).map(Self)
     }
 }
 
@@ -167,7 +162,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
         let (parts, body) = request.into_parts();
         expect_json(&parts.headers)?;
         let bytes = read_whole(&parts.headers, body, limits::ADMIN_BODY_BYTES).await?;
-        parse(&bytes).map(Self)
+        parse(&text::as_utf8(bytes)?).map(Self)
     }
 }
 
@@ -177,14 +172,21 @@ pub(super) struct OptionalJson<T>(pub(super) T);
 impl<T: DeserializeOwned + Default> FromRequest<Arc<App>> for OptionalJson<T> {
     type Rejection = ApiError;
     async fn from_request(request: Request<Body>, _: &Arc<App>) -> Result<Self, ApiError> {
-        let (parts, body) = request.into_parts();
-        let bytes = read_whole(&parts.headers, body, limits::ADMIN_BODY_BYTES).await?;
-        if bytes.is_empty() {
-            return Ok(Self(T::default()));
-        }
-        expect_json(&parts.headers)?;
-        parse(&bytes).map(Self)
+        let body = json_body(request).await?;
+        body.map_or_else(|| Ok(T::default()), |body| parse(&body))
+            .map(Self)
     }
+}
+
+/// The text of a small JSON body; none if it is empty.
+pub(super) async fn json_body(request: Request<Body>) -> Result<Option<Bytes>, ApiError> {
+    let (parts, body) = request.into_parts();
+    let bytes = read_whole(&parts.headers, body, limits::ADMIN_BODY_BYTES).await?;
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    expect_json(&parts.headers)?;
+    text::as_utf8(bytes).map(Some)
 }
 
 /// The object that a body is. A list would do for serde, its elements taken for the fields in their order.
@@ -209,6 +211,22 @@ pub(super) fn media_type(headers: &HeaderMap) -> Option<String> {
             .trim()
             .to_ascii_lowercase(),
     )
+}
+
+/// The media type of a body of records, with the names that clients use by default mapped to ours. Unlike
+/// [`expect_json`] this takes forms and plain text, as `/publish` does: the browser guard keeps web pages out.
+pub(super) fn records_type(headers: &HeaderMap) -> Option<String> {
+    let given = media_type(headers)?;
+    Some(match given.as_str() {
+        "application/x-www-form-urlencoded" | "text/plain" | "text/json" => {
+            "application/json".into()
+        }
+        "application/jsonl"
+        | "application/x-jsonlines"
+        | "application/jsonlines"
+        | "application/ndjson" => NDJSON.into(),
+        _ => given,
+    })
 }
 
 /// A form or plain text can be sent by any web page without asking; JSON cannot. So JSON is only

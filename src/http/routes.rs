@@ -3,8 +3,10 @@
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use utoipa::OpenApi;
+use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
@@ -113,7 +115,48 @@ pub(crate) fn router(app: Arc<App>) -> Router {
 
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
-    routes().finish().1
+    let mut document = routes().finish().1;
+    for (path, item) in &mut document.paths.paths {
+        let operations = [
+            &mut item.get,
+            &mut item.put,
+            &mut item.post,
+            &mut item.patch,
+            &mut item.delete,
+        ];
+        for operation in operations.into_iter().flatten() {
+            complete_responses(path, operation);
+        }
+    }
+    document
+}
+
+/// Adds the errors that come from the middleware and the extractors, and the description that every
+/// response must have.
+fn complete_responses(path: &str, operation: &mut utoipa::openapi::path::Operation) {
+    let takes_body = operation.request_body.is_some() && path.starts_with("/v1/");
+    let responses = &mut operation.responses.responses;
+    for status in ["400", "403"]
+        .into_iter()
+        .chain(takes_body.then_some("415"))
+    {
+        responses.entry(status.to_owned()).or_insert_with(|| {
+            let problem = Content::new(Some(Ref::from_schema_name("Problem")));
+            ResponseBuilder::new()
+                .content("application/problem+json", problem)
+                .build()
+                .into()
+        });
+    }
+    for (status, response) in responses {
+        if let RefOr::T(response) = response
+            && response.description.is_empty()
+        {
+            let status = status.parse::<StatusCode>().ok();
+            let reason = status.and_then(|status| status.canonical_reason());
+            response.description = reason.unwrap_or("Response").to_owned();
+        }
+    }
 }
 
 static JSON: LazyLock<Bytes> = LazyLock::new(|| match document().to_pretty_json() {
@@ -143,6 +186,25 @@ mod tests {
             committed == json(),
             "openapi/openapi.json differs from the code; write it anew with: UPDATE=1 cargo test openapi"
         );
+    }
+
+    #[test]
+    fn every_reference_resolves_and_every_response_is_described() {
+        let text = String::from_utf8(json().to_vec()).unwrap();
+        let document: serde_json::Value = serde_json::from_str(&text).unwrap();
+        for reference in text.split("\"$ref\": \"#").skip(1) {
+            let pointer = reference.split('"').next().unwrap();
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+        let members = |of: &serde_json::Value| of.as_object().unwrap().clone();
+        for (path, item) in members(&document["paths"]) {
+            for (status, response) in members(&item)
+                .values()
+                .flat_map(|operation| members(&operation["responses"]))
+            {
+                assert!(response["description"].is_string(), "{path} {status}");
+            }
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -68,10 +69,17 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             patience: Patience::default(),
-            connections: limits::CONNECTIONS,
+            connections: connection_limit(getrlimit(Resource::Nofile).current),
             drain: Duration::from_secs(10),
         }
     }
+}
+
+/// Connections that leave the logs their file descriptors. Segments take up to half of `open_files`; an eighth
+/// stays free for directories, indexes, SQLite and other nodes.
+fn connection_limit(open_files: Option<u64>) -> usize {
+    let share = open_files.and_then(|files| usize::try_from(files / 8 * 3).ok());
+    share.unwrap_or(usize::MAX).min(limits::CONNECTIONS)
 }
 
 #[cfg(test)]

@@ -1,21 +1,191 @@
-//! Spans of time as requests write them.
+//! Durations, sizes and times as people type them. HTTP, the command line and TOML share these parsers.
 
 use std::time::Duration;
 
-/// `500ms`, `10s`, `1m`, `12h` or `7d`; none for anything else.
+use jiff::tz::TimeZone;
+
+use super::Timestamp;
+
+/// Splits `1.5 MiB…` into the number multiplied by its unit's factor, and the rest. Exact: no floats.
+fn quantity(text: &str, factor: impl Fn(&str) -> Option<u64>) -> Option<(u64, &str)> {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number = &text[..text.len() - rest.len()];
+    let unit = rest.trim_start();
+    let rest = unit.trim_start_matches(|c: char| c.is_ascii_alphabetic());
+    let factor = factor(&unit[..unit.len() - rest.len()].to_ascii_lowercase())?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let value = digits.checked_mul(factor.into())?.checked_add(scale / 2)? / scale;
+    Some((value.try_into().ok()?, rest.trim_start()))
+}
+
+/// A duration such as `500ms`, `1.5s`, `1h30m`, `7d` or `2 weeks`. Every number needs a unit.
 pub fn parse_span(text: &str) -> Option<Duration> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
+    let factor = |unit: &str| match unit {
+        "ms" => Some(1),
+        "s" | "sec" | "secs" | "second" | "seconds" => Some(1_000),
+        "m" | "min" | "mins" | "minute" | "minutes" => Some(60_000),
+        "h" | "hr" | "hrs" | "hour" | "hours" => Some(3_600_000),
+        "d" | "day" | "days" => Some(86_400_000),
+        "w" | "week" | "weeks" => Some(604_800_000),
+        _ => None,
     };
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let (mut millis, mut rest) = quantity(text.trim(), factor)?;
+    while !rest.is_empty() {
+        let (more, behind) = quantity(rest, factor)?;
+        (millis, rest) = (millis.checked_add(more)?, behind);
+    }
+    Some(Duration::from_millis(millis))
+}
+
+/// A number of bytes such as `512`, `64KiB`, `1.5 GiB` or `500MB`. A single letter is a power of 1024.
+pub fn parse_size(text: &str) -> Option<u64> {
+    let factor = |unit: &str| match unit {
+        "" | "b" => Some(1),
+        "k" | "kib" => Some(1 << 10),
+        "m" | "mib" => Some(1 << 20),
+        "g" | "gib" => Some(1 << 30),
+        "t" | "tib" => Some(1 << 40),
+        "kb" => Some(1_000),
+        "mb" => Some(1_000_000),
+        "gb" => Some(1_000_000_000),
+        "tb" => Some(1_000_000_000_000),
+        _ => None,
+    };
+    let (bytes, rest) = quantity(text.trim(), factor)?;
+    rest.is_empty().then_some(bytes)
+}
+
+/// An RFC 3339 time, or a date with or without a time of day, which is taken as UTC.
+pub(crate) fn parse_date(text: &str) -> Option<Timestamp> {
+    let text = text.trim();
+    // Digits alone are an offset or milliseconds, never `YYYYMMDD`.
+    if !text.contains('-') {
         return None;
     }
-    let number: u64 = digits.parse().ok()?;
-    number.checked_mul(unit).map(Duration::from_millis)
+    let exact = text.parse::<jiff::Timestamp>().ok();
+    let in_utc = || {
+        let civil = text.parse::<jiff::civil::DateTime>().ok()?;
+        TimeZone::UTC.to_timestamp(civil).ok()
+    };
+    // A query string turns the `+` of an offset into a space.
+    let with_plus = || {
+        let (time, offset) = text.rsplit_once(' ')?;
+        format!("{time}+{offset}").parse().ok()
+    };
+    let time = exact.or_else(in_utc).or_else(with_plus)?;
+    Some(Timestamp(time.as_millisecond()))
+}
+
+/// Whether a number is more likely seconds since the epoch (2001 to 2286) than milliseconds (early 1970).
+fn looks_like_seconds(text: &str) -> bool {
+    let number = text.parse::<u64>();
+    number.is_ok_and(|number| (1_000_000_000..10_000_000_000).contains(&number))
+}
+
+/// The time at which a read starts: a date, a duration before `now` such as `-1h`, or one of these or
+/// milliseconds since the epoch behind `timestamp:`. None for what [looks like seconds](looks_like_seconds).
+pub(crate) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
+    let named = named_time(text);
+    let text = named.unwrap_or(text);
+    if let Some(ago) = text.strip_prefix('-') {
+        let ago = i64::try_from(parse_span(ago)?.as_millis()).ok()?;
+        return Some(Timestamp(now.0.saturating_sub(ago).max(0)));
+    }
+    if named.is_some() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        let millis = text.parse().ok().filter(|_| !looks_like_seconds(text));
+        return millis.map(Timestamp);
+    }
+    parse_date(text)
+}
+
+/// Why `text` is not a position from which to read.
+pub(crate) fn why_no_position(text: &str) -> String {
+    match named_time(text).filter(|time| looks_like_seconds(time)) {
+        Some(time) => {
+            format!("it looks like seconds, and times are milliseconds: use timestamp:{time}000")
+        }
+        None => "use earliest, latest, an offset, a time (2026-01-31, RFC 3339, -1h, \
+                 timestamp:MILLISECONDS) or PARTITION:OFFSET,..."
+            .to_owned(),
+    }
+}
+
+fn named_time(text: &str) -> Option<&str> {
+    let (name, time) = text.split_once(':')?;
+    name.eq_ignore_ascii_case("timestamp").then_some(time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_and_sizes_are_exact_in_every_spelling() {
+        for (text, millis) in [
+            ("250ms", 250),
+            ("1.5s", 1_500),
+            ("1h30m", 5_400_000),
+            (" 1H 30 min ", 5_400_000),
+            ("2 weeks", 1_209_600_000),
+            (".5s", 500),
+        ] {
+            assert_eq!(
+                parse_span(text),
+                Some(Duration::from_millis(millis)),
+                "{text}"
+            );
+        }
+        for (text, bytes) in [
+            ("512", 512),
+            ("1.5 MiB", 1_572_864),
+            ("500mb", 500_000_000),
+            ("9007199254740993", 9_007_199_254_740_993),
+        ] {
+            assert_eq!(parse_size(text), Some(bytes), "{text}");
+        }
+        for bad in [
+            "",
+            "s",
+            ".",
+            "-1s",
+            "1e9",
+            "1.2.3m",
+            "1h30",
+            "10 parsecs",
+            "1é",
+            "99999999999999999999m",
+        ] {
+            assert_eq!((parse_span(bad), parse_size(bad)), (None, None), "{bad}");
+        }
+        assert_eq!(parse_span("10"), None);
+    }
+
+    #[test]
+    fn times_are_dates_relative_or_milliseconds_but_never_seconds() {
+        const DAY: i64 = 86_400_000;
+        for (text, millis) in [
+            ("1970-01-02", Some(DAY)),
+            ("1970-01-02 00:01", Some(DAY + 60_000)),
+            ("1970-01-02T00:00:01Z", Some(DAY + 1_000)),
+            ("1970-01-02T02:00:00+02:00", Some(DAY)),
+            ("1970-01-02T02:00:00 02:00", Some(DAY)),
+            ("-1d", Some(2 * DAY)),
+            ("Timestamp:-1d", Some(2 * DAY)),
+            ("timestamp:17", Some(17)),
+            ("timestamp:1700000000", None),
+            ("timestamp:", None),
+            ("19700102", None),
+            ("0:17", None),
+            ("-1", None),
+        ] {
+            assert_eq!(
+                parse_time(text, Timestamp(3 * DAY)),
+                millis.map(Timestamp),
+                "{text}"
+            );
+        }
+        assert!(why_no_position("timestamp:1700000000").ends_with("timestamp:1700000000000"));
+    }
 }

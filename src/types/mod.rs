@@ -5,16 +5,18 @@
 pub mod clock;
 mod cluster;
 pub mod code;
+mod human;
 pub mod limits;
 mod name;
 mod position;
 mod settings;
-mod span;
 
 pub use clock::{Clock, SystemClock};
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
 pub(crate) use code::GoesOn;
 pub use code::{Code, Outcome};
+pub(crate) use human::{parse_date, parse_time, why_no_position};
+pub use human::{parse_size, parse_span};
 pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
@@ -23,4 +25,3 @@ pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,
     TopicSettings, UncleanElection, majority_above_two,
 };
-pub use span::parse_span;

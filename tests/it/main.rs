@@ -27,6 +27,7 @@ mod lost_files;
 mod moves;
 mod nodes;
 mod operations;
+mod passing_conditions;
 mod queues;
 mod real_input;
 mod recover;

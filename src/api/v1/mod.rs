@@ -2,6 +2,7 @@
 
 mod brokers;
 mod cluster;
+pub(crate) mod compact;
 mod groups;
 mod node;
 pub(crate) mod parse;

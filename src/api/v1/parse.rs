@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use serde_json::value::RawValue;
 
 use crate::record::{Format, Record, check_json};
-use crate::types::{Partition, Timestamp, limits};
+use crate::types::{Partition, Timestamp, limits, parse_date};
 
 /// A record and the partition that it asks for.
 pub type Addressed = (Option<Partition>, Record);
@@ -29,7 +29,7 @@ pub(crate) struct WireRecord<'a> {
     #[serde(default)]
     headers: Option<WireHeaders>,
     #[serde(default)]
-    timestamp: Option<i64>,
+    timestamp: Option<WireTime>,
     #[serde(default)]
     partition: Option<u32>,
     /// Where a record stood that somebody has read, and sends on.
@@ -41,6 +41,37 @@ pub(crate) struct WireRecord<'a> {
 
 fn present<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Option<&'a RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
+}
+
+/// Milliseconds since the epoch, or a date.
+struct WireTime(Timestamp);
+
+impl<'de> Deserialize<'de> for WireTime {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct AsTime;
+        impl Visitor<'_> for AsTime {
+            type Value = Timestamp;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("milliseconds since the epoch, or an RFC 3339 time")
+            }
+
+            fn visit_i64<E: de::Error>(self, millis: i64) -> Result<Timestamp, E> {
+                Ok(Timestamp(millis))
+            }
+
+            fn visit_u64<E: de::Error>(self, millis: u64) -> Result<Timestamp, E> {
+                let too_large = |_| E::invalid_value(de::Unexpected::Unsigned(millis), &self);
+                millis.try_into().map(Timestamp).map_err(too_large)
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Timestamp, E> {
+                parse_date(text)
+                    .ok_or_else(|| E::invalid_value(de::Unexpected::Other("string"), &self))
+            }
+        }
+        from.deserialize_any(AsTime).map(Self)
+    }
 }
 
 /// Headers as an object of texts or lists of texts, or as a list of pairs.
@@ -184,6 +215,14 @@ impl WireRecord<'_> {
     pub(crate) fn into_record(self, body: &Bytes) -> Result<Addressed, Refused> {
         let key = match (self.key, self.key_base64) {
             (Some(_), Some(_)) => return Err("give key or key_base64, not both".into()),
+            // A number is the key that its digits spell.
+            (Some(key), None)
+                if key
+                    .get()
+                    .starts_with(|c: char| c == '-' || c.is_ascii_digit()) =>
+            {
+                Some(slice_of(body, key.get()))
+            }
             (Some(key), None) => Some(text_of(body, key.get(), "key")?),
             (None, Some(key)) => Some(decode_base64(body, key.get(), "key_base64")?),
             (None, None) => None,
@@ -201,7 +240,7 @@ impl WireRecord<'_> {
             value,
             format,
             headers: self.headers.map(|headers| headers.0).unwrap_or_default(),
-            timestamp: self.timestamp.map(Timestamp),
+            timestamp: self.timestamp.map(|time| time.0),
         };
         Ok((self.partition.map(Partition), record))
     }

@@ -234,6 +234,17 @@ impl Broker {
         self.consult(&group.clone(), Leave { group, member }).await
     }
 
+    /// As [`leave_group`](Self::leave_group), for callers that cannot wait. If it fails, the session expires.
+    #[cfg(feature = "server")]
+    pub(crate) fn leave_in_background(&self, group: &GroupName, member: MemberId) {
+        let (broker, group, tasks) = (self.clone(), group.clone(), self.node().tasks());
+        let stop = tasks.stopping();
+        tasks.spawn("leave", async move {
+            stop.run_until_cancelled(broker.leave_group(&group, member))
+                .await;
+        });
+    }
+
     /// Who is in the group, who has what, and how far it is.
     ///
     /// # Errors

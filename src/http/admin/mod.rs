@@ -2,5 +2,6 @@
 
 pub(super) mod cluster;
 pub(super) mod legacy;
+mod metrics_help;
 pub(super) mod node;
 pub(super) mod topics;

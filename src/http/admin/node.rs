@@ -13,7 +13,10 @@ use super::topics::rfc3339;
 use crate::api::v1::{Health, Node, Problem};
 use crate::broker::{Lags, ListedQueue};
 use crate::http::App;
-use crate::telemetry::{DISK_FREE, DISK_TOTAL, GROUP_LAG, QUEUE_DIED, QUEUE_MESSAGES};
+use crate::telemetry::{
+    DISK_FREE, DISK_TOTAL, GROUP_LAG, QUEUE_DIED, QUEUE_MESSAGES, TOPIC_BYTES, TOPIC_RECORDS,
+};
+use crate::types::TopicName;
 
 /// The node, its load and its storage.
 #[utoipa::path(get, path = "/v1/node", tag = "Node", responses((status = 200, body = Node)))]
@@ -145,6 +148,7 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
     for (name, bytes) in disk {
         let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
     }
+    put_topics(&mut text, app.broker.local_topic_sizes());
     let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
     // A scrape does not wait for nodes that are away; the next one may have it all.
     if let Ok((lags, queues)) = tokio::time::timeout(STANDINGS, standings).await {
@@ -155,7 +159,7 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
             header::CONTENT_TYPE,
             "text/plain; version=0.0.4; charset=utf-8",
         )],
-        text,
+        super::metrics_help::described(&text),
     )
 }
 
@@ -163,6 +167,24 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
 const STANDINGS: Duration = Duration::from_secs(2);
 /// Most lines about groups, and about queues: whoever collects metrics pays for each.
 const LINES: usize = 10_000;
+
+/// Most topics with lines of their own.
+const TOPICS: usize = 1_000;
+
+/// Writes the largest topics, each given with its bytes and its records.
+fn put_topics(text: &mut String, mut topics: Vec<(TopicName, u64, u64)>) {
+    topics.sort_by_key(|(_, bytes, _)| std::cmp::Reverse(*bytes));
+    topics.truncate(TOPICS);
+    let _ = writeln!(text, "# TYPE {TOPIC_BYTES} gauge");
+    for (topic, bytes, _) in &topics {
+        let _ = writeln!(text, "{TOPIC_BYTES}{{topic=\"{topic}\"}} {bytes}");
+    }
+    let _ = writeln!(text, "\n# TYPE {TOPIC_RECORDS} counter");
+    for (topic, _, records) in &topics {
+        let _ = writeln!(text, "{TOPIC_RECORDS}{{topic=\"{topic}\"}} {records}");
+    }
+    text.push('\n');
+}
 
 fn put_standings(text: &mut String, lags: &Lags, queues: &[ListedQueue]) {
     // Names of groups have neither quotes nor backslashes.

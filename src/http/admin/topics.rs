@@ -13,10 +13,11 @@ use crate::api::v1::{
 };
 use crate::broker::{Broker, PartitionStatus, TopicDescription};
 use crate::http::App;
+use crate::http::codec::settings::Settings;
 use crate::http::error::ApiError;
-use crate::http::extract::{OptionalJson, Params, PathPartition, Topic, page_limit};
+use crate::http::extract::{Params, PathPartition, Topic, page_limit};
 use crate::partition::State as PartitionState;
-use crate::types::{NodeId, Offset, Timestamp, TopicName};
+use crate::types::{Code, NodeId, Offset, Timestamp, TopicName};
 
 /// A time as RFC 3339 has it.
 pub(crate) fn rfc3339(time: Timestamp) -> String {
@@ -86,6 +87,8 @@ pub(crate) async fn list_topics(
 }
 
 /// Makes a topic. One that exists with the same settings is left as it is (200).
+///
+/// Durations and sizes may be strings with a unit (`"7d"`, `"512MiB"`). What `GET` returns is accepted.
 #[utoipa::path(put, path = "/v1/topics/{topic}", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
     request_body(content = TopicPatch, description = "Settings that differ from the defaults; may be left out"),
@@ -99,9 +102,12 @@ pub(crate) async fn list_topics(
 pub(crate) async fn put_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    OptionalJson(patch): OptionalJson<TopicPatch>,
+    Settings(patch): Settings<TopicPatch>,
 ) -> Result<(StatusCode, axum::Json<v1::Topic>), ApiError> {
-    let (created, topic) = app.broker.put_topic(&name, &patch).await?;
+    let (created, topic) = app
+        .broker
+        .put_topic(&name, &patch.unwrap_or_default())
+        .await?;
     let status = if created {
         StatusCode::CREATED
     } else {
@@ -136,8 +142,14 @@ pub(crate) async fn get_topic(
 pub(crate) async fn patch_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    crate::http::extract::Json(patch): crate::http::extract::Json<TopicPatch>,
+    Settings(patch): Settings<TopicPatch>,
 ) -> Result<axum::Json<v1::Topic>, ApiError> {
+    let patch = patch.ok_or_else(|| {
+        ApiError::new(
+            Code::InvalidBody,
+            "the body is empty: name the settings to change",
+        )
+    })?;
     Ok(axum::Json(wire(
         app.broker.alter_topic(&name, &patch).await?,
     )))

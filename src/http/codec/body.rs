@@ -16,7 +16,7 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-use super::content_encoding::{Decoder, Encoding};
+use super::pieces::Pieces;
 use crate::copy::append;
 use crate::http::error::ApiError;
 use crate::types::{Code, limits};
@@ -199,49 +199,6 @@ pub(crate) fn read_error(error: axum::Error) -> ApiError {
         Code::InvalidBody,
         format!("the request body broke off: {cause}"),
     )
-}
-
-/// Reads a body piece by piece, decoded, each piece within its bound.
-pub(crate) struct Pieces {
-    body: Body,
-    decoder: Option<Decoder>,
-}
-
-impl Pieces {
-    /// # Errors
-    /// A `Content-Encoding` that is not taken.
-    pub(crate) fn new(headers: &HeaderMap, body: Body) -> Result<Self, ApiError> {
-        let decoder = match Encoding::of(headers)? {
-            Encoding::Identity => None,
-            other => Some(Decoder::new(other)?),
-        };
-        Ok(Self { body, decoder })
-    }
-
-    /// The next piece; none at the end of the body. Pieces are never empty.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
-        loop {
-            if let Some(decoder) = &mut self.decoder
-                && let Some(piece) = decoder.next_piece()?
-            {
-                return Ok(Some(piece));
-            }
-            let Some(frame) = self.body.frame().await else {
-                if let Some(decoder) = &mut self.decoder {
-                    decoder.check_complete()?;
-                }
-                return Ok(None);
-            };
-            let Ok(data) = frame.map_err(read_error)?.into_data() else {
-                continue;
-            };
-            match &mut self.decoder {
-                Some(decoder) => decoder.feed(data),
-                None if data.is_empty() => {}
-                None => return Ok(Some(data)),
-            }
-        }
-    }
 }
 
 /// How long somebody may rest on much of the memory that others wait for.

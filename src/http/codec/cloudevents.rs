@@ -14,15 +14,43 @@ use serde_json::value::RawValue;
 use super::json_in::{Listed, not_json, too_many};
 use crate::api::v1::parse::{slice_of, value_of};
 use crate::http::error::ApiError;
+use crate::http::extract::cut;
 use crate::record::{Format, Record, check_json};
 use crate::types::{Code, limits};
 
 /// What an attribute may not hold as a header: CloudEvents over HTTP, 3.1.3.2.
 const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
 
-/// An attribute that came as a header.
-pub(crate) fn attribute_in(header: &HeaderValue) -> Bytes {
-    Bytes::from(Cow::from(percent_decode(header.as_bytes())).into_owned())
+/// The attribute in a header: unquoted, then percent-decoded, and UTF-8 (HTTP binding, 3.1.3.2).
+pub(crate) fn attribute_in(name: &str, header: &HeaderValue) -> Result<Bytes, ApiError> {
+    let unquoted = match header.as_bytes() {
+        [b'"', quoted @ .., b'"'] => {
+            let mut bytes = quoted.iter().copied();
+            let unescape = || match bytes.next()? {
+                b'\\' => bytes.next(),
+                byte => Some(byte),
+            };
+            std::iter::from_fn(unescape).collect()
+        }
+        plain => plain.to_vec(),
+    };
+    let invalid = |why: String| ApiError::invalid(format!("header {}: {why}", cut(name)));
+    let text = percent_decode(&unquoted).decode_utf8();
+    let text = text.map_err(|_| invalid("not percent-encoded UTF-8".into()))?;
+    if name == "ce-specversion" {
+        check_version(text.as_bytes()).map_err(invalid)?;
+    }
+    Ok(Bytes::from(text.into_owned()))
+}
+
+fn check_version(version: &[u8]) -> Result<(), String> {
+    match version {
+        b"1.0" => Ok(()),
+        other => Err(format!(
+            "specversion {:?} is not supported; use 1.0",
+            cut(&String::from_utf8_lossy(other))
+        )),
+    }
 }
 
 /// An attribute as it goes into a header.
@@ -86,20 +114,31 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
                     ));
                 }
                 let value = attribute(name, raw)?;
-                if name == "partitionkey" {
-                    record.key = Some(value.clone());
+                match name {
+                    "specversion" => check_version(&value)?,
+                    "partitionkey" => record.key = Some(value.clone()),
+                    _ => {}
                 }
                 record.headers.push((format!("ce-{name}"), value));
             }
         }
     }
-    match (event.get("data"), event.get("data_base64")) {
+    let binary = event.get("data_base64").filter(|raw| raw.get() != "null");
+    let data = event
+        .get("data")
+        .filter(|raw| binary.is_none() || raw.get() != "null");
+    match (data, binary) {
         (Some(_), Some(_)) => return Err("give data or data_base64, not both".into()),
         // Without a content type data is JSON, and so it is with one of JSON, a text or null as well.
         (Some(data), None) => {
-            (record.value, record.format) = match event.get("datacontenttype").map(|raw| raw.get())
-            {
-                Some(kind) if !is_json(kind) => value_of(body, data)?,
+            let kind = record
+                .headers
+                .iter()
+                .find(|(name, _)| name == "content-type");
+            (record.value, record.format) = match kind {
+                Some((_, kind)) if !is_json(&String::from_utf8_lossy(kind)) => {
+                    value_of(body, data)?
+                }
                 _ => {
                     check_json(data.get()).map_err(|why| why.to_string())?;
                     (Some(slice_of(body, data.get())), Format::Json)
@@ -120,11 +159,11 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
     Ok(record)
 }
 
-/// Whether a content type, in quotes, is one of JSON.
-fn is_json(kind: &str) -> bool {
-    let kind = kind.trim_matches('"').split(';').next().unwrap_or_default();
+/// Whether an event's content type is one of JSON: `*/json` or `*/*+json`.
+pub(crate) fn is_json(kind: &str) -> bool {
+    let kind = kind.split(';').next().unwrap_or_default();
     let kind = kind.trim().to_ascii_lowercase();
-    kind == "null" || kind == "application/json" || kind.ends_with("+json")
+    kind.ends_with("/json") || kind.ends_with("+json")
 }
 
 /// An attribute's value in the text form that binary mode has: texts, integers and truth values.

@@ -1,5 +1,5 @@
-//! `Content-Encoding` of request bodies: gzip and zstd, decompressed piece by piece under limits that
-//! stop a decompression bomb long before it fills memory.
+//! `Content-Encoding` of request bodies: gzip and zstd, decompressed in small pieces. Size limits apply
+//! to the decompressed bytes, so memory is bounded whatever the compression ratio.
 
 use std::io::Write;
 
@@ -11,10 +11,6 @@ use zstd::stream::raw::{DParameter, Operation};
 use crate::http::error::ApiError;
 use crate::types::Code;
 
-/// Bytes that a body may unpack to whatever its packed size.
-const FREE_BYTES: u64 = 1024 * 1024;
-/// Bytes that each packed byte may unpack to beyond that.
-const RATIO: u64 = 100;
 /// Unpacked bytes that are held at once for zstd.
 const PIECE: usize = 64 * 1024;
 /// Packed bytes that gzip is given at once: deflate unpacks a byte to at most 1032.
@@ -70,8 +66,6 @@ enum Codec {
 pub(crate) struct Decoder {
     codec: Codec,
     packed: Bytes,
-    taken_in: u64,
-    given_out: u64,
 }
 
 impl Decoder {
@@ -92,8 +86,6 @@ impl Decoder {
         Ok(Self {
             codec,
             packed: Bytes::new(),
-            taken_in: 0,
-            given_out: 0,
         })
     }
 
@@ -118,7 +110,6 @@ impl Decoder {
                     }
                     gzip.flush().map_err(|_| damaged("gzip"))?;
                     self.packed.advance(taken);
-                    self.taken_in += taken as u64;
                     Bytes::from(std::mem::take(gzip.get_mut()))
                 }
                 Codec::Zstd {
@@ -141,18 +132,10 @@ impl Decoder {
                         return Err(damaged("zstd"));
                     }
                     self.packed.advance(status.bytes_read);
-                    self.taken_in += status.bytes_read as u64;
                     out.truncate(status.bytes_written);
                     out.freeze()
                 }
             };
-            self.given_out += piece.len() as u64;
-            if FREE_BYTES + RATIO * self.taken_in < self.given_out {
-                return Err(ApiError::new(
-                    Code::TooLarge,
-                    format!("the request body unpacks to more than {RATIO} times its size"),
-                ));
-            }
             if !piece.is_empty() {
                 return Ok(Some(piece));
             }
@@ -272,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused_after_little_of_it() {
+    fn any_ratio_is_decompressed_in_small_pieces() {
         let zeros = vec![0; 64 << 20];
         for (encoding, packed) in [
             (Encoding::Gzip, gzip(&zeros)),
@@ -280,19 +263,12 @@ mod tests {
         ] {
             let mut decoder = Decoder::new(encoding).unwrap();
             decoder.feed(packed.into());
-            let mut held = 0;
-            let error = loop {
-                match decoder.next_piece() {
-                    Ok(Some(piece)) => held = held.max(piece.len()),
-                    Ok(None) => panic!("{encoding:?} let the bomb through"),
-                    Err(error) => break error,
-                }
-            };
-            assert_eq!(error.code(), Code::TooLarge);
-            assert!(
-                held < 1 << 20 && decoder.given_out < 16 << 20,
-                "{encoding:?}"
-            );
+            let mut total = 0;
+            while let Some(piece) = decoder.next_piece().unwrap() {
+                assert!(piece.len() < 1 << 20, "{encoding:?}");
+                total += piece.len();
+            }
+            assert_eq!(total, zeros.len(), "{encoding:?}");
         }
     }
 

@@ -8,11 +8,24 @@ use serde_json::value::RawValue;
 use crate::api::v1::ProducerStamp;
 use crate::api::v1::parse::{self, Addressed, WireRecord, plain};
 use crate::http::error::ApiError;
+use crate::record::{Format, Record};
 use crate::types::{Code, limits};
 
 /// Takes the one record that `line`, a slice of itself, consists of.
 pub(crate) fn record_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
     parse::record_of_line(line).map_err(|why| ApiError::new(Code::InvalidBody, why))
+}
+
+/// The record whose value is the JSON text of `line`.
+pub(crate) fn value_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
+    let invalid = |why| ApiError::new(Code::InvalidBody, format!("the line is not JSON: {why}"));
+    let value: &RawValue = serde_json::from_slice(line).map_err(|error| invalid(plain(&error)))?;
+    let record = Record {
+        value: Some(parse::slice_of(line, value.get())),
+        format: Format::Json,
+        ..Record::default()
+    };
+    Ok((None, record))
 }
 
 /// The records of a request, and where they stand among all that their producer sends.
@@ -63,7 +76,7 @@ struct Request<'b> {
 impl<'de> DeserializeSeed<'de> for Request<'_> {
     type Value = Asked;
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        from.deserialize_map(self)
+        from.deserialize_any(self)
     }
 }
 
@@ -71,7 +84,11 @@ impl<'de> Visitor<'de> for Request<'_> {
     type Value = Asked;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("an object with the field \"records\"")
+        f.write_str("an object with the field \"records\", or a list of records")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
+        Ok((Records { body: self.body }.visit_seq(seq)?, None))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
@@ -167,7 +184,7 @@ impl<'de> Visitor<'de> for Records<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Format, Record, check_json};
+    use crate::record::check_json;
     use crate::types::{Partition, Timestamp};
 
     fn records(json: &str) -> Result<Vec<Addressed>, ApiError> {
@@ -230,7 +247,7 @@ mod tests {
     fn what_is_not_a_list_of_records_is_refused_as_such() {
         for (json, why) in [
             ("", "EOF"),
-            ("[]", "an object"),
+            ("7", "an object"),
             ("{}", "missing field `records`"),
             (r#"{"records":[],"records":[]}"#, "duplicate field"),
             (r#"{"records":[],"extra":1}"#, "unknown field `extra`"),
@@ -246,7 +263,7 @@ mod tests {
                 "unknown field `role`",
             ),
             (
-                r#"{"records":[{"value":1,"key":5}]}"#,
+                r#"{"records":[{"value":1,"key":[5]}]}"#,
                 "key must be a string",
             ),
             (r#"{"records":[{"value_base64":"!"}]}"#, "not base64"),

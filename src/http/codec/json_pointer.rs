@@ -2,42 +2,65 @@
 //! hundreds of megabytes as a tree.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// How much longer than the wanted value a text may be that is compared with it: spaces and escapes.
 const ROOM: (usize, usize) = (16, 64 * 1024);
 
-/// Whether `text` has that value at the pointer (RFC 6901).
-pub(crate) fn is_at(text: &str, pointer: &str, wanted: &Value) -> bool {
-    let Some(found) = find(text, pointer) else {
-        return false;
-    };
-    let most = wanted.to_string().len().saturating_mul(ROOM.0) + ROOM.1;
-    found.len() <= most && serde_json::from_str(found).is_ok_and(|found| are_equal(&found, wanted))
+/// Whether `text` has the JSON value `wanted` at the pointer (RFC 6901).
+pub(crate) fn is_at(text: &str, pointer: &str, wanted: &str) -> bool {
+    let most = wanted.len().saturating_mul(ROOM.0) + ROOM.1;
+    let found = find(text, pointer).map(str::trim);
+    found.is_some_and(|found| found.len() <= most && are_equal(found, wanted))
 }
 
-/// Numbers are equal if their values are, however they are written.
-fn are_equal(found: &Value, wanted: &Value) -> bool {
-    match (found, wanted) {
-        // Whole numbers are compared as such: as fractions, large ones would equal their neighbours.
-        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {
-            one.as_f64() == other.as_f64()
-        }
-        (Value::Array(one), Value::Array(other)) => {
-            let mut pairs = one.iter().zip(other);
-            one.len() == other.len() && pairs.all(|(one, other)| are_equal(one, other))
-        }
-        (Value::Object(one), Value::Object(other)) => {
-            let same = |(name, value)| other.get(name).is_some_and(|other| are_equal(value, other));
-            one.len() == other.len() && one.iter().all(same)
-        }
-        (one, other) => one == other,
+/// Compares two JSON texts by value. Numbers are compared as decimals: as floats, long ones would equal
+/// their neighbours.
+fn are_equal(one: &str, other: &str) -> bool {
+    fn both<'a, T: Deserialize<'a>>(one: &'a str, other: &'a str) -> Option<(T, T)> {
+        serde_json::from_str(other)
+            .ok()
+            .and_then(|other| Some((serde_json::from_str(one).ok()?, other)))
     }
+    match other.as_bytes().first() {
+        _ if one == other => true,
+        Some(b'"') => both::<String>(one, other).is_some_and(|(one, other)| one == other),
+        Some(b'[') => both::<Vec<&RawValue>>(one, other).is_some_and(|(one, other)| {
+            let mut pairs = one.iter().zip(&other);
+            one.len() == other.len() && pairs.all(|(a, b)| are_equal(a.get(), b.get()))
+        }),
+        Some(b'{') => {
+            both::<BTreeMap<String, &RawValue>>(one, other).is_some_and(|(one, other)| {
+                let mut pairs = one.values().zip(other.values());
+                one.keys().eq(other.keys()) && pairs.all(|(a, b)| are_equal(a.get(), b.get()))
+            })
+        }
+        _ => decimal(other).is_some_and(|other| decimal(one) == Some(other)),
+    }
+}
+
+/// A JSON number as its sign, its significant digits and their power of ten.
+fn decimal(text: &str) -> Option<(bool, String, i64)> {
+    let unsigned = text.trim_start_matches('-');
+    if !unsigned.starts_with(|c: char| c.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let all = format!("{whole}{fraction}");
+    let front = all.trim_end_matches('0');
+    let digits = front.trim_start_matches('0');
+    if digits.is_empty() {
+        return Some((false, String::new(), 0));
+    }
+    let shift = front.len() as i64 - whole.len() as i64;
+    let power = exponent.parse::<i64>().ok()?.checked_sub(shift)?;
+    Some((text.starts_with('-'), digits.to_owned(), power))
 }
 
 fn find<'a>(text: &'a str, pointer: &str) -> Option<&'a str> {
@@ -101,6 +124,26 @@ impl<'de> Visitor<'de> for Part<'_> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use serde_json::Value;
+
+    #[test]
+    fn numbers_are_equal_by_value_and_never_by_rounding() {
+        for (one, other, equal) in [
+            ("1", "1.0", true),
+            ("100", "1e2", true),
+            ("0.050", "5E-2", true),
+            ("-0", "0.0", true),
+            (r#"{"a":[1],"b":"\u0041"}"#, r#"{"b":"A", "a":[1.0]}"#, true),
+            ("1", "-1", false),
+            ("10", "1", false),
+            ("1", "true", false),
+            ("0.1", "0.10000000000000000001", false),
+            ("18446744073709551616", "18446744073709551617", false),
+            ("9007199254740993", "9007199254740992.0", false),
+        ] {
+            assert_eq!(is_at(one, "", other), equal, "{one} and {other}");
+        }
+    }
 
     fn json() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![
@@ -126,7 +169,7 @@ mod tests {
             let found = find(&text, &pointer).map(|found| serde_json::from_str::<Value>(found).unwrap());
             prop_assert_eq!(found.as_ref(), expected);
             if let Some(expected) = expected {
-                prop_assert!(is_at(&text, &pointer, expected));
+                prop_assert!(is_at(&text, &pointer, &expected.to_string()));
             }
         }
     }

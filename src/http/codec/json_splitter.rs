@@ -4,9 +4,10 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::body::{Pieces, Progress, Share, announced_length, too_large};
+use super::body::{Progress, Share, announced_length, too_large};
 use super::cloudevents::{event_at, events_of};
 use super::json_in::{Asked, record_at, records_of};
+use super::pieces::Pieces;
 use crate::api::v1::{Addressed, ProducerStamp};
 use crate::broker::RecordList;
 use crate::copy::append;
@@ -18,7 +19,7 @@ use crate::types::{Partition, limits};
 /// What a list is written as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// `{"records": [...]}`
+    /// `{"records": [...]}`, or the list alone.
     Records,
     /// A batch of CloudEvents.
     Events,
@@ -46,8 +47,8 @@ impl Form {
     /// Whether the list begins behind this beginning of a body, which ends in a bracket.
     fn opens(self, begun: &[u8]) -> bool {
         let end: &[u8] = match self {
-            Self::Records => b"]}",
-            Self::Events => b"]",
+            Self::Records if begun.trim_ascii_start() != b"[" => b"]}",
+            Self::Records | Self::Events => b"]",
         };
         self.whole(&[begun, end].concat().into()).is_ok()
     }
@@ -72,7 +73,7 @@ pub(crate) async fn read_into(
     if announced_length(headers).is_some_and(|length| (LIMIT as u64) < length) {
         return Err(too_large(LIMIT));
     }
-    let (mut pieces, mut progress) = (Pieces::new(headers, body)?, Progress::new());
+    let (mut pieces, mut progress) = (Pieces::of_text(headers, body)?, Progress::new());
     let (mut splitter, mut length) = (Splitter::new(form), 0);
     let (mut share, mut admitted) = (Share::default(), 0);
     while let Some(mut piece) = progress.next(&mut pieces, admitted, &app.admission).await? {

@@ -1,5 +1,6 @@
 //! Request and response bodies: limits, content encodings, JSON and CloudEvents.
 
+pub(super) mod accept;
 pub(super) mod body;
 pub(super) mod cloudevents;
 pub(super) mod content_encoding;
@@ -7,3 +8,7 @@ pub(super) mod json_in;
 pub(super) mod json_out;
 pub(super) mod json_pointer;
 pub(super) mod json_splitter;
+pub(super) mod pieces;
+pub(super) mod query;
+pub(super) mod settings;
+pub(super) mod text;

@@ -24,6 +24,7 @@ use crate::auth::guard::{AllowedHosts, Provenance, check};
 use crate::auth::{Policy, Principal};
 use crate::http::codec::body::{Pace, PacedBody};
 use crate::http::error::ApiError;
+use crate::http::extract::records_type;
 use crate::http::{App, assets};
 use crate::types::Code;
 
@@ -73,6 +74,7 @@ pub(crate) async fn answer(
 ) -> Response<Answer> {
     app.requests.fetch_add(1, Ordering::Relaxed);
     let origin = cors_origin(app, request.headers());
+    let is_head = request.method() == Method::HEAD;
     let trace = request.headers().get("traceparent").cloned();
     let mut response = match admit(&peer, &request) {
         Err(refused) => refused.into_response(),
@@ -99,6 +101,15 @@ pub(crate) async fn answer(
         tracing::debug!(status = status.as_u16(), traceparent = ?trace, "request refused");
     } else {
         tracing::trace!(status = status.as_u16(), traceparent = ?trace, "request answered");
+    }
+    if is_head {
+        // The router has done this for its own responses, but not for those that are made here.
+        let body = std::mem::take(response.body_mut());
+        if let Some(length @ 1..) = hyper::body::Body::size_hint(&body).exact() {
+            response
+                .headers_mut()
+                .insert(header::CONTENT_LENGTH, length.into());
+        }
     }
     protect(response.headers_mut());
     if let Some(origin) = origin {
@@ -186,11 +197,8 @@ fn with_paced_body(request: Request<Incoming>, peer: Arc<Peer>) -> Request<Body>
     let body = if hyper::body::Body::is_end_stream(&body) {
         Body::empty()
     } else {
-        let is_stream = parts
-            .headers
-            .get(header::CONTENT_TYPE)
-            .is_some_and(|value| value.as_bytes().starts_with(NDJSON.as_bytes()))
-            && parts.uri.path().ends_with("/records");
+        let is_stream = parts.uri.path().ends_with("/records")
+            && records_type(&parts.headers).is_some_and(|kind| kind == NDJSON);
         let pace = if is_stream { Pace::STREAM } else { Pace::WHOLE };
         Body::new(PacedBody::new(body, pace))
     };

@@ -20,10 +20,11 @@ use crate::api::v1::{
 };
 use crate::auth::{Operation, Resource};
 use crate::broker::{
-    From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
+    Broker, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
 };
 use crate::group::{MemberId, Phase, Subscription};
 use crate::http::App;
+use crate::http::codec::accept::prefers_to_json;
 use crate::http::codec::json_out::{Layout, put, put_fields};
 use crate::http::conn::middleware::Peer;
 use crate::http::conn::response_budget::Desk;
@@ -95,10 +96,10 @@ pub(crate) fn who(
 
 /// Where to begin.
 pub(crate) fn start(text: Option<&str>) -> Result<Begin, ApiError> {
-    match From::parse(text.unwrap_or("earliest")) {
-        Ok(From::Every(begin)) => Ok(begin),
+    match From::parse(text.unwrap_or("earliest"))? {
+        From::Every(begin) => Ok(begin),
         _ => Err(ApiError::invalid(
-            "start is one of earliest, latest and timestamp:MILLISECONDS (or RFC 3339)",
+            "start is earliest, latest or a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS)",
         )),
     }
 }
@@ -197,15 +198,15 @@ pub(crate) async fn poll(
     let client = client.and_then(|client| client.to_str().ok());
     let client = client.map(|client| client.chars().take(64).collect());
     let mut poll = poll_of(&request, client)?;
-    let accepts = headers
-        .get(header::ACCEPT)
-        .and_then(|accept| accept.to_str().ok());
-    let as_batches = accepts.is_some_and(|accept| accept.contains(BATCHES));
+    let as_batches = prefers_to_json(&headers, BATCHES);
     poll.unpacks = !as_batches;
     let answer = |polled: Polled| match as_batches {
         true => batches(&membership(&polled), &polled.portions),
         false => page(&membership(&polled), &polled.portions),
     };
+    // Only the response tells the client the id of a new member: without it, nobody can use or end that one.
+    let is_anonymous = poll.generation == 0 && poll.instance.is_none();
+    let mut abandoned = LeaveOnDrop(is_anonymous.then_some((&app.broker, &group, poll.member)));
     // From here on it may have joined, and what it commits be kept.
     let unknown = |error: ApiError| error.with_outcome(Outcome::Unknown);
     let (headers, pieces) = tokio::select! {
@@ -224,9 +225,21 @@ pub(crate) async fn poll(
         }
         Err(error) => return Err(unknown(error)),
     };
+    abandoned.0 = None;
     let mut response = Response::new(body);
     *response.headers_mut() = headers;
     Ok(response)
+}
+
+/// Removes a member whose first poll ends without a response, so that it holds no partitions.
+struct LeaveOnDrop<'a>(Option<(&'a Broker, &'a GroupName, MemberId)>);
+
+impl Drop for LeaveOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some((broker, group, member)) = self.0 {
+            broker.leave_in_background(group, member);
+        }
+    }
 }
 
 /// An answer to a poll: what it says in its head, and its body.

@@ -23,6 +23,7 @@ use crate::api::v1::{
 use crate::broker::{Acquire, ListedQueue, Message, QueueDescription};
 use crate::http::App;
 use crate::http::codec::json_out::{put, put_stored};
+use crate::http::codec::settings;
 use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
@@ -91,8 +92,9 @@ pub(crate) async fn put_queue(
     State(app): State<Arc<App>>,
     Group(queue): Group,
     caller: Caller,
-    OptionalJson(patch): OptionalJson<QueuePatch>,
+    settings::Settings(patch): settings::Settings<QueuePatch>,
 ) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
+    let patch = patch.unwrap_or_default();
     let before = match app.broker.describe_queue(&queue).await {
         Ok(described) => described.settings,
         Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,

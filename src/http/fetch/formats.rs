@@ -30,6 +30,11 @@ impl Renderer {
     }
 
     pub(crate) fn end(&mut self, scan: &Scan) {
+        if self.shape == Shape::Events {
+            // The limit is reached. EventSource reconnects after every end, so it gets the longest
+            // delay that timers can hold.
+            self.out.extend_from_slice(b"retry: 2147483647\n\n");
+        }
         if self.shape == Shape::Page {
             self.out.extend_from_slice(b"],\"next\":\"");
             self.out.extend_from_slice(scan.next().as_bytes());

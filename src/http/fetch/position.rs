@@ -1,11 +1,17 @@
 //! Where a read starts, and from which replica.
 
+use std::collections::BTreeSet;
+
 use tokio::time::Instant;
 
+use crate::api::v1::compact;
 use crate::broker::{Broker, FetchError, From as Begin, Source};
 use crate::http::error::ApiError;
 use crate::http::extract::{cut, plain_number};
-use crate::types::{FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicName};
+use crate::types::{
+    Clock, FetchPosition, Offset, Partition, ReadReplica, SystemClock, TopicName, parse_time,
+    why_no_position,
+};
 
 /// The beginning of a read.
 #[derive(Debug, Clone)]
@@ -84,37 +90,28 @@ pub(crate) enum From {
 }
 
 impl From {
-    /// `earliest`, `latest`, `OFFSET`, `timestamp:T` or `PARTITION:OFFSET,...`.
+    /// `earliest`, `latest`, `OFFSET`, a time or `PARTITION:OFFSET,...`.
     pub(crate) fn parse(text: &str) -> Result<Self, ApiError> {
         let refused = || {
-            ApiError::invalid(format!(
-                "from {:?} is none of earliest, latest, OFFSET, timestamp:MILLISECONDS (or RFC 3339) and PARTITION:OFFSET,...",
-                cut(text)
-            ))
+            let (shown, why) = (cut(text), why_no_position(text));
+            ApiError::invalid(format!("{shown:?} is no position: {why}"))
         };
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "earliest" => return Ok(Self::Every(Begin::Earliest)),
             "latest" => return Ok(Self::Every(Begin::Latest)),
             _ => {}
         }
-        if let Some(time) = text.strip_prefix("timestamp:") {
-            let millis = plain_number::<i64>(time).or_else(|| {
-                time.parse::<jiff::Timestamp>()
-                    .ok()
-                    .map(|time| time.as_millisecond())
-            });
-            return millis
-                .map(|t| Self::Every(Begin::Timestamp(Timestamp(t))))
-                .ok_or_else(refused);
-        }
         if let Some(at) = FetchPosition::parse(text) {
             return Ok(Self::At(at));
         }
-        let mut each: Vec<(Partition, FetchPosition)> = Vec::new();
-        for part in text.split(',') {
+        if let Some(time) = parse_time(text, SystemClock.now()) {
+            return Ok(Self::Every(Begin::Timestamp(time)));
+        }
+        let (mut each, mut named) = (Vec::new(), BTreeSet::new());
+        for part in compact::expand(text).split(',') {
             let (partition, at) = part.split_once(':').ok_or_else(refused)?;
             let partition = Partition(plain_number(partition).ok_or_else(refused)?);
-            if each.iter().any(|(other, _)| *other == partition) {
+            if !named.insert(partition) {
                 return Err(refused());
             }
             each.push((partition, FetchPosition::parse(at).ok_or_else(refused)?));
@@ -166,7 +163,7 @@ impl From {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LeaderEpoch;
+    use crate::types::{LeaderEpoch, Timestamp};
 
     #[test]
     fn positions_are_read_as_clients_write_them() {
@@ -207,7 +204,9 @@ mod tests {
             ("0:1,0:2", Err(())),
             ("0:1,", Err(())),
             ("4294967296:1", Err(())),
-            ("Latest", Err(())),
+            ("Latest", Ok(From::Every(Begin::Latest))),
+            ("1970-01-02", time(86_400_000)),
+            ("timestamp:1700000000", Err(())),
         ] {
             assert_eq!(From::parse(text).map_err(|_| ()), wanted, "{text:?}");
         }

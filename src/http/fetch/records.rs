@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
-use axum::http::StatusCode;
+use axum::extract::{FromRequestParts, State};
 use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::unfold;
@@ -20,13 +21,15 @@ use super::position::Start;
 use super::raw;
 use super::scan::{Bounds, Filter, Scan, Step};
 use crate::api::v1::{
-    BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE,
+    BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
 };
 use crate::http::App;
+use crate::http::codec::accept::preference;
 use crate::http::codec::body::flowing;
+use crate::http::codec::query;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
-use crate::http::extract::{Params, PathPartition, Topic, wait, within};
+use crate::http::extract::{PathPartition, Topic, wait, within};
 use crate::http::redirect::Direct;
 use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
 
@@ -35,8 +38,8 @@ use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ReadParams {
-    /// `earliest` (the default), `latest`, an offset, `timestamp:MILLISECONDS` (or RFC 3339), or
-    /// what an earlier answer gave as `next`.
+    /// `earliest` (the default), `latest`, an offset, a time (`2026-01-31`, RFC 3339, `-1h`,
+    /// `timestamp:MILLISECONDS`), or the `next` of an earlier response.
     pub(crate) from: Option<String>,
     /// Which copy is read: the leader's, or that of this node if it has one in sync.
     #[serde(default)]
@@ -72,13 +75,23 @@ pub(crate) struct Wanted {
     pub(crate) filter: Filter,
 }
 
+impl<S: Sync> FromRequestParts<S> for Wanted {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Self::new(query::parse(&parts.uri)?, &parts.uri, &parts.headers)
+    }
+}
+
 impl Wanted {
-    fn new(params: ReadParams, headers: &HeaderMap) -> Result<Self, ApiError> {
+    fn new(params: ReadParams, uri: &Uri, headers: &HeaderMap) -> Result<Self, ApiError> {
         let limit = params
             .limit
             .map(|limit| within("limit", limit, limits::READ_RECORDS_MAX))
             .transpose()?;
-        let filter = Filter::parse(params.key, params.header.as_deref(), params.json.as_deref())?;
+        let key = params.key.and_then(|_| query::bytes(uri, "key"));
+        let header = params.header.and_then(|_| query::bytes(uri, "header"));
+        let filter = Filter::parse(key, header.as_deref(), params.json.as_deref())?;
         let max_bytes = params.max_bytes.unwrap_or(if filter.is_open() {
             limits::READ_BYTES_DEFAULT
         } else {
@@ -124,55 +137,34 @@ pub(crate) enum Shape {
 
 /// The form that the client likes best among those there are.
 fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
-    let default = if follow { Shape::Lines } else { Shape::Page };
-    let mut best: Option<(f32, Shape)> = None;
-    let (mut asked, mut asked_for_pages) = (false, false);
-    for value in headers.get_all(header::ACCEPT) {
-        for range in value.to_str().unwrap_or_default().split(',') {
-            asked = true;
-            let (kind, quality) = media_range(range);
-            let shape = match kind.as_str() {
-                // A page ends.
-                "application/json" if follow => {
-                    asked_for_pages = true;
-                    continue;
-                }
-                "application/json" => Shape::Page,
-                "application/x-ndjson" => Shape::Lines,
-                "text/event-stream" => Shape::Events,
-                "application/octet-stream" => Shape::Raw,
-                BATCHES => Shape::Batches,
-                "*/*" | "application/*" => default,
-                _ => continue,
-            };
-            if 0.0 < quality && best.is_none_or(|(other, _)| other < quality) {
-                best = Some((quality, shape));
-            }
-        }
-    }
-    match best {
-        None if asked_for_pages => Err(ApiError::new(
+    const JSON: &str = "application/json";
+    let offered = [
+        (JSON, Shape::Page),
+        (NDJSON, Shape::Lines),
+        (SSE, Shape::Events),
+        (BATCHES, Shape::Batches),
+        ("application/octet-stream", Shape::Raw),
+    ];
+    // A page ends, so it cannot follow.
+    let offered = offered
+        .into_iter()
+        .filter(|(_, shape)| !follow || *shape != Shape::Page);
+    let acceptable = offered.filter_map(|(kind, shape)| Some((preference(headers, kind)?, shape)));
+    // Of equals, the first one that is offered.
+    match acceptable.rev().max_by_key(|(preference, _)| *preference) {
+        None if preference(headers, JSON).is_some() => Err(ApiError::new(
             Code::NotAcceptable,
             format!("follow=true never ends: ask for {NDJSON} or {SSE}"),
         )),
-        None if asked => Err(ApiError::new(
+        None => Err(ApiError::new(
             Code::NotAcceptable,
             format!(
                 "records are given as application/json, {NDJSON}, {SSE}, {BATCHES} or, singly, as application/octet-stream"
             ),
         )),
-        None => Ok(default),
+
         Some((_, shape)) => Ok(shape),
     }
-}
-
-fn media_range(range: &str) -> (String, f32) {
-    let mut parts = range.split(';').map(str::trim);
-    let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
-    let quality = parts
-        .find_map(|part| part.strip_prefix("q="))
-        .map_or(1.0, |q| q.parse().unwrap_or(0.0));
-    (kind, quality)
 }
 
 /// Reads records of all partitions of a topic.
@@ -198,11 +190,11 @@ fn media_range(range: &str) -> (String, f32) {
 pub(crate) async fn read_topic(
     State(app): State<Arc<App>>,
     Topic(topic): Topic,
-    Params(params): Params<ReadParams>,
+    wanted: Wanted,
     desk: Desk,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    read(app, topic, None, params, desk, &headers).await
+    read(app, topic, None, wanted, desk, &headers).await
 }
 
 /// Reads records of one partition.
@@ -233,22 +225,21 @@ pub(crate) async fn read_partition(
     _: Direct,
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
-    Params(params): Params<ReadParams>,
+    wanted: Wanted,
     desk: Desk,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    read(app, topic, Some(partition), params, desk, &headers).await
+    read(app, topic, Some(partition), wanted, desk, &headers).await
 }
 
 async fn read(
     app: Arc<App>,
     topic: TopicName,
     partition: Option<Partition>,
-    params: ReadParams,
+    wanted: Wanted,
     desk: Desk,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
-    let wanted = Wanted::new(params, headers)?;
     let shape = shape(headers, wanted.follow)?;
     match (shape, partition) {
         (Shape::Batches, _) if !wanted.filter.is_open() => Err(ApiError::invalid(
@@ -355,7 +346,7 @@ async fn rendered(
 
 /// Puts on an answer where the next read begins and where readers' view ends.
 pub(crate) fn put_marks(headers: &mut HeaderMap, next: &str, high_watermark: u64) {
-    if let Ok(next) = HeaderValue::try_from(next) {
+    if let Ok(next) = HeaderValue::try_from(&*compact::shorten(next)) {
         headers.insert(HEADER_NEXT, next);
     }
     headers.insert(HEADER_HIGH_WATERMARK, high_watermark.into());
@@ -520,6 +511,11 @@ mod tests {
             ("text/event-stream", false, Ok(Shape::Events)),
             ("Application/JSON", true, Err(Code::NotAcceptable)),
             ("application/json;q=0", false, Err(Code::NotAcceptable)),
+            ("text/*", false, Ok(Shape::Events)),
+            ("application/json;Q=0, */*", false, Ok(Shape::Lines)),
+            ("*/*, text/event-stream", false, Ok(Shape::Events)),
+            ("*/*;q=0", false, Err(Code::NotAcceptable)),
+            ("", false, Ok(Shape::Page)),
             ("image/png", false, Err(Code::NotAcceptable)),
             (BATCHES, false, Ok(Shape::Batches)),
         ] {

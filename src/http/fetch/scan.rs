@@ -1,14 +1,14 @@
 //! Scans one partition or a whole topic for a reader, tracking its position and applying its filter.
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use super::position::{Cursor, From, Start};
 use crate::broker::{Broker, FetchError};
 use crate::http::codec::json_pointer;
 use crate::http::error::ApiError;
-use crate::record::{Batch, Format, RecordRef};
+use crate::record::{Batch, Format, RecordRef, check_json};
 use crate::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
 };
@@ -21,36 +21,39 @@ const POINTED: usize = 32;
 /// Which records a reader wants.
 #[derive(Debug, Default)]
 pub(crate) struct Filter {
-    key: Option<String>,
-    headers: Vec<(String, String)>,
-    json: Vec<(String, Value)>,
+    key: Option<Bytes>,
+    headers: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Pointers, each with the JSON text of its value.
+    json: Vec<(String, String)>,
 }
 
 impl Filter {
     /// From `key=`, `header=NAME:VALUE` and `json=/POINTER:VALUE`.
     pub(crate) fn parse(
-        key: Option<String>,
-        header_lines: Option<&str>,
+        key: Option<Bytes>,
+        header_lines: Option<&[u8]>,
         json: Option<&str>,
     ) -> Result<Self, ApiError> {
-        let lines = |text: Option<&str>| -> Vec<String> {
-            let lines = text.into_iter().flat_map(|text| text.split('\n'));
-            lines.map(str::to_owned).collect()
+        let header = |line: &[u8]| {
+            let colon = line.iter().position(|byte| *byte == b':');
+            let colon = colon.ok_or_else(|| ApiError::invalid("header must be NAME:VALUE"))?;
+            Ok((
+                line[..colon].to_vec(),
+                line[colon + 1..].trim_ascii_start().to_vec(),
+            ))
         };
-        let header = |line: &String| {
-            let (name, value) = line
-                .split_once(':')
-                .ok_or_else(|| ApiError::invalid("header must be NAME:VALUE"))?;
-            Ok((name.to_owned(), value.trim_start().to_owned()))
-        };
-        let headers: Result<_, ApiError> = lines(header_lines).iter().map(header).collect();
-        let part = |line: &String| {
+        let lines = header_lines
+            .into_iter()
+            .flat_map(|lines| lines.split(|byte| *byte == b'\n'));
+        let headers: Result<_, ApiError> = lines.map(header).collect();
+        let part = |line: &str| {
             pointer_and_value(line).ok_or_else(|| {
                 ApiError::invalid("json must be /POINTER:VALUE, a JSON pointer and a JSON value (texts in quotes)")
             })
         };
-        let json: Result<_, ApiError> = lines(json).iter().map(part).collect();
-        let (headers, json): (Vec<_>, Vec<(String, Value)>) = (headers?, json?);
+        let lines = json.into_iter().flat_map(|lines| lines.split('\n'));
+        let json: Result<_, ApiError> = lines.map(part).collect();
+        let (headers, json): (Vec<_>, Vec<(String, String)>) = (headers?, json?);
         let pointed = json.iter().flat_map(|(pointer, _)| pointer.matches('/'));
         if CONDITIONS < headers.len() + json.len() || POINTED < pointed.count() {
             return Err(ApiError::invalid(format!(
@@ -67,14 +70,14 @@ impl Filter {
 
     fn lets_through(&self, record: &RecordRef<'_>) -> bool {
         if let Some(key) = &self.key
-            && record.key != Some(key.as_bytes())
+            && record.key != Some(&key[..])
         {
             return false;
         }
-        let has = |(name, value): &(String, String)| {
+        let has = |(name, value): &(Vec<u8>, Vec<u8>)| {
             record
                 .headers()
-                .any(|(n, v)| n.eq_ignore_ascii_case(name) && v == value.as_bytes())
+                .any(|(n, v)| n.as_bytes().eq_ignore_ascii_case(name) && v == value)
         };
         if !self.headers.iter().all(has) {
             return false;
@@ -87,19 +90,20 @@ impl Filter {
             return false;
         };
         let is_there =
-            |(pointer, wanted): &(String, Value)| json_pointer::is_at(text, pointer, wanted);
+            |(pointer, wanted): &(String, String)| json_pointer::is_at(text, pointer, wanted);
         self.json.iter().all(is_there)
     }
 }
 
 /// A pointer may contain colons itself: the first one behind which there is a JSON value counts.
-fn pointer_and_value(text: &str) -> Option<(String, Value)> {
+fn pointer_and_value(text: &str) -> Option<(String, String)> {
     if !text.starts_with(['/', ':']) {
         return None;
     }
     text.match_indices(':').find_map(|(at, _)| {
-        let value = serde_json::from_str(&text[at + 1..]).ok()?;
-        Some((text[..at].to_owned(), value))
+        let value: &RawValue = serde_json::from_str(&text[at + 1..]).ok()?;
+        check_json(value.get()).ok()?;
+        Some((text[..at].to_owned(), value.get().to_owned()))
     })
 }
 
@@ -446,7 +450,12 @@ mod tests {
             ),
             (None, None, Some("/n:null\n/a:b/0:2"), false),
         ] {
-            let filter = Filter::parse(key.map(str::to_owned), header, json).unwrap();
+            let filter = Filter::parse(
+                key.map(|key: &str| Bytes::from(key.to_owned())),
+                header.map(str::as_bytes),
+                json,
+            )
+            .unwrap();
             assert_eq!(
                 passes(&filter, &record),
                 wanted,
@@ -462,7 +471,7 @@ mod tests {
             (None, Some("")),
         ] {
             assert!(
-                Filter::parse(None, header, json).is_err(),
+                Filter::parse(None, header.map(str::as_bytes), json).is_err(),
                 "{header:?} {json:?}"
             );
         }

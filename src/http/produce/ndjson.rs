@@ -23,8 +23,10 @@ use super::records::{ProduceParams, address};
 use crate::api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
 use crate::broker::{Once, Produce, ProduceError, Produced};
 use crate::http::App;
-use crate::http::codec::body::{Pieces, Progress, Share, flowing};
-use crate::http::codec::json_in::record_of_line;
+use crate::http::codec::accept::prefers_to_json;
+use crate::http::codec::body::{Progress, Share, flowing};
+use crate::http::codec::json_in::{record_of_line, value_of_line};
+use crate::http::codec::pieces::Pieces;
 use crate::http::error::ApiError;
 use crate::types::{Acks, Code, Offset, Outcome, TopicName, limits};
 
@@ -239,7 +241,11 @@ impl Intake {
             Event::Line(Ok(Some(line))) => {
                 self.line += 1;
                 if !line.iter().all(u8::is_ascii_whitespace) {
-                    let record = record_of_line(&line).map_err(|error| (error, Some(self.line)))?;
+                    let record = match self.params.values {
+                        true => value_of_line(&line),
+                        false => record_of_line(&line),
+                    };
+                    let record = record.map_err(|error| (error, Some(self.line)))?;
                     self.group.bytes += line.len();
                     self.group.records.push(record);
                     self.group.lines.push(self.line);
@@ -305,7 +311,8 @@ impl Intake {
             acks: self.params.acks.acks(),
             expected: self.expected,
             once: match &self.key {
-                Some(key) => Once::Key(format!("{key}/{first_line}")),
+                // No header can contain a line break, so no other request has this key.
+                Some(key) => Once::Key(format!("{key}\n{first_line}")),
                 None => Once::No,
             },
         };
@@ -380,7 +387,7 @@ pub(crate) async fn produce(
             "lines with expected_offset need an acknowledgement: say acks=all or acks=leader",
         ));
     }
-    let lines = Lines::new(Pieces::new(headers, body)?);
+    let lines = Lines::new(Pieces::of_text(headers, body)?);
     let mut intake = Intake {
         app,
         topic,
@@ -398,10 +405,7 @@ pub(crate) async fn produce(
         body_ended: false,
         at_once: 1,
     };
-    let accept = headers
-        .get(header::ACCEPT)
-        .and_then(|value| value.to_str().ok());
-    if accept.is_some_and(|accept| accept.contains(NDJSON)) {
+    if prefers_to_json(headers, NDJSON) {
         return Ok(answer_along(intake));
     }
     while intake.next_stretch().await?.is_some() {}

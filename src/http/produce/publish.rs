@@ -14,16 +14,20 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
 use super::idempotency::{OnceHeaders, once, put_replayed};
-use crate::api::v1::{Ack, HEADER_DURABILITY, HEADER_PREFIX, Position, Problem, Published};
+use crate::api::v1::{
+    Ack, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, HEADER_PREFIX, Position, Problem,
+    Published,
+};
 use crate::broker::{Acks, Placed, Produce};
 use crate::http::App;
 use crate::http::codec::body::read_admitted;
-use crate::http::codec::cloudevents;
+use crate::http::codec::text::as_utf8;
+use crate::http::codec::{cloudevents, query};
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, Topic, media_type};
 use crate::http::redirect::Direct;
 use crate::record::{Format, Record, says_when};
-use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits};
+use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date};
 
 /// What to wait for before the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
@@ -93,7 +97,7 @@ pub(crate) fn position(placed: &Placed) -> Position {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct PublishParams {
-    /// The record's key. Its murmur2 hash chooses the partition, as in Kafka.
+    /// The record's key: any bytes, percent-encoded. Its murmur2 hash chooses the partition, as in Kafka.
     key: Option<String>,
     /// Puts the record into this partition; absent = by key, or any.
     partition: Option<u32>,
@@ -101,8 +105,9 @@ pub(crate) struct PublishParams {
     #[serde(default)]
     #[param(inline, required = false)]
     acks: AcksParam,
-    /// The record's time in milliseconds since the epoch; absent = time of arrival.
-    timestamp: Option<i64>,
+    /// The record's time in milliseconds since the epoch, or RFC 3339; absent = time of arrival.
+    #[param(value_type = Option<i64>)]
+    timestamp: Option<String>,
     /// Append only if the partition ends at this offset.
     expected_offset: Option<u64>,
 }
@@ -113,12 +118,17 @@ pub(crate) struct PublishParams {
 /// Headers `Pilgrimage-Header-NAME`, `deliver-after`, `deliver-at` and CloudEvents' `ce-*` become headers of the
 /// record. The same
 /// request sent again under the same `Idempotency-Key` is answered as the first time.
+///
+/// CloudEvents are accepted in binary, structured and batch mode. The response to a batch has the position of
+/// its first event.
 #[utoipa::path(post, path = "/v1/topics/{topic}/publish", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders),
     request_body(content(
         (String = "text/plain"),
         (serde_json::Value = "application/json"),
         (Vec<u8> = "application/octet-stream"),
+        (serde_json::Value = "application/cloudevents+json"),
+        (Vec<serde_json::Value> = "application/cloudevents-batch+json"),
     )),
     responses(
         (status = 200, body = Published),
@@ -143,8 +153,12 @@ pub(crate) async fn publish(
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
     let once = once(request.headers(), None)?;
-    let key = key(request.headers(), &params);
-    let unnamed = Unnamed::together(key.as_deref(), &once);
+    let key = key(&request, &params)?;
+    let kind = media_type(request.headers());
+    let unnamed = match (kind.as_deref(), &key) {
+        (Some(CLOUDEVENT | CLOUDEVENT_BATCH), None) => Unnamed::Apart,
+        _ => Unnamed::together(key.as_deref(), &once),
+    };
     let request = match pass_on(&app, &topic, &mut params.partition, unnamed, request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
         ControlFlow::Continue(request) => request,
@@ -152,8 +166,25 @@ pub(crate) async fn publish(
     let (parts, body) = request.into_parts();
     let limit = limits::RECORD_BYTES_MAX as usize;
     let (value, _share) = read_admitted(&parts.headers, body, limit, Some(&app.admission)).await?;
-    let record = record(&parts.headers, key, value, &params)?;
-    let records = vec![(params.partition.map(Partition), record)];
+    let records = match kind.as_deref() {
+        Some(CLOUDEVENT) => vec![cloudevents::event_of(&as_utf8(value)?)?],
+        Some(CLOUDEVENT_BATCH) => cloudevents::events_of(&as_utf8(value)?)?,
+        kind => vec![record(&parts.headers, kind, value)?],
+    };
+    let is_structured = matches!(kind.as_deref(), Some(CLOUDEVENT | CLOUDEVENT_BATCH));
+    let (headers, timestamp) = (
+        record_headers(&parts.headers, !is_structured)?,
+        timestamp(&params)?,
+    );
+    let records = records
+        .into_iter()
+        .map(|mut record| {
+            record.key = key.clone().or(record.key);
+            record.headers.extend_from_slice(&headers);
+            record.timestamp = timestamp;
+            (params.partition.map(Partition), record)
+        })
+        .collect();
     let how = Produce {
         acks: params.acks.acks(),
         expected: params.expected_offset.map(Offset),
@@ -170,22 +201,35 @@ pub(crate) async fn publish(
     Ok(response)
 }
 
-/// The record's key: as the address says, or in CloudEvents' own way.
-fn key(headers: &HeaderMap, params: &PublishParams) -> Option<Bytes> {
-    let named = params.key.clone().map(Bytes::from);
-    named.or_else(|| {
-        let key = headers.get("ce-partitionkey")?;
-        Some(cloudevents::attribute_in(key))
-    })
+/// The record's key: from the query, or from the header of a CloudEvent.
+fn key(request: &Request<Body>, params: &PublishParams) -> Result<Option<Bytes>, ApiError> {
+    const HEADER: &str = "ce-partitionkey";
+    if params.key.is_some() {
+        return Ok(query::bytes(request.uri(), "key"));
+    }
+    let header = request.headers().get(HEADER);
+    header
+        .map(|key| cloudevents::attribute_in(HEADER, key))
+        .transpose()
 }
 
-fn record(
-    headers: &HeaderMap,
-    key: Option<Bytes>,
-    value: Bytes,
-    params: &PublishParams,
-) -> Result<Record, ApiError> {
-    let (format, keep_type) = kind_of(headers, &value)?;
+fn timestamp(params: &PublishParams) -> Result<Option<Timestamp>, ApiError> {
+    let parse = |text: &str| {
+        let time = text
+            .parse()
+            .ok()
+            .map(Timestamp)
+            .or_else(|| parse_date(text));
+        time.ok_or_else(|| {
+            ApiError::invalid("query parameter timestamp: neither milliseconds nor RFC 3339")
+        })
+    };
+    params.timestamp.as_deref().map(parse).transpose()
+}
+
+/// The record whose value is the body, with its content type.
+fn record(headers: &HeaderMap, kind: Option<&str>, value: Bytes) -> Result<Record, ApiError> {
+    let (format, keep_type) = kind_of(kind, headers.contains_key("ce-specversion"), &value)?;
     let mut kept = Vec::new();
     if keep_type && let Some(kind) = headers.get(header::CONTENT_TYPE) {
         kept.push((
@@ -193,39 +237,52 @@ fn record(
             Bytes::copy_from_slice(kind.as_bytes()),
         ));
     }
+
+    Ok(Record {
+        value: Some(value),
+        format,
+        headers: kept,
+        ..Record::default()
+    })
+}
+
+/// The request headers that become headers of every record. `ce-` headers count only `in_binary_mode`.
+fn record_headers(
+    headers: &HeaderMap,
+    in_binary_mode: bool,
+) -> Result<Vec<(String, Bytes)>, ApiError> {
+    let mut kept = Vec::new();
     for (name, value) in headers {
-        let (name, value) = match name.as_str().strip_prefix(HEADER_PREFIX) {
+        let name = name.as_str();
+        let (name, value) = match name.strip_prefix(HEADER_PREFIX) {
             Some(rest) => (rest, Bytes::copy_from_slice(value.as_bytes())),
-            None if name.as_str().starts_with("ce-") => {
-                (name.as_str(), cloudevents::attribute_in(value))
+            None if in_binary_mode && name.starts_with("ce-") => {
+                (name, cloudevents::attribute_in(name, value)?)
             }
-            None if says_when(name.as_str()) => {
-                (name.as_str(), Bytes::copy_from_slice(value.as_bytes()))
-            }
+            None if says_when(name) => (name, Bytes::copy_from_slice(value.as_bytes())),
             None => continue,
         };
         kept.push((name.to_owned(), value));
     }
-    Ok(Record {
-        key,
-        value: Some(value),
-        format,
-        headers: kept,
-        timestamp: params.timestamp.map(Timestamp),
-    })
+    Ok(kept)
 }
 
 /// What the value is, and whether its content type says anything about it.
-fn kind_of(headers: &HeaderMap, value: &Bytes) -> Result<(Format, bool), ApiError> {
+fn kind_of(kind: Option<&str>, is_event: bool, value: &Bytes) -> Result<(Format, bool), ApiError> {
     let text_or_binary = || match std::str::from_utf8(value) {
         Ok(_) => Format::Text,
         Err(_) => Format::Binary,
     };
-    let kind = media_type(headers);
-    Ok(match kind.as_deref() {
+    Ok(match kind {
         // What curl says of whatever it is given with -d.
         None | Some("" | "application/x-www-form-urlencoded") => (text_or_binary(), false),
-        Some(json) if json == "application/json" || json.ends_with("+json") => {
+        // An event may have a content type and no data.
+        Some(_) if is_event && value.is_empty() => (Format::Binary, true),
+        Some(json)
+            if json == "application/json"
+                || json.ends_with("+json")
+                || (is_event && cloudevents::is_json(json)) =>
+        {
             check_body(value)?;
             (Format::Json, true)
         }

@@ -24,8 +24,9 @@ use crate::http::App;
 use crate::http::codec::body::{Share, read_admitted};
 use crate::http::codec::cloudevents;
 use crate::http::codec::json_splitter::{Form, may_be_long, read_into};
+use crate::http::codec::text::as_utf8;
 use crate::http::error::ApiError;
-use crate::http::extract::{Params, Topic, media_type, not_taken};
+use crate::http::extract::{Params, Topic, not_taken, records_type};
 use crate::http::redirect::Direct;
 use crate::partition::Appended;
 use crate::record::split_batches;
@@ -44,6 +45,10 @@ pub(crate) struct ProduceParams {
     pub(crate) partition: Option<u32>,
     /// Append only if the partition ends at this offset; needs all records in one partition.
     pub(crate) expected_offset: Option<u64>,
+    /// For NDJSON: each line is the JSON value of a record, not a record.
+    #[serde(default)]
+    #[param(required = false)]
+    pub(crate) values: bool,
 }
 
 /// Appends records: those of one partition together or not at all.
@@ -90,7 +95,12 @@ pub(crate) async fn produce(
     Params(mut params): Params<ProduceParams>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    let (kind, named) = (media_type(request.headers()), params.partition);
+    let (kind, named) = (records_type(request.headers()), params.partition);
+    if params.values && kind.as_deref() != Some(NDJSON) {
+        return Err(ApiError::invalid(format!(
+            "values=true needs the header \"content-type: {NDJSON}\""
+        )));
+    }
     let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
         ControlFlow::Continue(request) => request,
@@ -151,7 +161,9 @@ async fn place(
 }
 
 async fn whole(app: &App, headers: &HeaderMap, body: Body) -> Result<(Bytes, Share), ApiError> {
-    read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await
+    let (bytes, share) =
+        read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await?;
+    Ok((as_utf8(bytes)?, share))
 }
 
 async fn produce_list(

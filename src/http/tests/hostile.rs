@@ -39,6 +39,11 @@ async fn methods_and_content_types_that_a_route_does_not_take_are_named() {
             ("POST", "/v1/topics/t/records"),
             ("POST", "/start"),
         ] {
+            if path.ends_with("/records") && (kind == "text/plain" || kind.ends_with("urlencoded"))
+            {
+                // What fetch() and curl send by default.
+                continue;
+            }
             let answer = node
                 .ask(method, path, &[("content-type", kind)], b"{}")
                 .await;

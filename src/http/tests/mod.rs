@@ -7,9 +7,11 @@ mod consumers;
 mod damage;
 mod group_events;
 mod hostile;
+mod input;
 mod once;
 mod produce;
 mod read;
+mod standards;
 mod stream;
 mod topics;
 

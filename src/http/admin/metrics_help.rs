@@ -1,0 +1,109 @@
+//! The `# HELP` lines of `/metrics`.
+
+use crate::telemetry::*;
+
+const HELP: &[(&str, &str)] = &[
+    (AWAY_NODES, "Nodes of the cluster that are offline."),
+    (BROKER_STARTS, "Brokers started in this process."),
+    (BROKER_STOPS, "Brokers stopped in this process."),
+    (BYTES_IN, "Batch bytes appended."),
+    (BYTES_OUT, "Batch bytes returned to readers."),
+    (
+        COMPRESSION_SAVED_BYTES,
+        "Bytes saved by recompressing segments.",
+    ),
+    (CONNECTIONS, "Open client connections."),
+    (CONTROLLER, "1 on the controller."),
+    (
+        COORDINATORS_ASTRAY,
+        "Coordinator states found to differ from their log.",
+    ),
+    (
+        COORDINATOR_AUDITS,
+        "Coordinator states compared with their log.",
+    ),
+    (CORRUPT_READS, "Reads refused for a checksum mismatch."),
+    (DAMAGED_RANGES, "Ranges of records found corrupt."),
+    (DISK_FREE, "Free bytes of the storage disk."),
+    (DISK_TOTAL, "Size of the storage disk."),
+    (DUPLICATES, "Produce requests recognised as retries."),
+    (FSYNCS, "Segment flushes."),
+    (FSYNC_SECONDS, "Duration of a segment flush."),
+    (GROUP_LAG, "Records that a group has not committed."),
+    (
+        INVARIANT_VIOLATIONS,
+        "Refusals to truncate committed records.",
+    ),
+    (NODES_FENCED, "Nodes that this controller declared dead."),
+    (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
+    (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
+    (QUEUE_DIED, "Messages that a queue gave up on."),
+    (QUEUE_MESSAGES, "Messages of a queue, by state."),
+    (RECORDS_IN, "Records appended."),
+    (RECORDS_OUT, "Records returned to readers."),
+    (
+        RECOVERY_TRUNCATED_BYTES,
+        "Bytes of torn writes cut off in recovery.",
+    ),
+    (
+        REPAIRED_RANGES,
+        "Ranges of records repaired from other replicas.",
+    ),
+    (REPLICATED_BYTES, "Batch bytes fetched from leaders."),
+    (REQUESTS, "HTTP requests served."),
+    (REQUEST_SECONDS, "Time to respond to an HTTP request."),
+    (RETENTION_DELETED_BYTES, "Bytes deleted by retention."),
+    (RETENTION_PAUSED, "1 while a clock jump pauses retention."),
+    (SCRUBBED_BYTES, "Batch bytes verified by the scrubber."),
+    (TOPIC_BYTES, "Bytes of this node's replicas of a topic."),
+    (
+        TOPIC_RECORDS,
+        "Records committed to this node's replicas of a topic.",
+    ),
+    (
+        UNCLEAN_ELECTIONS,
+        "Elections that gave up acknowledged records.",
+    ),
+    (
+        UNDER_MIN_IN_SYNC,
+        "Partitions with too few in-sync replicas for acks=all.",
+    ),
+    (
+        UNDER_REPLICATED,
+        "Partitions with a replica that is not in sync.",
+    ),
+];
+
+/// Puts a `# HELP` line in front of each `# TYPE` line.
+pub(super) fn described(metrics: &str) -> String {
+    let mut text = String::with_capacity(metrics.len() + 4096);
+    for line in metrics.lines() {
+        let typed = line
+            .strip_prefix("# TYPE ")
+            .and_then(|rest| rest.split(' ').next());
+        if let Some((name, help)) =
+            typed.and_then(|typed| HELP.iter().find(|(name, _)| *name == typed))
+        {
+            text.extend(["# HELP ", name, " ", help, "\n"]);
+        }
+        text.extend([line, "\n"]);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_exported_name_has_a_help_line() {
+        let declarations = include_str!("../../telemetry.rs").split(": &str =").skip(1);
+        let mut names: Vec<_> = declarations
+            .filter_map(|rest| rest.split('"').nth(1))
+            .collect();
+        let mut described: Vec<_> = HELP.iter().map(|(name, _)| *name).collect();
+        names.sort_unstable();
+        described.sort_unstable();
+        assert_eq!(described, names);
+    }
+}

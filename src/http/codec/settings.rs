@@ -1,0 +1,105 @@
+//! Settings of topics and queues as people write them, and as a `GET` returns them.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::FromRequest;
+use axum::http::Request;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::api::v1::{QueuePatch, TopicPatch};
+use crate::http::App;
+use crate::http::error::ApiError;
+use crate::http::extract::{cut, json_body, parse};
+use crate::types::{parse_size, parse_span};
+
+type Fields = Map<String, Value>;
+
+/// A body that changes settings.
+pub(crate) trait Patch: DeserializeOwned + Default {
+    /// Fields of a description that are not settings. They are ignored.
+    const READ_ONLY: &[&str];
+
+    /// The canonical form of a field.
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError>;
+}
+
+impl Patch for TopicPatch {
+    const READ_ONLY: &[&str] = &["name", "id", "created_at"];
+
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        let number = |text: &str, parsed: Option<u64>, example: &str| {
+            let number = parsed.or_else(|| text.parse().ok()).map(Value::from);
+            number.ok_or_else(|| {
+                let (name, text) = (cut(&name), cut(text));
+                ApiError::invalid(format!("{name} {text:?} is not a number or {example}"))
+            })
+        };
+        let value = match value {
+            // Kafka's way to say "unbounded".
+            value if value == -1 && name.starts_with("retention_") => Value::Null,
+            Value::String(text) if name.ends_with("_ms") => {
+                let millis = parse_span(&text).and_then(|span| span.as_millis().try_into().ok());
+                number(&text, millis, "a duration such as 7d or 1h30m")?
+            }
+            Value::String(text) if name.ends_with("_bytes") => {
+                number(&text, parse_size(&text), "a size such as 512MiB")?
+            }
+            Value::String(text) => text.to_ascii_lowercase().into(),
+            value => value,
+        };
+        Ok((name, value))
+    }
+}
+
+impl Patch for QueuePatch {
+    const READ_ONLY: &[&str] = &["queue", "counts", "partitions"];
+
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        Ok(match (name.strip_suffix("_ms"), value) {
+            (Some(name @ ("lock" | "backoff" | "max_backoff")), value) => match value {
+                Value::Number(millis) => (name.into(), format!("{millis}ms").into()),
+                value => (name.into(), value),
+            },
+            (_, value) => (name, value),
+        })
+    }
+}
+
+/// A body with settings; none if it is empty.
+pub(crate) struct Settings<T>(pub(crate) Option<T>);
+
+impl<T: Patch> FromRequest<Arc<App>> for Settings<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request<Body>, _: &Arc<App>) -> Result<Self, ApiError> {
+        let body = json_body(request).await?;
+        body.map(|body| patch(&body)).transpose().map(Self)
+    }
+}
+
+fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
+    let strict_error = match parse(body) {
+        Ok(patch) => return Ok(patch),
+        Err(error) => error,
+    };
+    let Ok(given) = serde_json::from_slice::<Fields>(body) else {
+        return Err(strict_error);
+    };
+    let mut fields = Fields::new();
+    for (name, value) in given.clone() {
+        if !T::READ_ONLY.contains(&name.as_str()) {
+            let (name, value) = T::canonical(name, value)?;
+            if fields.insert(name.clone(), value).is_some() {
+                return Err(ApiError::invalid(format!(
+                    "give {name} or {name}_ms, not both"
+                )));
+            }
+        }
+    }
+    match fields == given {
+        true => Err(strict_error),
+        false => parse(Value::Object(fields).to_string().as_bytes()),
+    }
+}
