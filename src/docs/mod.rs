@@ -9,6 +9,9 @@ pub mod architecture {}
 #[doc = include_str!("delivery.md")]
 pub mod delivery {}
 
+#[doc = include_str!("http_input.md")]
+pub mod http_input {}
+
 #[doc = include_str!("consumers.md")]
 pub mod consumers {}
 
