@@ -27,6 +27,8 @@ use crate::auth::Operation;
                        their codes are listed at /docs/problems.",
         license(name = "MIT", identifier = "MIT")
     ),
+    // Only a query parameter refers to it, and those are not collected.
+    components(schemas(group_sse::Commit)),
     tags(
         (name = "Topics", description = "Topics and their partitions"),
         (name = "Records", description = "Records in, records out"),

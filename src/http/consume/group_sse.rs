@@ -42,7 +42,6 @@ pub(crate) struct EventParams {
     start: Option<String>,
     /// What counts as finished: `auto` (the default), what has arrived three seconds ago; or `manual`, only what
     /// the client commits itself, as the member and in the generation that the last `assignment` event named.
-    #[param(inline)]
     commit: Option<Commit>,
 }
 
