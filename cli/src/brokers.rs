@@ -175,7 +175,17 @@ pub(crate) async fn consume(
     target: &Target,
     output: Output,
 ) -> Result<(), Failure> {
-    let found = target.broker(id).await?;
+    let found = target.broker(id).await.map_err(|failure| {
+        if topic.is_some() || failure.exit != Exit::Failed {
+            return failure;
+        }
+        let hint = crate::consume::topic_hint(id.as_str());
+        let hint = match &failure.hint {
+            Some(other) => format!("{other}; {hint}"),
+            None => hint,
+        };
+        failure.hint(hint)
+    })?;
     let from = ConsumeMessage {
         id: id.to_string(),
         topic: topic.map(String::from),

@@ -11,6 +11,7 @@ use crate::failure::Failure;
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
     /// The shell.
+    #[arg(ignore_case = true)]
     shell: Shell,
 }
 

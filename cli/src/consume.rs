@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clap::error::ContextValue;
 use clap::{Args, ValueEnum};
-use pilgrimage::api::v1::PollRequest;
-use pilgrimage::client::{Batches, Client, Next, Read, ReadBatches, Start};
-use pilgrimage::record::{Batch, Format, RecordRef};
+use futures_util::FutureExt;
+use pilgrimage::api::v1::{self, PollRequest};
+use pilgrimage::client::{Client, Next, Read, Start};
 use pilgrimage::types::{BrokerId, Offset, Partition, ReadReplica, TopicName};
-use tokio::task::JoinSet;
 
 use crate::failure::Failure;
 use crate::input;
+use crate::json_filter::JsonFilter;
 use crate::output::Output;
-use crate::printer::Printer;
+use crate::printer::{Entry, Printer};
 use crate::target::Target;
 
 const AFTER_HELP: &str = "\
@@ -28,9 +29,13 @@ Three forms:
                                     partitions; what was printed is committed. With --queue message
                                     by message, from the queue of that name.
 
-`--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given. With --group a JSON
-text comes without its quotes.
-The other forms are lines too; what could steer a terminal is escaped in `text`.";
+`--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given.
+`--format text` escapes control characters on a terminal.
+
+`--format ndjson` writes one line per record, from which `pilgrimage produce --format ndjson` stores
+the same value. It adds two fields where \"value\" alone is not enough:
+  \"format\":\"json\"   the value is a JSON string or a JSON null, not text or a tombstone
+  \"value_verbatim\"  the exact text of a JSON value that has line breaks or white space around it";
 
 /// Read messages.
 #[derive(Debug, Args)]
@@ -63,8 +68,8 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short, conflicts_with = "id")]
     partition: Option<u32>,
     /// Which copy is read: the leader's, or that of the node which is asked, if it has one in sync. That spares a hop,
-    /// and may lack the newest records for a moment.
-    #[arg(long, conflicts_with_all = ["id", "group"], value_parser = ["leader", "local"])]
+    /// and may lack the newest records for a moment. The formats ndjson, raw and hex still fetch exact values from the leader.
+    #[arg(long, conflicts_with_all = ["id", "group"], ignore_case = true, value_parser = ["leader", "local"])]
     replica: Option<String>,
     /// Goes on with what arrives, until it is interrupted. Begins at the end unless --from says otherwise.
     #[arg(long, short, conflicts_with = "id")]
@@ -73,7 +78,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short = 'n', value_name = "RECORDS", conflicts_with = "id")]
     limit: Option<u64>,
     /// How records are written.
-    #[arg(long, value_enum, conflicts_with = "id")]
+    #[arg(long, value_enum, ignore_case = true, conflicts_with = "id")]
     format: Option<RecordFormat>,
     /// Only records with this key.
     #[arg(long, value_name = "KEY", conflicts_with = "id")]
@@ -82,8 +87,8 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "NAME=VALUE", conflicts_with = "id", value_parser = input::pair)]
     filter_header: Vec<(String, String)>,
     /// Only records whose JSON value has this at a JSON pointer (/customer/id=7); may be repeated.
-    #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = input::json_pair)]
-    filter_json: Vec<(String, serde_json::Value)>,
+    #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = JsonFilter::parse)]
+    filter_json: Vec<JsonFilter>,
 }
 
 /// How records are written.
@@ -103,11 +108,29 @@ pub(crate) enum RecordFormat {
     Hex,
 }
 
-/// Partitions that are followed at once byte for byte: each takes a connection.
-const FOLLOWED_PARTITIONS_MAX: usize = 256;
+impl RecordFormat {
+    /// Whether the stored value can be restored from the output, byte for byte.
+    pub(crate) fn is_exact(self) -> bool {
+        matches!(self, Self::Ndjson | Self::Raw | Self::Hex)
+    }
+}
 
-/// How often it is looked whether a topic has got more partitions.
-const GROWTH_LOOK: Duration = Duration::from_secs(2);
+/// Most records of one page.
+const PAGE_RECORDS: usize = 10_000;
+
+/// The hint for a topic name that was given where a broker id belongs.
+pub(crate) fn topic_hint(name: &str) -> String {
+    format!("to read a topic, use `pilgrimage consume --topic {name}`")
+}
+
+/// Whether a usage error concerns the positional argument of `consume`.
+pub(crate) fn is_about_broker_id(error: &clap::Error) -> bool {
+    error.context().any(|(_, value)| match value {
+        ContextValue::String(name) => name == "[BROKER_ID]",
+        ContextValue::Strings(names) => names.iter().any(|name| name == "[BROKER_ID]"),
+        _ => false,
+    })
+}
 
 /// Runs `consume`.
 pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> Result<(), Failure> {
@@ -138,16 +161,17 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
     } else {
         Start::Earliest
     });
-    let exact = matches!(format, RecordFormat::Raw | RecordFormat::Hex);
-    let replica = match args.replica.as_deref() {
-        Some("local") if exact => {
-            return Err(Failure::usage(
-                "--format raw and hex read from leaders: --replica local does not go with them",
-            ));
-        }
-        Some("local") => ReadReplica::Local,
+    let replica = match &args.replica {
+        Some(replica) if replica.eq_ignore_ascii_case("local") => ReadReplica::Local,
         _ => ReadReplica::Leader,
     };
+    let (mut node_filters, mut own_filters) = (Vec::new(), Vec::new());
+    for filter in args.filter_json {
+        match filter.for_node() {
+            Some(condition) => node_filters.push(condition),
+            None => own_filters.push(filter),
+        }
+    }
     let reader = Reader {
         client: target.client()?,
         topic,
@@ -161,17 +185,17 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
             wait: Duration::ZERO,
             key: args.filter_key,
             headers: args.filter_header,
-            json: args.filter_json,
+            json: node_filters,
         },
-        follow: args.follow,
+        filters: own_filters,
     };
     let mut printer = Printer::new(format, args.limit);
     if printer.left() != 0 {
         let work = async {
-            if exact {
-                reader.exact(&mut printer).await
+            if args.follow {
+                reader.follow(&mut printer).await
             } else {
-                reader.rendered(&mut printer).await
+                reader.read_to_end(&mut printer).await
             }
         };
         let done = tokio::select! {
@@ -234,13 +258,14 @@ async fn share(
     .await
 }
 
-/// Where the reading takes place.
+/// Reads a topic page by page, whatever the output format, so that the node checks every position.
 struct Reader {
     client: Client,
     topic: TopicName,
     partition: Option<Partition>,
     read: Read,
-    follow: bool,
+    /// Conditions that the node cannot be sent exactly.
+    filters: Vec<JsonFilter>,
 }
 
 impl Reader {
@@ -262,42 +287,59 @@ impl Reader {
         })
     }
 
-    /// Records as the node renders and filters them.
-    async fn rendered(&self, printer: &mut Printer) -> Result<(), Failure> {
-        if self.follow {
-            // Who follows is patient with a node that goes, and need not be with one that never was.
-            self.client.healthz().await?;
-            let mut follow = self
-                .client
-                .follow(&self.topic, self.partition, self.read.clone());
-            loop {
-                let record =
-                    match tokio::time::timeout(Duration::from_millis(5), follow.next()).await {
-                        Ok(record) => record?,
-                        Err(_) => {
-                            printer.flush().await?;
-                            follow.next().await?
-                        }
-                    };
-                if printer.record(&record)? {
-                    return Ok(());
+    /// Prints records; true when the last one that is wanted was among them.
+    async fn print(&self, records: &[v1::Record], printer: &mut Printer) -> Result<bool, Failure> {
+        let entries = records
+            .iter()
+            .filter(|record| self.filters.iter().all(|filter| filter.matches(record)))
+            .map(|record| Entry {
+                topic: self.topic.as_str(),
+                record,
+                whole: record,
+            });
+        printer.page(&self.client, entries, false).await
+    }
+
+    async fn follow(&self, printer: &mut Printer) -> Result<(), Failure> {
+        // Following retries a node that goes down, but a wrong address should fail at once.
+        self.client.healthz().await?;
+        let mut follow = self
+            .client
+            .follow(&self.topic, self.partition, self.read.clone());
+        loop {
+            let mut records = vec![follow.next().await?];
+            let mut failure = None;
+            while failure.is_none() && records.len() < PAGE_RECORDS {
+                match follow.next().now_or_never() {
+                    Some(Ok(record)) => records.push(record),
+                    Some(Err(error)) => failure = Some(error),
+                    None => break,
                 }
-                printer.make_room().await?;
+            }
+            if self.print(&records, printer).await? {
+                return Ok(());
+            }
+            printer.flush().await?;
+            if let Some(error) = failure {
+                return Err(error.into());
             }
         }
+    }
+
+    async fn read_to_end(&self, printer: &mut Printer) -> Result<(), Failure> {
         let mut read = Read {
-            limit: Some(10_000),
+            limit: Some(PAGE_RECORDS),
             max_bytes: Some(4 * 1024 * 1024),
             ..self.read.clone()
         };
         loop {
-            let wanted = usize::try_from(printer.left()).unwrap_or(usize::MAX);
-            read.limit = Some(wanted.min(10_000));
+            if self.filters.is_empty() {
+                let wanted = usize::try_from(printer.left()).unwrap_or(usize::MAX);
+                read.limit = Some(wanted.min(PAGE_RECORDS));
+            }
             let page = self.client.read(&self.topic, self.partition, &read).await?;
-            for record in &page.records {
-                if printer.record(record)? {
-                    return Ok(());
-                }
+            if self.print(&page.records, printer).await? {
+                return Ok(());
             }
             printer.make_room().await?;
             // Not before: who wants a few records that are there does not wait for a leader that is not.
@@ -313,183 +355,4 @@ impl Reader {
             read.from = Start::Next(next);
         }
     }
-
-    /// Values byte for byte: batches as they stand in the log.
-    async fn exact(&self, printer: &mut Printer) -> Result<(), Failure> {
-        let ends = self.ends().await?;
-        let mut starts = Vec::with_capacity(ends.len());
-        for (&partition, &end) in &ends {
-            let from = self.start_of(Partition(partition)).await?;
-            if end < from {
-                // What is wrong with that, the node says best.
-                let read = Read {
-                    from: Start::Offset(from),
-                    ..Read::default()
-                };
-                self.client
-                    .read(&self.topic, Some(Partition(partition)), &read)
-                    .await?;
-            }
-            starts.push((Partition(partition), from, end));
-        }
-        if self.follow {
-            return self.exact_follow(starts, printer).await;
-        }
-        for (partition, from, end) in starts {
-            let mut batches =
-                self.client
-                    .batches(&self.topic, partition, ReadBatches::range(from, end));
-            while let Some(batch) = batches.next().await? {
-                if self.print(&batch, from, end, printer)? {
-                    return Ok(());
-                }
-                printer.make_room().await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn exact_follow(
-        &self,
-        starts: Vec<(Partition, Offset, Offset)>,
-        printer: &mut Printer,
-    ) -> Result<(), Failure> {
-        if FOLLOWED_PARTITIONS_MAX < starts.len() {
-            return Err(Failure::usage(format!(
-                "{} has {} partitions, at most {FOLLOWED_PARTITIONS_MAX} can be followed byte for byte",
-                self.topic,
-                starts.len()
-            ))
-            .hint("choose one with --partition, or use --format ndjson"));
-        }
-        let mut readers = JoinSet::new();
-        let follow = |partition, from| {
-            let read = ReadBatches::follow(from);
-            step(self.client.batches(&self.topic, partition, read), from)
-        };
-        let mut followed = starts.len() as u32;
-        for (partition, from, _) in starts {
-            readers.spawn(follow(partition, from));
-        }
-        let mut looks = tokio::time::interval(GROWTH_LOOK);
-        loop {
-            let done = tokio::select! {
-                Some(done) = readers.join_next() => done,
-                _ = looks.tick(), if self.partition.is_none() => {
-                    // A topic that is gone ends its readers.
-                    if let Ok(topic) = self.client.topic(&self.topic).await {
-                        for partition in followed..topic.partitions {
-                            readers.spawn(follow(Partition(partition), Offset::ZERO));
-                        }
-                        followed = followed.max(topic.partitions);
-                    }
-                    continue;
-                }
-                else => break,
-            };
-            let (batches, from, batch) =
-                done.map_err(|error| Failure::failed(error.to_string()))??;
-            if let Some(batch) = batch
-                && self.print(&batch, from, Offset(u64::MAX), printer)?
-            {
-                return Ok(());
-            }
-            printer.flush().await?;
-            readers.spawn(step(batches, from));
-        }
-        Ok(())
-    }
-
-    async fn start_of(&self, partition: Partition) -> Result<Offset, Failure> {
-        if let Start::Offset(offset) = self.read.from {
-            return Ok(offset);
-        }
-        if let Start::Next(next) = &self.read.from
-            && let Some(offset) = next.of(partition.0)
-        {
-            return Ok(offset);
-        }
-        let from = match &self.read.from {
-            Start::Next(_) => Start::Earliest,
-            other => other.clone(),
-        };
-        // The node knows where "earliest" and times are: ask for one record and see where it stands.
-        let read = Read {
-            from,
-            limit: Some(1),
-            ..Read::default()
-        };
-        let page = self
-            .client
-            .read(&self.topic, Some(partition), &read)
-            .await?;
-        match page.records.first() {
-            Some(record) => Ok(Offset(record.offset)),
-            None => Ok(page
-                .next
-                .parse::<Next>()?
-                .of(partition.0)
-                .unwrap_or_default()),
-        }
-    }
-
-    /// Prints the records of a batch that stand in `[from, end)` and pass the filters; true when the
-    /// last that is wanted was among them.
-    fn print(
-        &self,
-        batch: &Batch,
-        from: Offset,
-        end: Offset,
-        printer: &mut Printer,
-    ) -> Result<bool, Failure> {
-        let damaged = |error| {
-            Failure::failed(format!(
-                "batch at offset {}: {error}",
-                batch.header.base_offset
-            ))
-        };
-        for record in batch.unpack().map_err(damaged)?.records() {
-            let record = record.map_err(damaged)?;
-            let wanted = (from..end).contains(&record.offset) && self.takes(&record);
-            if wanted && printer.value(record.value)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The filters, on bytes and as the node has them: a JSON rendering would not tell the text `7`
-    /// from the number 7.
-    fn takes(&self, record: &RecordRef<'_>) -> bool {
-        let key = self.read.key.as_ref();
-        if key.is_some_and(|key| record.key != Some(key.as_bytes())) {
-            return false;
-        }
-        let has = |(name, value): &(String, String)| {
-            record
-                .headers()
-                .any(|(n, v)| n.eq_ignore_ascii_case(name) && v == value.as_bytes())
-        };
-        if !self.read.headers.iter().all(has) {
-            return false;
-        }
-        if self.read.json.is_empty() {
-            return true;
-        }
-        let value = record.value.filter(|_| record.format == Format::Json);
-        let value = value.unwrap_or_default();
-        serde_json::from_slice::<serde_json::Value>(value).is_ok_and(|value| {
-            self.read
-                .json
-                .iter()
-                .all(|(pointer, wanted)| value.pointer(pointer) == Some(wanted))
-        })
-    }
-}
-
-type Step = (Batches, Offset, Option<Batch>);
-
-async fn step(mut batches: Batches, from: Offset) -> Result<Step, Failure> {
-    let batch = batches.next().await?;
-    Ok((batches, from, batch))
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
-use crate::printer::{LAST, Printer};
+use crate::printer::{Entry, LAST, Printer};
 use crate::target::Target;
 
 /// List, describe, reset and delete consumer groups.
@@ -461,10 +461,12 @@ async fn consume(
             let mut last = false;
             let print = async |records: Vec<GroupRecord>| {
                 signal.prints.set(true);
-                for record in &records {
-                    let topic = several.then_some(record.topic.as_str());
-                    last |= printer.record_of(topic, &record.record, record)?;
-                }
+                let entries = records.iter().map(|whole| Entry {
+                    topic: &whole.topic,
+                    record: &whole.record,
+                    whole,
+                });
+                last = printer.page(client, entries, several).await?;
                 printer.flush().await
             };
             let read = consumer.page(if follow { WAIT } else { IDLE }, print).await;
@@ -537,11 +539,12 @@ async fn take(
             signal.prints.set(true);
             taken = messages.len();
             printed = async {
-                let mut last = false;
-                for message in &messages {
-                    let topic = several.then_some(message.topic.as_str());
-                    last |= printer.record_of(topic, &message.record, message)?;
-                }
+                let entries = messages.iter().map(|whole| Entry {
+                    topic: &whole.topic,
+                    record: &whole.record,
+                    whole,
+                });
+                let last = printer.page(client, entries, several).await?;
                 printer.flush().await.map(|()| last)
             }
             .await;

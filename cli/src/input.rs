@@ -1,11 +1,10 @@
-//! What people write on the command line: spans of time, sizes, pairs; and lines of input.
+//! What people write on the command line: spans of time, sizes, pairs.
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use pilgrimage::group::Subscription;
 use pilgrimage::types::TopicName;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
 use crate::failure::Failure;
 
@@ -116,52 +115,6 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `/POINTER=JSON`; a value that is no JSON is taken as a text.
-pub(crate) fn json_pair(text: &str) -> Result<(String, serde_json::Value), String> {
-    match text.split_once('=') {
-        Some((pointer, value)) if pointer.is_empty() || pointer.starts_with('/') => {
-            let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
-            Ok((pointer.to_owned(), value))
-        }
-        _ => Err(format!("{text:?} is not of the form /POINTER=VALUE")),
-    }
-}
-
-/// Why a line could not be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LineError {
-    #[error("a line is longer than {0} bytes")]
-    TooLong(usize),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-}
-
-/// Reads up to the end of a line into `line`, the line feed taken off and nothing else. False at
-/// the end of the input. May be cancelled: what was read so far is then in `line`, and the next call
-/// goes on from there.
-pub(crate) async fn read_line(
-    from: &mut (impl AsyncBufRead + Unpin),
-    line: &mut Vec<u8>,
-    max: usize,
-) -> Result<bool, LineError> {
-    loop {
-        let ready = from.fill_buf().await?;
-        if ready.is_empty() {
-            return Ok(!line.is_empty());
-        }
-        let end = ready.iter().position(|&b| b == b'\n');
-        let taken = end.unwrap_or(ready.len());
-        if max < line.len() + taken {
-            return Err(LineError::TooLong(max));
-        }
-        line.extend_from_slice(&ready[..taken]);
-        from.consume(end.map_or(taken, |end| end + 1));
-        if end.is_some() {
-            return Ok(true);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -204,29 +157,5 @@ mod tests {
     fn pairs_are_split_at_the_first_equals_sign() {
         assert_eq!(pair("a=b=c"), Ok(("a".into(), "b=c".into())));
         assert!(pair("=b").is_err() && pair("a").is_err());
-        assert_eq!(json_pair("/a/b=7"), Ok(("/a/b".into(), 7.into())));
-        assert_eq!(json_pair("/a=seven"), Ok(("/a".into(), "seven".into())));
-        assert!(json_pair("a=7").is_err());
-    }
-
-    #[tokio::test]
-    async fn lines_keep_every_byte_but_the_line_feed() {
-        let mut input =
-            tokio::io::BufReader::with_capacity(3, &b"a\r\n\n\xff\x00long line\nend"[..]);
-        let mut lines = Vec::new();
-        let mut line = Vec::new();
-        while read_line(&mut input, &mut line, 100).await.unwrap() {
-            lines.push(std::mem::take(&mut line));
-        }
-        assert_eq!(lines, [&b"a\r"[..], b"", b"\xff\x00long line", b"end"]);
-    }
-
-    #[tokio::test]
-    async fn a_line_without_an_end_is_an_error_and_not_memory() {
-        let mut input = tokio::io::BufReader::new(&[b'x'; 100][..]);
-        let error = read_line(&mut input, &mut Vec::new(), 10)
-            .await
-            .unwrap_err();
-        assert_eq!(error.to_string(), "a line is longer than 10 bytes");
     }
 }

@@ -10,6 +10,8 @@ mod context;
 mod failure;
 mod groups;
 mod input;
+mod json;
+mod json_filter;
 mod local_cluster;
 mod log;
 mod moving;
@@ -21,6 +23,7 @@ mod queues;
 mod recover;
 mod registry;
 mod start;
+mod stored_json;
 mod target;
 mod topics;
 
@@ -50,6 +53,7 @@ struct Cli {
         short,
         global = true,
         value_enum,
+        ignore_case = true,
         default_value_t,
         value_name = "FORM"
     )]
@@ -110,6 +114,9 @@ fn main() -> ExitCode {
         Err(message) => {
             // clap's own exit would panic where stdout is closed (`pilgrimage help | head -0`).
             let _ = message.print();
+            if message.use_stderr() && consume::is_about_broker_id(&message) {
+                output::remark(&format!(" hint: {}", consume::topic_hint("TOPIC")));
+            }
             return ExitCode::from(if message.use_stderr() {
                 Exit::Usage as u8
             } else {

@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::json::{self, Tree};
 
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -27,7 +28,7 @@ impl Output {
         match self {
             Self::Table => line(&table()),
             Self::Json => line(&serde_json::to_string_pretty(thing)?),
-            Self::Ndjson => line(&serde_json::to_string(thing)?),
+            Self::Ndjson => ndjson(std::slice::from_ref(thing)),
             Self::Yaml => line(&yaml(thing)?),
         }
     }
@@ -39,24 +40,40 @@ impl Output {
         table: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         match self {
-            Self::Ndjson => {
-                let mut out = std::io::stdout().lock();
-                for thing in things {
-                    serde_json::to_writer(&mut out, thing)?;
-                    out.write_all(b"\n")?;
-                }
-                Ok(out.flush()?)
-            }
+            Self::Ndjson => ndjson(things),
             other => other.one(&things, table),
         }
     }
 }
 
-/// A thing in YAML.
+/// Writes one line of JSON for each thing.
+fn ndjson<T: Serialize>(things: &[T]) -> Result<(), Failure> {
+    let mut text = Vec::new();
+    for thing in things {
+        json::put_line(&mut text, thing)?;
+        text.push(b'\n');
+    }
+    let mut out = std::io::stdout().lock();
+    out.write_all(&text)?;
+    Ok(out.flush()?)
+}
+
+/// A thing in YAML, with every number as it is written in JSON.
 pub(crate) fn yaml<T: Serialize>(thing: &T) -> Result<String, Failure> {
-    // By way of JSON: values that are kept as they were written exist in JSON alone.
-    let value = serde_json::to_value(thing)?;
-    serde_saphyr::to_string(&value).map_err(|error| Failure::failed(format!("write YAML: {error}")))
+    // The YAML serializer takes numbers only as integers or floats. Each goes through it as a random
+    // word, short enough not to be folded, and is put back afterwards.
+    let mark = format!("n{:x}", uuid::Uuid::new_v4().as_u128() >> 32);
+    let mut numbers = Vec::new();
+    let mut tree = Tree::parse(&serde_json::to_string(thing)?)?;
+    tree.rewrite_numbers(&mut |number| {
+        numbers.push(number.to_owned());
+        mark.clone()
+    });
+    let marked = serde_saphyr::to_string(&tree)
+        .map_err(|error| Failure::failed(format!("write YAML: {error}")))?;
+    let numbers = numbers.iter().map(String::as_str).chain([""]);
+    let parts = marked.split(&mark).zip(numbers);
+    Ok(parts.flat_map(|(text, number)| [text, number]).collect())
 }
 
 /// Writes one line (or block) to stdout.
@@ -72,6 +89,11 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
 /// Writes a remark to stderr; nothing depends on it.
 pub(crate) fn remark(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
+}
+
+/// Writes a warning to stderr.
+pub(crate) fn warn(text: &str) {
+    remark(&format!("warning: {text}"));
 }
 
 /// A table without lines. Columns whose heading ends with `>` are set flush right.

@@ -6,12 +6,22 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use pilgrimage::api::v1;
+use pilgrimage::client::Client;
 use pilgrimage::types::Offset;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
 use crate::consume::RecordFormat;
 use crate::failure::Failure;
+use crate::{json, stored_json};
+
+/// A record to print.
+pub(crate) struct Entry<'a, T> {
+    pub(crate) topic: &'a str,
+    pub(crate) record: &'a v1::Record,
+    /// The record with everything that is known about it, for JSON and YAML output.
+    pub(crate) whole: &'a T,
+}
 
 /// Writes records to stdout.
 pub(crate) struct Printer {
@@ -84,26 +94,42 @@ impl Printer {
         }
     }
 
-    /// Writes one record; true when it was the last that is wanted.
-    pub(crate) fn record(&mut self, record: &v1::Record) -> Result<bool, Failure> {
-        self.record_of(None, record, record)
+    /// Writes records; true when the last one that is wanted was among them. `names_topic` puts the
+    /// topic into text output.
+    pub(crate) async fn page<'a, T: Serialize + 'a>(
+        &mut self,
+        client: &Client,
+        entries: impl Iterator<Item = Entry<'a, T>>,
+        names_topic: bool,
+    ) -> Result<bool, Failure> {
+        let is_within = |entry: &Entry<'a, T>| {
+            let end = self.bound.get(&entry.record.partition);
+            end.is_none_or(|end| entry.record.offset < end.0)
+        };
+        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
+        let entries: Vec<_> = entries.filter(is_within).take(left).collect();
+        let stored = if self.format.is_exact() {
+            let records: Vec<_> = entries.iter().map(|e| (e.topic, e.record)).collect();
+            stored_json::look_up(client, &records).await?
+        } else {
+            vec![None; entries.len()]
+        };
+        for (entry, stored) in entries.iter().zip(stored) {
+            self.record(entry, stored.as_deref(), names_topic)?;
+            self.begun = true;
+            self.left -= 1;
+        }
+        Ok(self.left == 0)
     }
 
-    /// As [`record`](Self::record), where records may be of several topics: `whole` is the record with all
-    /// that is known of it, for programs.
-    pub(crate) fn record_of(
+    /// Writes one record. `stored` is the stored text of its value, if that is JSON.
+    fn record<T: Serialize>(
         &mut self,
-        topic: Option<&str>,
-        record: &v1::Record,
-        whole: &impl Serialize,
-    ) -> Result<bool, Failure> {
-        if self
-            .bound
-            .get(&record.partition)
-            .is_some_and(|end| end.0 <= record.offset)
-        {
-            return Ok(false);
-        }
+        entry: &Entry<'_, T>,
+        stored: Option<&[u8]>,
+        names_topic: bool,
+    ) -> Result<(), Failure> {
+        let (record, whole) = (entry.record, entry.whole);
         match self.format {
             RecordFormat::Json => {
                 self.out
@@ -111,8 +137,11 @@ impl Printer {
                 serde_json::to_writer(&mut self.out, whole)?;
             }
             RecordFormat::Ndjson => {
-                serde_json::to_writer(&mut self.out, whole)?;
-                self.out.write_all(b"\n")?;
+                json::put_line(&mut self.out, whole)?;
+                if let Some(stored) = stored {
+                    self.mark_json(stored)?;
+                }
+                self.out.push(b'\n');
             }
             RecordFormat::Yaml => {
                 // Lists of one, one after another, are one list.
@@ -120,12 +149,23 @@ impl Printer {
                     .write_all(crate::output::yaml(&[whole])?.as_bytes())?;
             }
             RecordFormat::Raw | RecordFormat::Hex => {
-                return self.value(value_of(record)?.as_deref());
+                let value = match stored {
+                    Some(stored) => Cow::Borrowed(stored),
+                    None => value_of(record)?.unwrap_or_default(),
+                };
+                if self.format == RecordFormat::Hex {
+                    for byte in value.iter() {
+                        write!(self.out, "{byte:02x}")?;
+                    }
+                } else {
+                    self.out.write_all(&value)?;
+                }
+                self.out.push(b'\n');
             }
             RecordFormat::Text => {
                 let time = crate::output::time(record.timestamp);
-                if let Some(topic) = topic {
-                    write!(self.out, "{topic}/")?;
+                if names_topic {
+                    write!(self.out, "{}/", entry.topic)?;
                 }
                 write!(self.out, "{}:{}  {time}  ", record.partition, record.offset)?;
                 if let Some(key) = record.key.as_ref().or(record.key_base64.as_ref()) {
@@ -134,27 +174,22 @@ impl Printer {
                 writeln!(self.out, "{}", shown(&text_of(record)))?;
             }
         }
-        Ok(self.count())
+        Ok(())
     }
 
-    /// Writes one value byte for byte, or in hexadecimal; true when it was the last that is wanted.
-    pub(crate) fn value(&mut self, value: Option<&[u8]>) -> Result<bool, Failure> {
-        let value = value.unwrap_or_default();
-        if self.format == RecordFormat::Hex {
-            for byte in value {
-                write!(self.out, "{byte:02x}")?;
-            }
-        } else {
-            self.out.write_all(value)?;
+    /// Adds to the object just written what `produce` needs, besides `value`, to store the same JSON.
+    fn mark_json(&mut self, stored: &[u8]) -> Result<(), Failure> {
+        self.out.pop();
+        let trimmed = stored.trim_ascii();
+        if trimmed.starts_with(b"\"") || trimmed == b"null" {
+            self.out.write_all(br#","format":"json""#)?;
         }
-        self.out.write_all(b"\n")?;
-        Ok(self.count())
-    }
-
-    fn count(&mut self) -> bool {
-        self.begun = true;
-        self.left -= 1;
-        self.left == 0
+        if trimmed.len() != stored.len() || stored.contains(&b'\n') || stored.contains(&b'\r') {
+            self.out.write_all(br#","value_verbatim":"#)?;
+            serde_json::to_writer(&mut self.out, &String::from_utf8_lossy(stored))?;
+        }
+        self.out.push(b'}');
+        Ok(())
     }
 
     /// Ends the output. A signal ends the wait for somebody who does not read it.

@@ -187,7 +187,8 @@ pub(crate) struct StartArgs {
         long,
         value_name = "FORMAT",
         env = "PILGRIMAGE_LOG_FORMAT",
-        hide_env_values = true
+        hide_env_values = true,
+        value_parser = |text: &str| text.to_ascii_lowercase().parse::<LogFormat>()
     )]
     log_format: Option<LogFormat>,
     /// Which log lines are written: error, warn, info, debug, trace, or TARGET=LEVEL,... [default: info].

@@ -103,20 +103,20 @@ struct Settings {
     #[arg(long, value_name = "SPAN", value_parser = input::span_ms)]
     segment_age: Option<u64>,
     /// How records are stored: as the producer sent them, or under zstd.
-    #[arg(long, value_parser = ["producer", "zstd"])]
+    #[arg(long, ignore_case = true, value_parser = ["producer", "zstd"])]
     compression: Option<String>,
     /// Which time records carry: the producer's, or that of the append.
-    #[arg(long, value_parser = ["create", "append"])]
+    #[arg(long, ignore_case = true, value_parser = ["create", "append"])]
     timestamp_type: Option<String>,
     /// Greatest record.
     #[arg(long, value_name = "SIZE", value_parser = input::size)]
     max_record_bytes: Option<u64>,
     /// What an acknowledgement proves: on stable storage, or in the replicas' memory.
-    #[arg(long, value_parser = ["fsync", "replicated"])]
+    #[arg(long, ignore_case = true, value_parser = ["fsync", "replicated"])]
     durability: Option<String>,
     /// Who leads when no complete copy is left: whom an operator names, the one that lacks least when
     /// all are back, or whoever is there after 10 seconds.
-    #[arg(long, value_parser = ["manual", "balanced", "aggressive"])]
+    #[arg(long, ignore_case = true, value_parser = ["manual", "balanced", "aggressive"])]
     unclean_election: Option<String>,
 }
 
@@ -129,7 +129,7 @@ impl FromStr for Copies {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
-            "auto" => Ok(Self(None)),
+            _ if text.eq_ignore_ascii_case("auto") => Ok(Self(None)),
             _ => match text.parse() {
                 Ok(copies @ 1..=limits::REPLICATION_FACTOR) => Ok(Self(Some(copies))),
                 _ => Err(format!("give 1 to {}, or auto", limits::REPLICATION_FACTOR)),
@@ -146,7 +146,7 @@ fn optional(
     parse: fn(&str) -> Result<u64, String>,
 ) -> impl Fn(&str) -> Result<Bound, String> + Clone + Send + Sync + 'static {
     move |text| {
-        if text == "none" {
+        if text.eq_ignore_ascii_case("none") {
             Ok(Bound(None))
         } else {
             parse(text).map(|n| Bound(Some(n)))
@@ -174,23 +174,31 @@ impl Settings {
             retention_bytes: self.retention_bytes.map(|bound| bound.0),
             segment_bytes: self.segment_bytes,
             segment_ms: self.segment_age,
-            compression: self.compression.map(|text| match text.as_str() {
-                "zstd" => Compression::Zstd,
-                _ => Compression::Producer,
-            }),
-            timestamp_type: self.timestamp_type.map(|text| match text.as_str() {
-                "append" => TimestampType::Append,
-                _ => TimestampType::Create,
+            compression: self
+                .compression
+                .map(|text| match text.to_ascii_lowercase().as_str() {
+                    "zstd" => Compression::Zstd,
+                    _ => Compression::Producer,
+                }),
+            timestamp_type: self.timestamp_type.map(|text| {
+                match text.to_ascii_lowercase().as_str() {
+                    "append" => TimestampType::Append,
+                    _ => TimestampType::Create,
+                }
             }),
             max_record_bytes,
-            durability: self.durability.map(|text| match text.as_str() {
-                "replicated" => Durability::Replicated,
-                _ => Durability::Fsync,
-            }),
-            unclean_election: self.unclean_election.map(|text| match text.as_str() {
-                "balanced" => UncleanElection::Balanced,
-                "aggressive" => UncleanElection::Aggressive,
-                _ => UncleanElection::Manual,
+            durability: self
+                .durability
+                .map(|text| match text.to_ascii_lowercase().as_str() {
+                    "replicated" => Durability::Replicated,
+                    _ => Durability::Fsync,
+                }),
+            unclean_election: self.unclean_election.map(|text| {
+                match text.to_ascii_lowercase().as_str() {
+                    "balanced" => UncleanElection::Balanced,
+                    "aggressive" => UncleanElection::Aggressive,
+                    _ => UncleanElection::Manual,
+                }
             }),
         })
     }

@@ -10,6 +10,8 @@
 mod any_node;
 mod bench;
 mod cli;
+mod cli_exact;
+mod cli_input;
 mod cluster;
 mod console;
 mod console_cluster;

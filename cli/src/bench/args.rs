@@ -55,7 +55,7 @@ pub(super) struct Common {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) topics: u32,
     /// How records travel.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     pub(super) format: Wire,
     /// Records per second, over all connections. End to end: 200 unless told otherwise.
     #[arg(long, value_parser = rate)]

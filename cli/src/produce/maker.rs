@@ -1,11 +1,12 @@
 //! Records out of lines and values.
 
 use bytes::Bytes;
-use pilgrimage::api::v1::record_of_line;
 use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key};
 
-use super::InputFormat;
+use super::split::{at_line, check_json, utf8};
+use super::{InputFormat, ndjson};
 use crate::failure::Failure;
+use crate::json;
 
 /// Makes records out of input.
 #[derive(Debug)]
@@ -15,17 +16,26 @@ pub(super) struct Maker {
     pub(super) sticky: u32,
     pub(super) partition: Option<u32>,
     pub(super) key: Option<Bytes>,
+    pub(super) key_field: Option<String>,
     pub(super) separator: Option<Vec<u8>>,
     pub(super) headers: Vec<(String, Bytes)>,
     pub(super) format: InputFormat,
 }
 
 impl Maker {
-    pub(super) fn record(&self, line: Vec<u8>, number: u64) -> Result<(u32, Record), Failure> {
-        let mut value = Bytes::from(line);
+    pub(super) fn record(
+        &self,
+        line: impl Into<Bytes>,
+        number: u64,
+    ) -> Result<(u32, Record), Failure> {
+        let mut value: Bytes = line.into();
         if self.format == InputFormat::Ndjson {
-            let (partition, record) = record_of_line(&value)
-                .map_err(|why| Failure::failed(format!("line {number}: {why}")))?;
+            utf8(&value, number)?;
+            let (partition, record) = ndjson::record(&value).map_err(|why| {
+                at_line(number, why).hint(
+                    "--format ndjson takes records such as {\"value\":1}; for bare values, use --format json or json-array",
+                )
+            })?;
             return self.place(record, partition.map(|partition| partition.0), number);
         }
         let mut key = self.key.clone();
@@ -42,11 +52,20 @@ impl Maker {
             key = Some(value.split_to(at));
             value = value.slice(separator.len()..);
         }
-        let format = match std::str::from_utf8(&value) {
-            _ if self.format == InputFormat::Json => Format::Json,
-            Ok(_) => Format::Text,
-            Err(_) => Format::Binary,
+        let format = match self.format {
+            InputFormat::Json => {
+                check_json(utf8(&value, number)?, number).map_err(|failure| {
+                    failure.hint("--format json takes one value per line; for an array, use --format json-array")
+                })?;
+                Format::Json
+            }
+            InputFormat::JsonArray | InputFormat::Csv => Format::Json,
+            _ if std::str::from_utf8(&value).is_ok() => Format::Text,
+            _ => Format::Binary,
         };
+        if let Some(name) = &self.key_field {
+            key = Some(key_of(&value, name).map_err(|why| at_line(number, why))?);
+        }
         let record = Record {
             key,
             value: Some(value),
@@ -64,7 +83,12 @@ impl Maker {
         own: Option<u32>,
         number: u64,
     ) -> Result<(u32, Record), Failure> {
-        let invalid = |error: InvalidRecord| Failure::failed(format!("record {number}: {error}"));
+        let invalid = |error: InvalidRecord| match self.format {
+            InputFormat::Lines | InputFormat::BinaryFile => {
+                Failure::failed(format!("record {number}: {error}"))
+            }
+            _ => at_line(number, error),
+        };
         record.check(self.max_record_bytes).map_err(invalid)?;
         let by_key = record
             .key
@@ -72,6 +96,24 @@ impl Maker {
             .map(|key| partition_for_key(key, self.partitions));
         let partition = own.or(self.partition).or(by_key);
         Ok((partition.unwrap_or(self.sticky), record))
+    }
+}
+
+/// The member `name` of a JSON object as a key: a string's text, or a number or boolean as written.
+fn key_of(object: &[u8], name: &str) -> Result<Bytes, String> {
+    let members = json::members(object).map_err(|_| "--key-field needs a JSON object")?;
+    let Some(text) = members.get(name).map(|raw| raw.get()) else {
+        let names: Vec<_> = members.keys().take(20).collect();
+        return Err(format!("there is no key field {name:?} among {names:?}"));
+    };
+    match text.as_bytes().first() {
+        Some(b'"') => serde_json::from_str::<String>(text)
+            .map(Bytes::from)
+            .map_err(|error| format!("the key field {name:?} is not valid text: {error}")),
+        Some(b'{' | b'[' | b'n') => Err(format!(
+            "the key field {name:?} must be a string, a number or a boolean"
+        )),
+        _ => Ok(Bytes::copy_from_slice(text.as_bytes())),
     }
 }
 
@@ -86,6 +128,7 @@ mod tests {
             sticky: 2,
             partition: None,
             key: None,
+            key_field: None,
             separator: None,
             headers: Vec::new(),
             format: InputFormat::Lines,

@@ -1,7 +1,14 @@
-//! `produce`: values from arguments, lines, NDJSON or a file into a topic.
+//! `produce`: values from arguments, lines, JSON, CSV or a file into a topic.
 
+mod csv;
+mod encoding;
+mod json_array;
+mod lines;
+mod lookalike;
 mod maker;
+mod ndjson;
 mod sender;
+mod split;
 
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -15,20 +22,33 @@ use pilgrimage::api::v1::ProduceRequest;
 use pilgrimage::client::{Acks, Client, ClientOptions, ProduceOptions};
 use pilgrimage::record::Codec;
 use pilgrimage::types::{Code, TopicName, limits};
-use tokio::io::{AsyncRead, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 use crate::failure::{Exit, Failure};
-use crate::input::{self, LineError};
+use crate::input;
 use crate::output::Output;
 use crate::target::{Target, say_late};
+use csv::Csv;
+use encoding::Decoder;
+use json_array::JsonArray;
+use lines::{JsonLines, Lines};
+use lookalike::WatchedLines;
 use maker::Maker;
 use sender::{Sender, Summary};
+use split::Split;
 
 const AFTER_HELP: &str = "\
 Lines and values arrive byte for byte: `pilgrimage consume --topic T --format raw` gives them back.
 Records with the same key go to the same partition, in order. Records without a key all go to one
 partition, so that their order is kept; --partition says which. Each acknowledgement is for what was
-asked for before; when something fails, the error says how many records are acknowledged.";
+asked for before; when something fails, the error says how many records are acknowledged.
+
+The formats json, json-array, ndjson and csv read UTF-8 and UTF-16 and ignore a byte order mark (BOM),
+CRLF line endings and blank lines. The format lines keeps all of these and warns about a BOM, CRLF,
+UTF-16, and input that looks like JSON or CSV.
+
+The format csv detects the separator (comma, semicolon, tab or |) and a title above the header from
+the first 50 lines. With both --separator and --header-line it does not wait for those lines.";
 
 /// Write records into a topic: each VALUE, or each line of stdin or of a file.
 #[derive(Debug, Args)]
@@ -43,7 +63,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     /// What the input is.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     format: InputFormat,
     /// Key of every record.
     #[arg(long, short)]
@@ -51,6 +71,15 @@ pub(crate) struct ProduceArgs {
     /// Splits each line into key and value at its first occurrence.
     #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
+    /// Takes each record's key from this CSV column, or from this member of a JSON object.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["key", "key_separator"])]
+    key_field: Option<String>,
+    /// Separator of CSV fields: one character, or `tab` [default: detected].
+    #[arg(long, value_name = "CHARACTER", value_parser = csv::separator)]
+    separator: Option<u8>,
+    /// Line of the CSV header; the lines above it are skipped [default: detected].
+    #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
+    header_line: Option<u64>,
     /// Header of every record; may be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = input::pair)]
     headers: Vec<(String, String)>,
@@ -58,7 +87,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long, short)]
     partition: Option<u32>,
     /// What must hold before the node acknowledges.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     acks: AcksArg,
     /// Most records of one request.
     #[arg(long, value_name = "RECORDS", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=limits::BATCH_RECORDS as i64))]
@@ -79,8 +108,12 @@ enum InputFormat {
     Lines,
     /// Each line is one value in JSON, kept exactly as written.
     Json,
+    /// One JSON array; each element is one value, without the white space between its tokens.
+    JsonArray,
     /// Each line is one whole record in JSON: {"key":..,"value":..,"headers":..}.
     Ndjson,
+    /// CSV with a header row; each row is one JSON object of strings.
+    Csv,
     /// The whole file is one value.
     BinaryFile,
 }
@@ -115,9 +148,12 @@ const ATTEMPTS: u32 = 30;
 const LINGER: Duration = Duration::from_millis(20);
 /// Longest line that may hold a value in JSON.
 const LINE_BYTES_MAX: usize = limits::RECORD_BYTES_MAX as usize + limits::KEY_BYTES + 64;
+/// Longest NDJSON line or array element: escapes make a value up to six times as long.
+const JSON_BYTES_MAX: usize = 6 * LINE_BYTES_MAX;
 
 /// Runs `produce`.
 pub(crate) async fn run(args: ProduceArgs, target: &Target, output: Output) -> Result<(), Failure> {
+    check_options(&args)?;
     let client = target.client()?;
     let begun = Instant::now();
     let summary = values(&args, &client).await?;
@@ -175,13 +211,29 @@ fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
     bar
 }
 
+/// Refuses options that the input format would ignore.
+fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
+    use InputFormat::{Csv, Json, JsonArray, Ndjson};
+    let has_key = args.key.is_some() || args.key_separator.is_some() || args.key_field.is_some();
+    let why = match args.format {
+        Ndjson if has_key || !args.headers.is_empty() => {
+            "with --format ndjson each line brings its own key and headers"
+        }
+        Csv | JsonArray if args.key_separator.is_some() => {
+            "--key-separator splits lines; with this format, use --key-field"
+        }
+        format if args.key_field.is_some() && !matches!(format, Csv | Json | JsonArray) => {
+            "--key-field needs --format csv, json or json-array"
+        }
+        format if format != Csv && (args.separator.is_some() || args.header_line.is_some()) => {
+            "--separator and --header-line need --format csv"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(why))
+}
+
 async fn values(args: &ProduceArgs, client: &Client) -> Result<Summary, Failure> {
-    let is_told = args.key.is_some() || args.key_separator.is_some() || !args.headers.is_empty();
-    if args.format == InputFormat::Ndjson && is_told {
-        return Err(Failure::usage(
-            "with --format ndjson each line brings its own key and headers",
-        ));
-    }
     let topic = match client.topic(&args.topic).await {
         Err(error) if error.code() == Some(Code::TopicNotFound) => {
             // Whether topics come into being by being written to is for the node to say.
@@ -217,6 +269,7 @@ async fn values(args: &ProduceArgs, client: &Client) -> Result<Summary, Failure>
         sticky: uuid::Uuid::new_v4().as_fields().0 % topic.partitions.max(1),
         partition: args.partition,
         key: args.key.clone().map(Bytes::from),
+        key_field: args.key_field.clone(),
         separator: args.key_separator.clone().map(String::into_bytes),
         headers: args
             .headers
@@ -264,10 +317,6 @@ async fn values(args: &ProduceArgs, client: &Client) -> Result<Summary, Failure>
 }
 
 async fn feed(args: &ProduceArgs, made: &Maker, sender: &mut Sender) -> Result<(), Failure> {
-    let max = match args.format {
-        InputFormat::Ndjson => limits::JSON_BODY_BYTES,
-        _ => LINE_BYTES_MAX,
-    };
     if !args.values.is_empty() {
         for (i, value) in args.values.iter().enumerate() {
             sender
@@ -277,45 +326,53 @@ async fn feed(args: &ProduceArgs, made: &Maker, sender: &mut Sender) -> Result<(
         return sender.finish().await;
     }
     let (input, total) = open(args.file.as_deref()).await?;
-    if args.format == InputFormat::BinaryFile {
-        let mut value = Vec::new();
-        let mut input = tokio::io::AsyncReadExt::take(input, max as u64);
-        tokio::io::AsyncReadExt::read_to_end(&mut input, &mut value)
-            .await
-            .map_err(|e| Failure::failed(e.to_string()))?;
-        sender.push(made.record(value, 1)?).await?;
-        return sender.finish().await;
-    }
+    let lines = Lines::new(LINE_BYTES_MAX);
+    let mut split: Box<dyn Split> = match args.format {
+        InputFormat::Lines => Box::new(WatchedLines::new(lines, args.key_separator.is_some())),
+        InputFormat::Json => Box::new(JsonLines(lines)),
+        InputFormat::Ndjson => Box::new(JsonLines(Lines::new(JSON_BYTES_MAX))),
+        InputFormat::JsonArray => Box::new(JsonArray::new(JSON_BYTES_MAX)),
+        InputFormat::Csv => Box::new(Csv::new(csv::Given {
+            separator: args.separator,
+            header_line: args.header_line,
+        })),
+        InputFormat::BinaryFile => {
+            let mut value = Vec::new();
+            let mut input = tokio::io::AsyncReadExt::take(input, LINE_BYTES_MAX as u64);
+            tokio::io::AsyncReadExt::read_to_end(&mut input, &mut value)
+                .await
+                .map_err(|e| Failure::failed(e.to_string()))?;
+            sender.push(made.record(value, 1)?).await?;
+            return sender.finish().await;
+        }
+    };
+    let mut decoder = (args.format != InputFormat::Lines).then(Decoder::default);
     sender.bar = progress(args.quiet, total);
     let mut input = BufReader::with_capacity(256 * 1024, input);
-    let (mut line, mut number) = (Vec::new(), 0_u64);
     loop {
-        let read = input::read_line(&mut input, &mut line, max);
-        let more = if sender.buffered == 0 {
-            Some(read.await)
-        } else {
-            tokio::time::timeout(LINGER, read).await.ok()
-        };
-        number += 1;
-        match more {
-            // A silent input: what is there goes out now, a half-read line stays in `line`.
-            None => {
-                number -= 1;
+        let chunk = match tokio::time::timeout(LINGER, input.fill_buf()).await {
+            Ok(chunk) => chunk,
+            // The input is silent, so the records collected so far go out.
+            Err(_) => {
                 sender.flush().await?;
+                input.fill_buf().await
             }
-            Some(Ok(true)) => {
-                let value = std::mem::take(&mut line);
-                sender.bar.inc(value.len() as u64 + 1);
-                if args.format == InputFormat::Ndjson && value.trim_ascii().is_empty() {
-                    continue;
-                }
-                sender.push(made.record(value, number)?).await?;
-            }
-            Some(Ok(false)) => return sender.finish().await,
-            Some(Err(LineError::Io(error))) => {
-                return Err(Failure::failed(format!("read line {number}: {error}")));
-            }
-            Some(Err(error)) => return Err(Failure::failed(format!("line {number}: {error}"))),
+        };
+        let chunk = chunk.map_err(|error| Failure::failed(format!("read the input: {error}")))?;
+        let decoded = decoder.as_mut().map(|d| d.decode(chunk)).transpose()?;
+        let mut rest = decoded.as_deref().unwrap_or(chunk);
+        while let Some(item) = split.next(&mut rest)? {
+            sender.push(made.record(item.bytes, item.line)?).await?;
         }
+        let read = chunk.len();
+        if read == 0 {
+            break;
+        }
+        input.consume(read);
+        sender.bar.inc(read as u64);
     }
+    while let Some(item) = split.finish()? {
+        sender.push(made.record(item.bytes, item.line)?).await?;
+    }
+    sender.finish().await
 }

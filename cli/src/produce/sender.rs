@@ -116,7 +116,7 @@ pub(super) struct Sender {
     /// The sequence number that comes next in each partition.
     next: BTreeMap<u32, u32>,
     /// Bytes that wait for more of their partition.
-    pub(super) buffered: usize,
+    buffered: usize,
     in_flight: JoinSet<Sent>,
     busy: Vec<u32>,
     /// Of something that was sent it is not known whether it is there.

@@ -1,0 +1,156 @@
+//! The command line takes files as people save them and options as people type them.
+
+use crate::shell::{Ran, Shell};
+
+const RECORDS: &str = "{\"id\":\"1\",\"city\":\"Zürich\"}\n{\"id\":\"2\",\"city\":\"Łódź 🦀\"}";
+
+#[tokio::test]
+async fn input_is_read_as_people_save_and_type_it() {
+    let shell = Shell::start(&["--partitions", "1"]).await;
+    every_encoding_gives_the_same_records(&shell);
+    keys_come_from_a_field(&shell);
+    bad_input_names_its_line(&shell);
+    plain_lines_are_kept_with_a_warning(&shell);
+    enum_values_ignore_case(&shell);
+    a_topic_in_place_of_a_broker_gets_a_hint(&shell);
+}
+
+fn run(shell: &Shell, line: &str, input: &[u8]) -> Ran {
+    shell.feed(&line.split(' ').collect::<Vec<_>>(), input)
+}
+
+fn raw(shell: &Shell, topic: &str) -> Ran {
+    shell.run(&["consume", "--topic", topic, "--format", "raw"])
+}
+
+fn every_encoding_gives_the_same_records(shell: &Shell) {
+    let wrap = |value| format!("{{\"value\":{value}}}\n");
+    let array = format!("[\n  {}\n]", RECORDS.replace('\n', ",\n  "));
+    for (format, clean) in [
+        ("json", RECORDS.to_owned()),
+        ("ndjson", RECORDS.lines().map(wrap).collect()),
+        ("json-array", array.replace("\":", "\":\n    ")),
+        ("csv", "id,city\n1,Zürich\n2,\"Łódź 🦀\"".to_owned()),
+    ] {
+        let saved = format!("\u{feff}\r\n{}\r\n", clean.replace('\n', "\r\n \r\n"));
+        let files: [Vec<u8>; 4] = [
+            saved.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            clean.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            saved.into_bytes(),
+            clean.into_bytes(),
+        ];
+        for file in &files {
+            let produced = run(shell, &format!("produce {format} --format {format}"), file);
+            assert_eq!((produced.code, &*produced.err), (Some(0), ""), "{format}");
+        }
+        assert_eq!(raw(shell, format).text(), [RECORDS; 4].join("\n"));
+    }
+}
+
+fn keys_come_from_a_field(shell: &Shell) {
+    let titled = "Cities;\n;\nid;city\n1;Zürich\n2;Łódź 🦀\n".as_bytes();
+    let line = "produce keyed --format csv --key-field id";
+    let detected = run(shell, line, titled);
+    assert!(detected.err.contains("line 3 is taken as the header"));
+    let given = run(
+        shell,
+        &format!("{line} --separator ; --header-line 3"),
+        titled,
+    );
+    assert_eq!(given.err, "");
+    let grouped = run(
+        shell,
+        "produce grouped --format csv",
+        b"A,,B\nx,y,z\n1,2,3\n",
+    );
+    assert!(grouped.err.contains("columns without a name"));
+    let line = "produce keyed --format json-array --key-field id";
+    run(shell, line, br#"[{"id": 2}, {"id": 3}]"#).ok();
+    let second = RECORDS.lines().last().unwrap();
+    let found = run(
+        shell,
+        "consume --topic keyed --filter-key 2 --format raw",
+        b"",
+    );
+    assert_eq!(found.text(), format!("{second}\n{second}\n{{\"id\":2}}"));
+}
+
+fn bad_input_names_its_line(shell: &Shell) {
+    for (options, input, code, says) in [
+        ("json", &b"1\n\n{\n"[..], 1, "line 3: invalid JSON"),
+        (
+            "json",
+            b"1\n\"\xfc\"\n",
+            1,
+            "line 2: the text is not valid UTF-8",
+        ),
+        (
+            "ndjson",
+            b"\n{\"value\":1,\"format\":\"xml\"}",
+            1,
+            "line 2: format",
+        ),
+        ("json-array", b"[1,\n2 3]", 1, "line 2: invalid JSON"),
+        ("csv", b"a,b\n1,2\n3,4,5\n", 1, "line 3: expected 2 fields"),
+        ("csv", b"a;b,c\n1;2,3\n", 1, "--separator"),
+        ("csv --header-line 5", b"a,b\n", 1, "line 5: the input ends"),
+        (
+            "csv --key-field c",
+            b"a,b\n1,2\n",
+            1,
+            "line 2: there is no key field",
+        ),
+        ("lines --key-field c", b"", 2, "--key-field needs"),
+        ("json --separator ;", b"", 2, "need --format csv"),
+    ] {
+        run(shell, &format!("produce bad --format {options}"), input).failed(code, says);
+    }
+}
+
+fn plain_lines_are_kept_with_a_warning(shell: &Shell) {
+    let mut expected = Vec::new();
+    for (input, warnings) in [
+        (&b"one, two\n\nthree\n"[..], &[][..]),
+        (b"\xef\xbb\xbfone\r\ntwo\r\n", &["BOM", "CRLF"]),
+        (b"\xff\xfea\0\n", &["UTF-16"]),
+        (b"{\"a\":1}\n{\"a\":2}\n", &["--format json"]),
+        (b"[\n  1\n]\n", &["--format json-array"]),
+        (b"id;city\n1;Bern\n", &["--format csv"]),
+    ] {
+        let said = run(shell, "produce plain", input).err;
+        assert_eq!(said.lines().count(), warnings.len(), "{said}");
+        assert!(warnings.iter().all(|name| said.contains(name)), "{said}");
+        expected.extend_from_slice(input);
+    }
+    assert_eq!(raw(shell, "plain").ok(), expected);
+}
+
+fn enum_values_ignore_case(shell: &Shell) {
+    let line = "topic create upper --compression ZSTD --timestamp-type Append --durability REPLICATED \
+                --unclean-election Balanced --retention NONE --replication Auto";
+    run(shell, line, b"").ok();
+    let topic = run(shell, "topic describe upper -o JSON", b"").json();
+    for (setting, value) in [
+        ("compression", "zstd"),
+        ("timestamp_type", "append"),
+        ("durability", "replicated"),
+        ("unclean_election", "balanced"),
+    ] {
+        assert_eq!(topic[setting], value);
+    }
+    run(shell, "produce upper --format JSON --acks All", b"7").ok();
+    let read = run(
+        shell,
+        "consume --topic upper --format RAW --replica Local",
+        b"",
+    );
+    assert_eq!(read.text(), "7");
+    run(shell, "completions Bash", b"").ok();
+}
+
+fn a_topic_in_place_of_a_broker_gets_a_hint(shell: &Shell) {
+    run(shell, "consume orders", b"").failed(1, "pilgrimage consume --topic orders");
+    for line in ["consume orders --follow", "consume --from 0 orders -n 1"] {
+        run(shell, line, b"").failed(2, "pilgrimage consume --topic TOPIC");
+    }
+}
