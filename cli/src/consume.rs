@@ -60,9 +60,14 @@ pub(crate) struct ConsumeArgs {
     /// How long to wait for a message (with BROKER_ID).
     #[arg(long, value_name = "SPAN", requires = "id", value_parser = input::span)]
     wait: Option<Duration>,
-    /// Where to begin: earliest, latest, an offset, timestamp:MILLISECONDS, or PARTITION:OFFSET,... With --group one of
-    /// the words or a time: where the group has no offset yet.
-    #[arg(long, value_name = "POSITION", conflicts_with = "id")]
+    /// Where to begin: earliest, latest, an offset, a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS), or
+    /// PARTITION:OFFSET,... With --group one of the words or a time: where the group has no offset yet.
+    #[arg(
+        long,
+        value_name = "POSITION",
+        conflicts_with = "id",
+        allow_hyphen_values = true
+    )]
     from: Option<Start>,
     /// Only this partition.
     #[arg(long, short, conflicts_with = "id")]

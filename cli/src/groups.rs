@@ -57,8 +57,8 @@ enum Action {
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = true, args = ["to", "shift"])]
 pub(crate) struct ResetArgs {
-    /// Where to: earliest, latest, an offset, or timestamp:MILLISECONDS.
-    #[arg(long, value_name = "POSITION")]
+    /// Where to: earliest, latest, an offset, or a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Option<String>,
     /// So many records further, or back (-100).
     #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]

@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use pilgrimage::group::Subscription;
-use pilgrimage::types::TopicName;
+use pilgrimage::types::{TopicName, parse_size, parse_span};
 
 use crate::failure::Failure;
 
@@ -40,36 +40,16 @@ pub(crate) fn one_topic(topics: &[String]) -> Result<Option<TopicName>, Failure>
     }
 }
 
-fn number_and_unit(text: &str) -> Option<(f64, &str)> {
-    let at = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(at);
-    // No sign, no exponent, no "inf": what `f64` takes beyond that means nothing here.
-    Some((number.parse().ok()?, unit.trim()))
-}
+/// The largest duration or size: JavaScript clients still read it exactly.
+const LARGEST: u64 = 9_000_000_000_000_000;
 
-/// A span of time in milliseconds: `500ms`, `10s`, `5m`, `12h` or `7d`.
+/// A duration in milliseconds: `500ms`, `10s`, `1h30m` or `7d`.
 pub(crate) fn span_ms(text: &str) -> Result<u64, String> {
-    let invalid = || format!("{text:?} is no span of time; write 500ms, 10s, 5m, 12h or 7d");
-    let (number, unit) = number_and_unit(text).ok_or_else(invalid)?;
-    let factor = match unit {
-        "ms" => 1.0,
-        // Nobody agrees on what a number alone would mean.
-        "" if number == 0.0 => 1.0,
-        "s" => 1e3,
-        "m" | "min" => 60e3,
-        "h" => 3_600e3,
-        "d" => 86_400e3,
-        "w" => 604_800e3,
-        _ => return Err(invalid()),
-    };
-    let ms = number * factor;
-    if 9e15 < ms {
-        Err(invalid())
-    } else {
-        Ok(ms.round() as u64)
-    }
+    // Zero is the one number that needs no unit.
+    let span = parse_span(text).or((text == "0").then_some(Duration::ZERO));
+    let millis = span.and_then(|span| u64::try_from(span.as_millis()).ok());
+    let millis = millis.filter(|millis| *millis <= LARGEST);
+    millis.ok_or_else(|| format!("{text:?} is no span of time; write 500ms, 10s, 1h30m or 7d"))
 }
 
 /// The same where the name of the setting says that a number alone means milliseconds.
@@ -84,27 +64,11 @@ pub(crate) fn span(text: &str) -> Result<Duration, String> {
 
 /// A number of bytes: `512`, `64KiB`, `10GiB`, `500MB`.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let invalid =
-        || format!("{text:?} is no size; write a number of bytes, or 64KiB, 256MiB, 10GiB, 500MB");
-    let (number, unit) = number_and_unit(text).ok_or_else(invalid)?;
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1.0,
-        "k" | "kib" => 1024.0,
-        "m" | "mib" => 1024.0 * 1024.0,
-        "g" | "gib" => 1024.0 * 1024.0 * 1024.0,
-        "t" | "tib" => 1024.0 * 1024.0 * 1024.0 * 1024.0,
-        "kb" => 1e3,
-        "mb" => 1e6,
-        "gb" => 1e9,
-        "tb" => 1e12,
-        _ => return Err(invalid()),
-    };
-    let bytes = number * factor;
-    if 9e15 < bytes {
-        Err(invalid())
-    } else {
-        Ok(bytes.round() as u64)
-    }
+    parse_size(text)
+        .filter(|bytes| *bytes <= LARGEST)
+        .ok_or_else(|| {
+            format!("{text:?} is no size; write a number of bytes, or 64KiB, 256MiB, 10GiB, 500MB")
+        })
 }
 
 /// `NAME=VALUE`.
@@ -125,6 +89,7 @@ mod tests {
             ("250ms", 250),
             ("1.5s", 1500),
             ("7d", 604_800_000),
+            ("1h30m", 5_400_000),
             ("0s", 0),
         ] {
             assert_eq!(span_ms(text), Ok(ms));

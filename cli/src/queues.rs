@@ -70,8 +70,8 @@ struct Settings {
     /// A topic whose messages it hands out; may be repeated. At first the one of the queue's name.
     #[arg(long = "topic", short, value_name = "TOPIC")]
     topics: Vec<TopicName>,
-    /// Where a new queue begins: earliest, latest, timestamp:MILLISECONDS.
-    #[arg(long, value_name = "POSITION")]
+    /// Where a new queue begins: earliest, latest, or a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     start: Option<String>,
     /// How long a consumer has for a message: 30s, 5m.
     #[arg(long, value_name = "SPAN")]
