@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Sourced by .ci/test and .ci/soak, from the root of the checkout.
 
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage/target}
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage/target}")
+export CARGO_TARGET_DIR
 # Incremental compilation makes a first build slower, and in CI every build is a first one.
 export CARGO_INCREMENTAL=0
 
@@ -14,8 +15,9 @@ step() {
 }
 
 # Checkouts share the cache, but Cargo tells their sources apart by modification time only, and test
-# binaries contain the path of their checkout. So one checkout uses the cache at a time, and it discards
-# what another one built from the workspace's crates. Dependencies stay.
+# binaries contain the path of their checkout. So one checkout uses the cache at a time, and after
+# another one it touches its sources. (`cargo clean --workspace` would also remove the dependency `log`,
+# which has the name of a benchmark.)
 claim_cache() {
   mkdir -p "$CARGO_TARGET_DIR"
   exec 9>"$CARGO_TARGET_DIR/checkout.lock"
@@ -27,14 +29,16 @@ claim_cache() {
   local stamp=$CARGO_TARGET_DIR/checkout owner
   owner=$(sha256sum "$PWD/.ci/rustc")
   if [[ ! -e $stamp || $(<"$stamp") != "$owner" ]]; then
-    step cargo clean --workspace --locked
+    find src cli tests examples benches -name '*.rs' -exec touch {} +
+    # Its path is part of the artefacts' names: a fixed one keeps the cache from growing with each checkout.
+    cp .ci/rustc "$CARGO_TARGET_DIR/rustc"
     echo "$owner" >"$stamp"
   fi
 }
 
 # Builds the tests and the examples. Later Cargo commands get the same wrapper, so they rebuild nothing.
 build_tests() {
-  export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc
+  export RUSTC_WORKSPACE_WRAPPER=$CARGO_TARGET_DIR/rustc
   step cargo test --workspace --locked --no-run
 }
 
