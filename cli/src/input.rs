@@ -49,7 +49,7 @@ pub(crate) fn span_ms(text: &str) -> Result<u64, String> {
     let span = parse_span(text).or((text == "0").then_some(Duration::ZERO));
     let millis = span.and_then(|span| u64::try_from(span.as_millis()).ok());
     let millis = millis.filter(|millis| *millis <= LARGEST);
-    millis.ok_or_else(|| format!("{text:?} is no span of time; write 500ms, 10s, 1h30m or 7d"))
+    millis.ok_or_else(|| format!("{text:?} is no span of time; write 500ms, 10s, 5m, 12h or 7d"))
 }
 
 /// The same where the name of the setting says that a number alone means milliseconds.

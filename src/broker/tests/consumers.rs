@@ -336,7 +336,7 @@ async fn a_time_of_delivery_that_nobody_can_read_is_refused() {
     let broker = open(dir.path()).await;
     let queue = queue(&broker, |_| {}).await;
     for (header, value) in [
-        (DELIVER_AFTER, "1.5s"),
+        (DELIVER_AFTER, "1.5"),
         (DELIVER_AFTER, "soon"),
         (DELIVER_AT, "tomorrow"),
     ] {

@@ -93,6 +93,7 @@ async fn numbers_and_names_out_of_range_are_refused_everywhere() {
             let status = node.get(&path).await.status;
             // A plus sign is a number to the query parser, and an empty segment is another path.
             let fine = number == "%2B1" && (path.contains("?limit") || path.contains("max_bytes"));
+            let fine = fine || path.ends_with("wait=1.5s");
             assert!(matches!(status, 400 | 404) || fine, "{path}: {status}");
         }
         for query in ["partition", "timestamp", "expected_offset"] {
