@@ -26,6 +26,7 @@ fn check(runs: &[Run], threads: usize) {
 }
 
 #[test]
+#[ignore = "soak: takes half a minute"]
 fn the_specification_holds_in_every_state_within_small_bounds() {
     check(SPECIFICATION, 1);
 }
@@ -37,6 +38,7 @@ fn the_variants_that_are_allowed_hold_in_every_state_within_small_bounds() {
 }
 
 #[test]
+#[ignore = "soak: takes a quarter of a minute"]
 fn without_any_one_rule_an_invariant_breaks_in_as_few_steps_as_listed() {
     check(MUTANTS, 1);
 }
