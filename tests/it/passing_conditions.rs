@@ -43,10 +43,12 @@ async fn a_member_whose_first_poll_is_abandoned_is_dropped() {
 
 #[tokio::test]
 async fn groups_work_after_further_brokers_were_started_and_stopped() {
+    let dir = tempfile::tempdir().unwrap();
     let node = Node::start().await;
     put_topic(&node, json!({})).await;
     for id in ["b2", "b3"] {
-        let broker = json!({"id": id, "partitions": 1, "replication": 1, "storage": id});
+        let storage = dir.path().join(id);
+        let broker = json!({"id": id, "partitions": 1, "replication": 1, "storage": storage});
         post(&node, "/start", broker).await;
     }
     post(&node, "/v1/groups/first/poll", json!({"topics": ["t"]})).await;
