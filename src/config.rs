@@ -4,6 +4,7 @@
 //! and `PILGRIMAGE_ALLOWED_HOSTS` in the environment. The command line counts most, then the
 //! environment, then the file, then the default.
 
+mod node_config;
 mod nodes;
 mod units;
 
@@ -21,6 +22,7 @@ use crate::types::{
     majority_above_two,
 };
 
+pub use node_config::{NodeConfig, NodeOptions};
 pub(crate) use nodes::PEER_PORT;
 
 /// How log lines look.

@@ -30,6 +30,7 @@ pub mod server;
 pub mod storage;
 pub mod tasks;
 pub mod telemetry;
+mod tls;
 pub mod types;
 
 pub use broker::Broker;

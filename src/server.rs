@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 use crate::auth::guard::InvalidEntry;
-use crate::broker::{self, Broker, Brokers, ClusterOptions, Fatal, OpenError};
+use crate::broker::{self, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError};
 use crate::cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
-use crate::config::{Config, LogFormat, PEER_PORT};
+use crate::config::{Config, LogFormat, NodeConfig, PEER_PORT};
 use crate::http::{self, App, serve};
 use crate::tasks::{Tasks, Unfinished};
 use crate::telemetry;
@@ -90,6 +90,18 @@ impl Running {
     /// # Errors
     /// See [`ServerError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
+        Self::start_with(config.into()).await
+    }
+
+    /// As [`start`](Self::start), with the settings that [`Config`] does not have.
+    ///
+    /// # Errors
+    /// See [`ServerError`]; nothing is left running.
+    pub async fn start_with(config: NodeConfig) -> Result<Self, ServerError> {
+        let NodeConfig {
+            base: config,
+            bootstrap_expect,
+        } = config;
         if config.nodes != 1 {
             return Err(ServerError::SeveralNodes(config.nodes));
         }
@@ -120,7 +132,7 @@ impl Running {
         let prometheus = prometheus();
         let waits = options.waits.subscribe();
         let broker = tokio::select! {
-            broker = Broker::open(options) => broker?,
+            broker = Broker::open_with(options, ExtraOptions { bootstrap_expect }) => broker?,
             never = serve::hold_off(&listener, waits) => match never {},
         };
         let broker_tasks = Tasks::new();

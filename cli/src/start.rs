@@ -7,7 +7,7 @@ use std::pin::pin;
 use clap::{ArgAction, Args};
 use pilgrimage::broker::OpenError;
 use pilgrimage::client::{Client, ProduceOptions, Publish};
-use pilgrimage::config::{Config, ConfigError, LogFormat, Options};
+use pilgrimage::config::{Config, ConfigError, LogFormat, NodeConfig, NodeOptions, Options};
 use pilgrimage::server::{self, Running, ServerError};
 use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
 
@@ -63,6 +63,14 @@ pub(crate) struct StartArgs {
     /// Begins a cluster if none of the nodes of --join has one; exactly one node says this.
     #[arg(long, env = "PILGRIMAGE_BOOTSTRAP", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     bootstrap: Option<bool>,
+    /// Founds a cluster when N nodes, this one and those of --join, all confirm that they have none.
+    #[arg(
+        long,
+        value_name = "N",
+        env = "PILGRIMAGE_BOOTSTRAP_EXPECT",
+        hide_env_values = true
+    )]
+    bootstrap_expect: Option<u32>,
     /// Address for the other nodes (TCP and UDP), HOST:PORT or PORT [default: that of --listen, port + 1000].
     #[arg(
         long,
@@ -209,6 +217,13 @@ pub(crate) struct StartArgs {
 }
 
 impl StartArgs {
+    fn node_options(&self) -> NodeOptions {
+        let mut options = NodeOptions::default();
+        options.base = self.options();
+        options.bootstrap_expect = self.bootstrap_expect;
+        options
+    }
+
     pub(crate) fn options(&self) -> Options {
         Options {
             listen: self.listen.clone(),
@@ -273,17 +288,18 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
     if args.test_mode {
         return test(args).await;
     }
-    let config = Config::load(args.options(), args.config.as_deref())?;
+    let node_config = NodeConfig::load(args.node_options(), args.config.as_deref())?;
+    let config = &node_config.base;
     server::log_to_stderr(config.log_format, &config.log_level);
     if config.nodes != 1 {
-        return local_cluster::run(&config).await;
+        return local_cluster::run(config).await;
     }
     local_cluster::keep_out(&config.storage)?;
     // First of all: who runs under this id already must not be disturbed.
-    let mut registration = reserve(&config)?;
+    let mut registration = reserve(config)?;
     let mut told_to_end = pin!(told_to_end(args.attached));
     let running = tokio::select! {
-        running = Running::start(config.clone()) => running?,
+        running = Running::start_with(node_config.clone()) => running?,
         _ = &mut told_to_end => return Ok(()),
     };
     let url = reachable(running.address());
@@ -302,7 +318,7 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
         }
     }
     // Whether anybody reads this is not what the node lives for.
-    let _ = output::line(&greeting(&config, &running, &url));
+    let _ = output::line(&greeting(config, &running, &url));
     let mut spare = 0;
     let failed = tokio::select! {
         by = &mut told_to_end => {

@@ -18,7 +18,7 @@ use super::{Broker, Parts, coordinator_host, peer_server};
 use crate::cluster::{self, ServeOptions};
 use crate::controller::Controller;
 use crate::membership::{Membership, check_identity};
-use crate::node::{Fatal, OpenError, Opened, Options};
+use crate::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
 use crate::replica::Replicas;
 use crate::telemetry;
 
@@ -32,6 +32,15 @@ impl Broker {
     /// # Errors
     /// See [`OpenError`]; nothing is left running.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
+        Self::open_with(options, ExtraOptions::default()).await
+    }
+
+    /// As [`open`](Self::open), with further options.
+    ///
+    /// # Errors
+    /// See [`OpenError`]; nothing is left running.
+    pub async fn open_with(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
+        crate::tls::install_provider();
         let opened = Opened::new(options).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
         if is_member {

@@ -19,7 +19,8 @@ mod transactions;
 mod write;
 
 pub use crate::node::{
-    ClusterOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError, UnknownPartition,
+    ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
+    UnknownPartition,
 };
 pub use crate::record::{DELIVER_AFTER, DELIVER_AT};
 pub use crate::replica::{DamageState, DamagedRange};

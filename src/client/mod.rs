@@ -140,6 +140,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Address`] when `url` cannot be a node's address.
     pub fn with_options(url: &str, options: ClientOptions) -> Result<Self, ClientError> {
+        crate::tls::install_provider();
         let nodes = Arc::new(Nodes::parse(url)?);
         let mut http = reqwest::Client::builder()
             .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))

@@ -258,6 +258,8 @@ fn meet(app: &App, stream: &TcpStream, from: SocketAddr) -> Option<Peer> {
         allowed: app.allowed_on(here.ip().to_canonical()),
         untaken: Arc::default(),
         ends: (here, from),
+        is_tls: false,
+        certificate_name: None,
     })
 }
 

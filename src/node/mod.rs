@@ -20,7 +20,7 @@ pub(crate) use disk_space::{Space, kept_free};
 pub use error::{OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
 pub(crate) use open::{Endpoint, Opened, blocking, has_copies, topics_dir};
-pub use options::{ClusterOptions, Options, Scrub};
+pub use options::{ClusterOptions, ExtraOptions, Options, Scrub};
 pub(crate) use others::{is_active, name_of};
 pub(crate) use read_index::Round;
 pub use routing::RouteError;

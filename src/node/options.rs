@@ -53,6 +53,14 @@ impl Options {
     }
 }
 
+/// Options beside [`Options`], for [`Broker::open_with`](crate::Broker::open_with).
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ExtraOptions {
+    /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
+    pub bootstrap_expect: Option<u32>,
+}
+
 /// How a broker meets other nodes.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterOptions {

@@ -9,6 +9,7 @@ mod human;
 pub mod limits;
 mod name;
 mod position;
+mod secret;
 mod settings;
 
 pub use clock::{Clock, SystemClock};
@@ -21,6 +22,7 @@ pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
 };
+pub use secret::Secret;
 pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,
     TopicSettings, UncleanElection, majority_above_two,

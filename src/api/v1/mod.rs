@@ -1,5 +1,6 @@
 //! Version 1 of the wire: one type per message.
 
+mod auth;
 mod brokers;
 mod cluster;
 pub(crate) mod compact;
@@ -13,6 +14,7 @@ mod records;
 mod topics;
 mod transactions;
 
+pub use auth::*;
 pub use brokers::*;
 pub use cluster::*;
 pub use groups::*;

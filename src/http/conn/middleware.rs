@@ -36,6 +36,9 @@ pub(crate) struct Peer {
     pub(crate) allowed: Arc<AllowedHosts>,
     pub(crate) untaken: Arc<Untaken>,
     pub(crate) ends: Ends,
+    pub(crate) is_tls: bool,
+    /// The common name of the verified client certificate.
+    pub(crate) certificate_name: Option<String>,
 }
 
 /// An answer's body, which marks the request as answered when it is gone.

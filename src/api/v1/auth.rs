@@ -1,0 +1,190 @@
+//! Logins, users, API keys and ACLs.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub use crate::auth::{AclOperation, AclResource, AclRule, AuthMethod, Effect, Quota};
+use crate::types::Secret;
+
+/// The body of `POST /v1/login`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Login {
+    /// The user's name.
+    pub username: String,
+    /// The user's password.
+    pub password: Secret,
+}
+
+/// A login session.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Session {
+    /// The token, for `Authorization: Bearer`.
+    pub token: Secret,
+    /// When the token expires (RFC 3339).
+    pub expires_at: String,
+}
+
+/// The caller's identity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Identity {
+    /// The user's name; `oidc:NAME` for an OIDC token; `anonymous` on a node without authentication.
+    pub name: String,
+    /// The caller's roles.
+    pub roles: Vec<String>,
+    /// How the caller was authenticated.
+    pub method: AuthMethod,
+    /// When the credential expires (RFC 3339), if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}
+
+/// The body of `POST /v1/password`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PasswordChange {
+    /// The caller's present password.
+    pub current_password: Secret,
+    /// The new password: 8 to 1,024 bytes.
+    pub password: Secret,
+}
+
+/// The body of `PUT /v1/users/{name}`. A field that is left out keeps its value.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct UserPatch {
+    /// 8 to 1,024 bytes. Setting it ends the user's sessions. A user without a password can use API keys and
+    /// client certificates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<Secret>,
+    /// Built-in roles (`admin`, `operator`, `producer`, `consumer`, `viewer`), or names for ACLs to refer to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles: Option<Vec<String>>,
+    /// Replaces the user's limits; `{}` removes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Quota>,
+}
+
+impl UserPatch {
+    /// Sets the password.
+    #[must_use]
+    pub fn password(mut self, password: impl Into<Secret>) -> Self {
+        self.password = Some(password.into());
+        self
+    }
+
+    /// Replaces the roles.
+    #[must_use]
+    pub fn roles(mut self, roles: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.roles = Some(roles.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Replaces the limits.
+    #[must_use]
+    pub fn limits(mut self, limits: Quota) -> Self {
+        self.limits = Some(limits);
+        self
+    }
+}
+
+/// A user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct User {
+    /// The name: 1 to 128 letters, digits and `. _ - @ +`.
+    pub name: String,
+    /// The roles.
+    pub roles: Vec<String>,
+    /// Whether the user can log in with a password.
+    pub has_password: bool,
+    /// The limits on each node.
+    pub limits: Quota,
+    /// When the user was created (RFC 3339).
+    pub created_at: String,
+}
+
+/// All users, by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct UserList {
+    /// The users.
+    pub users: Vec<User>,
+}
+
+/// The body of `POST /v1/api-keys`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewApiKey {
+    /// The user whose rights the key has.
+    pub user: String,
+    /// What the key is for: 1 to 128 bytes.
+    pub name: String,
+    /// How long the key is valid, such as `90d`. Without it the key does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<String>,
+}
+
+impl NewApiKey {
+    /// A key for `user` that does not expire.
+    pub fn new(user: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            user: user.into(),
+            name: name.into(),
+            expires_in: None,
+        }
+    }
+}
+
+/// An API key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ApiKey {
+    /// The key's public id.
+    pub id: String,
+    /// The key itself, for `Authorization: Bearer`. Only the response that creates the key has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Secret>,
+    /// The user whose rights the key has.
+    pub user: String,
+    /// What the key is for.
+    pub name: String,
+    /// When the key was created (RFC 3339).
+    pub created_at: String,
+    /// When the key expires (RFC 3339), if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}
+
+/// All API keys, by id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ApiKeyList {
+    /// The keys, without their secrets.
+    pub api_keys: Vec<ApiKey>,
+}
+
+/// A stored ACL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Acl {
+    /// The ACL's id. Equal rules have the same id.
+    pub id: String,
+    /// The rule.
+    #[serde(flatten)]
+    pub rule: AclRule,
+}
+
+/// All ACLs, by principal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct AclList {
+    /// The ACLs.
+    pub acls: Vec<Acl>,
+}

@@ -1,0 +1,86 @@
+//! ACL rules: who may do what to which topics and groups.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Whether a rule grants or denies. A matching `deny` wins over every grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Effect {
+    /// Grants the operations.
+    #[default]
+    Allow,
+    /// Denies the operations.
+    Deny,
+}
+
+/// An operation that a rule can name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AclOperation {
+    /// See settings and state. Allowing any other operation allows this one too.
+    Describe,
+    /// Read a topic's records; consume as a group or queue.
+    Read,
+    /// Append records.
+    Write,
+    /// Create a topic or a queue.
+    Create,
+    /// Change settings, trim records, reset offsets, redrive dead letters.
+    Alter,
+    /// Delete a topic, group or queue.
+    Delete,
+    /// All of the above.
+    All,
+}
+
+/// The kind of resource that a rule is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AclResource {
+    /// Topics.
+    Topic,
+    /// Consumer groups and queues, which share one name space.
+    #[serde(alias = "queue")]
+    Group,
+    /// The cluster: its nodes, health and metrics. Its only name is `*`.
+    Cluster,
+}
+
+/// One rule of the access control list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct AclRule {
+    /// A user's name, `role:NAME` or `oidc:NAME`.
+    pub principal: String,
+    /// Whether the rule grants or denies.
+    pub effect: Effect,
+    /// At least one operation.
+    pub operations: Vec<AclOperation>,
+    /// The kind of resource.
+    pub resource: AclResource,
+    /// A literal name, or a prefix that ends in `*`.
+    pub name: String,
+}
+
+impl AclRule {
+    /// A rule with these fields.
+    pub fn new(
+        principal: impl Into<String>,
+        effect: Effect,
+        operations: impl Into<Vec<AclOperation>>,
+        resource: AclResource,
+        name: impl Into<String>,
+    ) -> Self {
+        Self {
+            principal: principal.into(),
+            effect,
+            operations: operations.into(),
+            resource,
+            name: name.into(),
+        }
+    }
+}
