@@ -239,6 +239,11 @@ pub(super) fn migrations() -> Migrator {
             include_str!("../../migrations/0002_cluster.sql"),
         ),
         (3, "raft", include_str!("../../migrations/0003_raft.sql")),
+        (
+            4,
+            "catalog",
+            include_str!("../../migrations/0004_catalog.sql"),
+        ),
     ];
     Migrator::with_migrations(
         files

@@ -7,6 +7,7 @@
 //! (`owner`). The handle to all this is the [`Store`]. Requests read the [`View`], never SQL.
 
 mod ballast;
+mod catalog;
 mod chunked;
 mod command;
 mod comparison;
@@ -25,6 +26,7 @@ mod view;
 mod wal;
 
 pub use ballast::make_room_to_start;
+pub(crate) use catalog::{Catalog, CatalogEdit};
 pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use database::{Identity, OpenError};
 pub use members::{MembershipError, RaftStatus};

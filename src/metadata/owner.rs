@@ -26,8 +26,12 @@ use crate::types::{BrokerId, Offset, Partition, TopicId};
 /// Messages that are taken from the mailbox at once.
 const BATCH: usize = 64;
 
-/// What became of a command.
-pub(super) type Outcome = Result<Applied, Rejected>;
+/// What became of a proposal.
+pub(super) enum Outcome {
+    Command(Result<Applied, Rejected>),
+    /// Whether the edit was applied.
+    Catalog(bool),
+}
 
 /// How far the state has come in the log, and who forms the cluster there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -233,7 +237,10 @@ impl Owner {
         let applied = self.progress.applied.map(|id| id.index);
         for entry in entries {
             if Some(entry.log_id.index) <= applied {
-                if let EntryPayload::Normal(Proposal::Command { id, .. }) = &entry.payload {
+                if let EntryPayload::Normal(
+                    Proposal::Command { id, .. } | Proposal::Catalog { id, .. },
+                ) = &entry.payload
+                {
                     self.expected.remove(id);
                 }
                 continue;
@@ -245,7 +252,12 @@ impl Owner {
                         Membership::new(Some(entry.log_id), membership.clone());
                 }
                 EntryPayload::Normal(Proposal::Command { id, command }) => {
-                    outcomes.push((*id, self.state.apply(command, &mut changes)));
+                    let outcome = self.state.apply(command, &mut changes);
+                    outcomes.push((*id, Outcome::Command(outcome)));
+                }
+                EntryPayload::Normal(Proposal::Catalog { id, edit }) => {
+                    let outcome = self.state.edit_catalog(edit, &mut changes);
+                    outcomes.push((*id, Outcome::Catalog(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Checksum {
                     version,

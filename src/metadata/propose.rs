@@ -1,6 +1,6 @@
 //! Putting a command into the Raft log, from whichever node, and reading what all have agreed on.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +12,10 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::ballast;
+use super::catalog::{Catalog, CatalogEdit};
 use super::command::{Applied, Command};
 use super::comparison::Checksum;
-use super::owner::Message;
+use super::owner::{Message, Outcome};
 use super::raft::{self, HandleError, MAX_PROPOSAL, Proposal, RaftRpc};
 use super::store::{ApplyError, Closed, Inner, Store};
 use crate::types::NodeId;
@@ -56,9 +57,27 @@ impl Store {
     /// See [`ApplyError`]; only [`ApplyError::Unknown`] and [`ApplyError::Storage`] leave open
     /// what happened.
     pub async fn apply(&self, command: Command) -> Result<Applied, ApplyError> {
+        match self.submit(|id| Proposal::Command { id, command }).await? {
+            Outcome::Command(outcome) => Ok(outcome?),
+            Outcome::Catalog(_) => Err(stopped()),
+        }
+    }
+
+    /// As [`apply`](Self::apply), for the catalog. False if the expected entry has changed.
+    pub(crate) async fn edit_catalog(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
+        let outcome = self.submit(|id| Proposal::Catalog { id, edit }).await?;
+        Ok(matches!(outcome, Outcome::Catalog(true)))
+    }
+
+    /// The catalog as this node has applied it.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        self.inner.view.borrow().catalog.clone()
+    }
+
+    async fn submit(&self, proposal: impl FnOnce(Uuid) -> Proposal) -> Result<Outcome, ApplyError> {
         let deadline = Instant::now() + self.inner.options.deadline;
         let id = Uuid::new_v4();
-        let proposal = Proposal::Command { id, command };
+        let proposal = proposal(id);
         let body =
             raft::encode(&proposal).map_err(|error| ApplyError::Unknown(error.to_string()))?;
         if MAX_PROPOSAL < body.len() {
@@ -73,12 +92,12 @@ impl Store {
         self.inner.owner.send(expect).await.map_err(|_| Closed)?;
         let proposed = tokio::select! {
             biased;
-            told = &mut outcome => return told.map_or(Err(stopped()), |told| Ok(told?)),
+            told = &mut outcome => return told.map_err(|_| stopped()),
             proposed = self.propose(proposal, body, deadline) => proposed,
         };
         proposed?;
         match timeout_at(deadline, outcome).await {
-            Ok(Ok(told)) => Ok(told?),
+            Ok(Ok(told)) => Ok(told),
             Ok(Err(_)) => Err(stopped()),
             Err(_) => Err(ApplyError::Unknown(
                 "too few of the nodes that vote on the metadata have confirmed it in time".into(),

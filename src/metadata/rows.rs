@@ -7,6 +7,7 @@ use sqlx::sqlite::{Sqlite, SqliteConnection, SqliteRow};
 use sqlx::{QueryBuilder, Row, query};
 use uuid::Uuid;
 
+use super::catalog::CatalogEntry;
 use super::database::Identity;
 use super::state::{Change, Position, State};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry};
@@ -152,6 +153,7 @@ pub(super) async fn read_state(conn: &mut SqliteConnection) -> Result<State, Rea
     read_partitions(conn, &mut state).await?;
     read_deleted(conn, &mut state).await?;
     read_positions(conn, &mut state).await?;
+    read_catalog(conn, &mut state).await?;
     Ok(state)
 }
 
@@ -407,6 +409,30 @@ async fn read_positions(conn: &mut SqliteConnection, state: &mut State) -> Resul
     Ok(())
 }
 
+async fn read_catalog(conn: &mut SqliteConnection, state: &mut State) -> Result<(), ReadError> {
+    let sql = "SELECT key, value, crc FROM catalog";
+    for row in query(sql).fetch_all(conn).await? {
+        let (key, value): (String, String) = (row.try_get("key")?, row.try_get("value")?);
+        verify("catalog", &row, entry_checksum(&[key.as_bytes()], &value))?;
+        state.put_entry((key, Some(value.into())));
+    }
+    Ok(())
+}
+
+async fn put_entry(
+    conn: &mut SqliteConnection,
+    (key, value): &CatalogEntry,
+) -> Result<(), sqlx::Error> {
+    let statement = match value {
+        Some(value) => query("INSERT OR REPLACE INTO catalog (key, value, crc) VALUES (?, ?, ?)")
+            .bind(key.as_str())
+            .bind(&**value)
+            .bind(entry_checksum(&[key.as_bytes()], value)),
+        None => query("DELETE FROM catalog WHERE key = ?").bind(key.as_str()),
+    };
+    statement.execute(conn).await.map(drop)
+}
+
 /// Writes changes, in their order: partitions that follow one another share statements.
 pub(super) async fn write_changes(
     conn: &mut SqliteConnection,
@@ -441,6 +467,7 @@ async fn write_change(conn: &mut SqliteConnection, change: &Change) -> Result<()
             Ok(())
         }
         Change::PutPosition(position) => put_position(conn, position).await,
+        Change::Catalog(entry) => put_entry(conn, entry).await,
         Change::PutNode(node) => put_node(conn, node).await,
         Change::RemoveNode(id) => {
             let delete = query("DELETE FROM nodes WHERE id = ?").bind(i64::from(id.0));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::catalog::Catalog;
 use super::chunked::ChunkedMap;
 use crate::types::{
     BrokerId, Incarnation, NodeId, Partition, PartitionRecord, Timestamp, TopicId, TopicName,
@@ -158,6 +159,7 @@ pub struct View {
     pub(super) topics: Arc<Topics>,
     pub(super) nodes: Arc<BTreeMap<NodeId, Arc<NodeEntry>>>,
     pub(super) partitions: Arc<ChunkedMap<Key, Arc<PartitionRecord>>>,
+    pub(crate) catalog: Arc<Catalog>,
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use openraft::impls::{BasicNode, leader_id_std};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::catalog::CatalogEdit;
 use super::command::Command;
 
 pub(super) use guard::NAME as GUARD;
@@ -73,6 +74,9 @@ pub(super) enum Proposal {
         /// The command.
         command: Command,
     },
+    /// A change of the catalog, named as a command is.
+    #[serde(rename = "catalog/1")]
+    Catalog { id: Uuid, edit: CatalogEdit },
     /// What a voter's state was when everything up to an entry had been applied (M4).
     #[serde(rename = "checksum/1")]
     Checksum {
@@ -92,6 +96,7 @@ impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Command { id, .. } => write!(f, "command {id}"),
+            Self::Catalog { id, .. } => write!(f, "catalog edit {id}"),
             Self::Checksum { index, .. } => write!(f, "checksum of {index}"),
         }
     }

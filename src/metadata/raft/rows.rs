@@ -81,6 +81,7 @@ pub(in crate::metadata) async fn delete_state(
         "DELETE FROM topics",
         "DELETE FROM deleted_topics",
         "DELETE FROM nodes",
+        "DELETE FROM catalog",
         "DELETE FROM progress",
     ] {
         query(sql).execute(&mut *conn).await?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::catalog::{CatalogEdit, CatalogEntry};
 use super::command::{Applied, Command, Rejected};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry, View};
 use crate::types::{
@@ -30,6 +31,7 @@ pub(super) enum Change {
     PutNode(Arc<NodeEntry>),
     RemoveNode(NodeId),
     PutPartition(Key, Arc<PartitionRecord>),
+    Catalog(CatalogEntry),
 }
 
 /// Where a group stands.
@@ -168,6 +170,28 @@ impl State {
         }?;
         self.view.applied += 1;
         Ok(applied)
+    }
+
+    /// Applies an edit of the catalog if the entry that it expects is unchanged, and says whether it did.
+    pub(super) fn edit_catalog(&mut self, edit: &CatalogEdit, changes: &mut Vec<Change>) -> bool {
+        let (key, expected) = &edit.expected;
+        if self.view.catalog.0.get(key) != expected.as_ref() {
+            return false;
+        }
+        for write in &edit.writes {
+            self.put_entry(write.clone());
+            changes.push(Change::Catalog(write.clone()));
+        }
+        self.view.applied += 1;
+        true
+    }
+
+    pub(super) fn put_entry(&mut self, (key, value): CatalogEntry) {
+        let entries = &mut Arc::make_mut(&mut self.view.catalog).0;
+        match value {
+            Some(value) => entries.insert(key, value),
+            None => entries.remove(&key),
+        };
     }
 
     /// The number that the command has which is being applied.

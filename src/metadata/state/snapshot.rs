@@ -29,6 +29,9 @@ pub(in crate::metadata) struct Contents {
     partitions: Vec<(Key, Arc<PartitionRecord>)>,
     deleted: Vec<Arc<DeletedTopic>>,
     positions: Vec<Position>,
+    /// Left out when empty, so that such a state has the hash that it had in format 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    catalog: Vec<(String, Arc<str>)>,
 }
 
 /// A snapshot that no state can have given.
@@ -47,6 +50,7 @@ impl State {
             partitions: self.view.partitions.entries().cloned().collect(),
             deleted: self.view.deleted().cloned().collect(),
             positions: self.all_positions().collect(),
+            catalog: self.view.catalog.0.entries().cloned().collect(),
         })
     }
 
@@ -89,6 +93,9 @@ impl State {
             }
             state.put_position(position);
         }
+        for (key, value) in contents.catalog {
+            state.put_entry((key, Some(value)));
+        }
         Ok(state)
     }
 
@@ -98,7 +105,9 @@ impl State {
         let topics = self.view.topics().cloned().map(Change::PutTopic);
         let partitions = self.view.partitions.entries().cloned();
         let deleted = self.view.deleted().cloned().map(Change::DeleteTopic);
+        let catalog = self.view.catalog.0.entries().cloned();
         nodes
+            .chain(catalog.map(|(key, value)| Change::Catalog((key, Some(value)))))
             .chain(topics)
             .chain(partitions.map(|(key, record)| Change::PutPartition(key, record)))
             .chain(deleted)
