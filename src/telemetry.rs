@@ -165,3 +165,5 @@ pub const PEER_REFUSED: &str = "pilgrimage_peer_refused_total";
 pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
 /// Records that were ever committed to this node's replicas of a topic.
 pub const TOPIC_RECORDS: &str = "pilgrimage_topic_records_total";
+/// Audit events that were not recorded: too many refusals, or `__audit` could not be written for long.
+pub const AUDIT_DROPPED: &str = "pilgrimage_audit_events_dropped_total";

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::{AuthError, names};
+use crate::types::TopicName;
+
 /// Whether a rule grants or denies. A matching `deny` wins over every grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -82,5 +85,60 @@ impl AclRule {
             resource,
             name: name.into(),
         }
+    }
+}
+
+impl AclRule {
+    /// The rule in its one stored form, so that equal rules get equal ids.
+    pub(crate) fn normalized(mut self) -> Result<Self, AuthError> {
+        let principal = self.principal.trim();
+        self.principal = match principal.split_once(':') {
+            Some(("role", role)) => format!("role:{}", names::role(role)?),
+            Some(("oidc", name)) => names::oidc(name)?,
+            _ => names::user(principal)?.to_owned(),
+        };
+        self.operations.sort_unstable();
+        self.operations.dedup();
+        if self.operations.is_empty() {
+            return Err(AuthError::invalid("an ACL needs at least one operation"));
+        }
+        self.name = self.name.trim().to_owned();
+        if self.resource == AclResource::Cluster && self.name != "*" {
+            return Err(AuthError::invalid(
+                "the name of the cluster resource is \"*\"",
+            ));
+        }
+        let sample = match self.name.strip_suffix('*') {
+            Some(prefix) => format!("{prefix}x"),
+            None => self.name.clone(),
+        };
+        if TopicName::try_from(sample).is_err() {
+            return Err(AuthError::invalid(
+                "an ACL's name is the name of a topic or group, or a prefix that ends in \"*\"",
+            ));
+        }
+        let is_internal = self.resource == AclResource::Topic && self.name.starts_with("__");
+        if is_internal && self.effect == Effect::Allow {
+            return Err(AuthError::invalid(
+                "internal topics need the admin role; an ACL cannot allow them",
+            ));
+        }
+        Ok(self)
+    }
+}
+
+impl std::fmt::Display for AclRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let word = |value: &dyn std::fmt::Debug| format!("{value:?}").to_ascii_lowercase();
+        let operations: Vec<_> = self.operations.iter().map(|one| word(one)).collect();
+        write!(
+            f,
+            "{} {} to {} {} {}",
+            word(&self.effect),
+            self.principal,
+            operations.join(","),
+            word(&self.resource),
+            self.name
+        )
     }
 }

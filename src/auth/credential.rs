@@ -1,9 +1,13 @@
 //! What a caller presents, and what remains of it once it has been verified.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
-use crate::types::Secret;
+use super::rights::Subject;
+use crate::types::{Secret, Timestamp};
 
 /// What a caller authenticates with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,4 +56,51 @@ pub enum AuthMethod {
     Certificate,
     /// A token of the OIDC provider.
     Oidc,
+}
+
+/// Verified credentials, without their secret. [`Directory::resolve`](super::Directory::resolve) says whether
+/// they still hold, so a proof can be cached and checked again while a stream runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Proof {
+    Password {
+        user: String,
+        epoch: Uuid,
+    },
+    Session {
+        user: String,
+        epoch: Uuid,
+        id: Uuid,
+        expires_at: Timestamp,
+    },
+    ApiKey {
+        id: String,
+        expires_at: Option<Timestamp>,
+    },
+    Certificate {
+        user: String,
+    },
+    Oidc {
+        subject: Arc<Subject>,
+        expires_at: Timestamp,
+    },
+}
+
+impl Proof {
+    pub(crate) fn method(&self) -> AuthMethod {
+        match self {
+            Self::Password { .. } => AuthMethod::Password,
+            Self::Session { .. } => AuthMethod::Session,
+            Self::ApiKey { .. } => AuthMethod::ApiKey,
+            Self::Certificate { .. } => AuthMethod::Certificate,
+            Self::Oidc { .. } => AuthMethod::Oidc,
+        }
+    }
+
+    pub(crate) fn expires_at(&self) -> Option<Timestamp> {
+        match self {
+            Self::Session { expires_at, .. } | Self::Oidc { expires_at, .. } => Some(*expires_at),
+            Self::ApiKey { expires_at, .. } => *expires_at,
+            Self::Password { .. } | Self::Certificate { .. } => None,
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The one place that decides who may do what.
+//! Operations, resources, and the decision for callers on a node without authentication.
 
 use crate::types::{BrokerId, Code, GroupName, TopicName};
 
@@ -148,8 +148,8 @@ impl Decision {
     }
 }
 
-/// Decides whether `principal` may do `operation` on `resource`. Every path that serves a caller
-/// asks here, and nowhere else.
+/// Decides whether `principal` may do `operation` on `resource`. For authenticated callers see
+/// [`UserBroker::authorize`](crate::broker::UserBroker::authorize).
 pub fn decide(
     principal: &Principal,
     operation: Operation,

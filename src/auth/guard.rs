@@ -93,6 +93,7 @@ pub struct AllowedHosts {
     /// Without a port: on any.
     hosts: BTreeSet<(Host, Option<u16>)>,
     origins: BTreeSet<Origin>,
+    any_host: bool,
 }
 
 impl AllowedHosts {
@@ -107,7 +108,7 @@ impl AllowedHosts {
             .collect::<Result<_, _>>()?;
         Ok(Self {
             hosts,
-            origins: BTreeSet::new(),
+            ..Self::default()
         })
     }
 
@@ -126,8 +127,16 @@ impl AllowedHosts {
         Ok(self)
     }
 
+    /// Allows every host if `any`. DNS rebinding gains a page nothing where requests need credentials.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_any_host(mut self, any: bool) -> Self {
+        self.any_host = any;
+        self
+    }
+
     fn allow_host(&self, host: &Host, port: Option<u16>) -> bool {
-        host.is_loopback()
+        self.any_host
+            || host.is_loopback()
             || [None, port]
                 .iter()
                 .any(|port| self.hosts.contains(&(host.clone(), *port)))

@@ -1,5 +1,7 @@
 //! Limits on a user's requests and bytes per second.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,4 +16,59 @@ pub struct Quota {
     /// Bytes of request and response bodies per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
+}
+
+/// A rate limit that allows bursts (the generic cell rate algorithm).
+///
+/// Its whole state is one number, `paid_until`: the time at which everything used so far will have been paid
+/// for. Times are nanoseconds on any monotonic clock.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rate {
+    pub(crate) per_second: u64,
+    /// How far use may run ahead of the clock.
+    pub(crate) burst: Duration,
+}
+
+impl Rate {
+    /// How long to wait before the next use; none if it may happen now.
+    pub(crate) fn wait(self, paid_until: u64, now: u64) -> Option<Duration> {
+        Duration::from_nanos(paid_until.saturating_sub(now)).checked_sub(self.burst)
+    }
+
+    /// `paid_until` after `amount` has been used. A large use is never refused; it delays the next ones.
+    pub(crate) fn charge(self, paid_until: u64, now: u64, amount: u64) -> u64 {
+        let cost = u128::from(amount) * 1_000_000_000 / u128::from(self.per_second.max(1));
+        let cost = u64::try_from(cost).unwrap_or(u64::MAX);
+        paid_until.max(now).saturating_add(cost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+    const RATE: Rate = Rate {
+        per_second: 10,
+        burst: Duration::from_secs(1),
+    };
+
+    #[test]
+    fn a_burst_is_one_second_of_the_rate_however_long_the_pause_was() {
+        let (mut paid_until, now) = (0, 3600 * SECOND);
+        let mut admitted = 0;
+        while RATE.wait(paid_until, now).is_none() {
+            paid_until = RATE.charge(paid_until, now, 1);
+            admitted += 1;
+        }
+        assert_eq!(admitted, 10);
+        assert_eq!(RATE.wait(paid_until, now + 1), None);
+    }
+
+    #[test]
+    fn a_large_use_is_paid_for_by_waiting() {
+        let paid_until = RATE.charge(0, 0, 50);
+        assert_eq!(RATE.wait(paid_until, SECOND), Some(Duration::from_secs(3)));
+        assert_eq!(RATE.charge(paid_until, 0, u64::MAX), u64::MAX);
+    }
 }

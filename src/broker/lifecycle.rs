@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 
 use super::admin::load::{self, LoadMeter};
 use super::admin::{self, reassign};
+use super::auth::Auth;
 use super::coordinators::{Coordinators, stable_offset};
 use super::groups::read_budget::Reading;
 use super::queues::retention_floor;
@@ -69,6 +70,7 @@ impl Broker {
             reading: Reading::default(),
             looking: Looking::default(),
             load: LoadMeter::default(),
+            auth: Auth::default(),
         });
         let broker = Self { parts };
         let (weak, tasks) = (broker.downgrade(), node.tasks());
@@ -129,6 +131,7 @@ impl Broker {
         if node.is_closing() {
             return;
         }
+        self.flush_audit().await;
         self.parts.membership.leave().await;
         node.tasks().stop();
         let logs_flushed = self.replicas().close().await;

@@ -2,6 +2,7 @@
 //! HTTP API can, without a listener.
 
 mod admin;
+mod auth;
 mod brokers;
 mod coordinator_host;
 mod coordinators;
@@ -18,6 +19,7 @@ mod topics;
 mod transactions;
 mod write;
 
+pub use crate::auth::{AuthError, OidcOptions};
 pub use crate::node::{
     ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
     UnknownPartition,
@@ -32,6 +34,9 @@ pub use admin::{
     PartitionCounts, PartitionProgress, Process, Recovered, ReplicaMove, ResetOffsets, Severity,
     Status,
 };
+#[cfg(feature = "server")]
+pub(crate) use auth::AuditEvent;
+pub use auth::{AccessError, AuthOptions, UserBroker};
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
@@ -53,6 +58,7 @@ use std::sync::{Arc, Weak};
 use tokio_util::sync::CancellationToken;
 
 use self::admin::load::LoadMeter;
+use self::auth::Auth;
 use self::coordinators::Coordinators;
 use self::groups::read_budget::Reading;
 use self::queues::waiters::Looking;
@@ -88,6 +94,7 @@ struct Parts {
     reading: Reading,
     looking: Looking,
     load: LoadMeter,
+    auth: Auth,
 }
 
 /// Dropping the last [`Broker`] stops every task, and with them the logs close.

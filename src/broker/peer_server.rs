@@ -9,6 +9,7 @@ use hyper::{Request, Response, StatusCode};
 use super::admin::consumers;
 use super::admin::reassign::End;
 use super::admin::report::{Progress, Report};
+use super::auth::KnowsCatalog;
 use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
 use super::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
@@ -107,6 +108,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
             })
             .await
         }
+        KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
         Greet::PATH => plain(bytes, |_: Greet| async {}).await,
         path => match serve_coordinator(broker, path, bytes).await {
             Some(response) => response,

@@ -222,6 +222,15 @@ impl Broker {
         if name.is_internal() {
             return Err(TopicError::Reserved(name.clone()));
         }
+        self.put_any_topic(name, patch).await
+    }
+
+    /// As [`put_topic`](Self::put_topic), for internal topics too.
+    pub(super) async fn put_any_topic(
+        &self,
+        name: &TopicName,
+        patch: &TopicPatch,
+    ) -> Result<(bool, TopicDescription), TopicError> {
         let create = Command::CreateTopic {
             name: name.clone(),
             id: TopicId(Uuid::now_v7()),
@@ -309,12 +318,23 @@ impl Broker {
         prefix: &str,
         limit: usize,
     ) -> (Vec<TopicDescription>, bool) {
+        let is_listed = |name: &TopicName| name.as_str().starts_with(prefix);
+        self.topics_where(after, is_listed, limit).await
+    }
+
+    /// As [`topics`](Self::topics), for any condition on the name.
+    pub(crate) async fn topics_where(
+        &self,
+        after: Option<&TopicName>,
+        is_listed: impl Fn(&TopicName) -> bool,
+        limit: usize,
+    ) -> (Vec<TopicDescription>, bool) {
         use std::ops::Bound::{Excluded, Unbounded};
         let topics = self.node().topics();
         let from = after.map_or(Unbounded, Excluded);
         let mut matching = topics
             .range::<TopicName, _>((from, Unbounded))
-            .filter(|(name, _)| name.as_str().starts_with(prefix));
+            .filter(|(name, _)| is_listed(name));
         let page: Vec<Arc<Topic>> = matching
             .by_ref()
             .take(limit)

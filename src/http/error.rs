@@ -1,23 +1,27 @@
 //! The one place where errors become answers: every one a problem document (RFC 9457).
 
 use std::error::Error;
+use std::num::NonZeroU32;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
 
+use super::auth::gate::AuditDetail;
 use crate::api::v1::{PROBLEM, Problem};
-use crate::broker::{ClusterError, FetchError, GroupError, ProduceError, TopicError};
+use crate::broker::{
+    AccessError, AuthError, ClusterError, FetchError, GroupError, ProduceError, TopicError,
+};
 use crate::types::{Code, InvalidName, Offset, Outcome};
 
-/// A problem document on its way to the client.
+/// A problem document on its way to the client, and the seconds of its `Retry-After` if they are known.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct ApiError(Box<Problem>);
+pub(crate) struct ApiError(Box<Problem>, Option<NonZeroU32>);
 
 impl ApiError {
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self(Box::new(Problem::new(code, detail)))
+        Self(Box::new(Problem::new(code, detail)), None)
     }
 
     /// A parameter, header or field is not of its form.
@@ -114,6 +118,33 @@ impl From<InvalidName> for ApiError {
     }
 }
 
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        let mut problem = Self::from_cause(error.code(), &error);
+        match error {
+            // The released list of codes has none for this status.
+            AuthError::Unauthenticated(_) => {
+                (problem.0.status, problem.0.title) = (401, "unauthorized".into())
+            }
+            AuthError::Throttled(_, wait) => {
+                problem.1 = NonZeroU32::new(wait.as_secs_f64().ceil() as u32)
+            }
+            AuthError::Failed(Code::RouteNotFound, _) => problem.0.title = "not found".into(),
+            AuthError::Forbidden(_) | AuthError::Failed(..) => {}
+        }
+        problem
+    }
+}
+
+impl<E: Into<Self>> From<AccessError<E>> for ApiError {
+    fn from(error: AccessError<E>) -> Self {
+        match error {
+            AccessError::Auth(error) => Self::from(error),
+            AccessError::Broker(error) => error.into(),
+        }
+    }
+}
+
 impl From<GroupError> for ApiError {
     fn from(error: GroupError) -> Self {
         match error {
@@ -192,10 +223,20 @@ impl IntoResponse for ApiError {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
         if matches!(problem.status, 429 | 503 | 507) {
-            headers.insert(header::RETRY_AFTER, RETRY_AFTER);
+            let seconds = self.1.map(|seconds| seconds.get().into());
+            headers.insert(header::RETRY_AFTER, seconds.unwrap_or(RETRY_AFTER));
+        }
+        if problem.status == 401 {
+            let bearer = HeaderValue::from_static("Bearer realm=\"pilgrimage\"");
+            headers.insert(header::WWW_AUTHENTICATE, bearer);
         }
         if problem.code == Code::RequestTimeout {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        if matches!(problem.status, 401 | 403) {
+            response
+                .extensions_mut()
+                .insert(AuditDetail(problem.detail));
         }
         response
     }

@@ -6,6 +6,7 @@
 
 mod admin;
 mod assets;
+mod auth;
 mod codec;
 mod conn;
 mod consume;
@@ -110,6 +111,9 @@ impl App {
     /// The hosts that a connection to this local address may ask for: the configured ones, and the
     /// address itself, which no name server can make a web page point at.
     fn allowed_on(&self, local: std::net::IpAddr) -> Arc<AllowedHosts> {
+        if self.broker.requires_auth() && self.hosts.is_empty() {
+            return Arc::new(AllowedHosts::clone(&self.allowed).with_any_host(true));
+        }
         if local.is_loopback() {
             return self.allowed.clone();
         }

@@ -9,22 +9,25 @@ use std::time::Instant;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::request::Parts;
 use axum::http::{Extensions, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::Route;
 use metrics::{Counter, Histogram};
 use tower::{Layer, Service};
 use tower_http::compression::{CompressionLayer, Predicate};
-use utoipa::openapi::path::ParameterIn;
+use utoipa::openapi::path::{self, ParameterIn};
 use utoipa::openapi::{OpenApi, PathItem, RefOr};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use super::App;
+use super::auth::gate;
 use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, path_param};
 use super::produce::forward::Judged;
-use crate::auth::{self, Operation, Resource};
+use crate::auth::{Operation, Resource};
+use crate::broker::Broker;
 use crate::telemetry;
 use crate::types::{Code, GroupName, TopicName};
 
@@ -44,29 +47,70 @@ pub(super) enum On {
     Group,
     /// It is the node as a whole.
     Node,
+    /// It is open to every authenticated caller. The handler checks what the body names, or filters its list.
+    Any,
     /// It is open to everybody who reaches the node.
     Public,
+}
+
+impl Access {
+    /// States in the OpenAPI document who may call an operation.
+    fn document(self, operation: &mut path::Operation) {
+        let resource = match self.resource {
+            On::Topic => "topic",
+            On::Group => "group",
+            On::Node => "cluster",
+            On::Any => "any",
+            On::Public => "public",
+        };
+        let needed = format!("{:?}", self.operation).to_ascii_lowercase();
+        let access = serde_json::json!({"operation": needed, "resource": resource});
+        operation
+            .extensions
+            .get_or_insert_default()
+            .insert("x-access".into(), access);
+        operation.security = matches!(self.resource, On::Public).then(Vec::new);
+    }
+}
+
+pub(super) fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut path::Operation> {
+    [
+        &mut item.get,
+        &mut item.put,
+        &mut item.post,
+        &mut item.patch,
+        &mut item.delete,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Collects routes, each with its access, and the document that describes them.
 pub(super) struct ApiRouter {
     routes: OpenApiRouter<Arc<App>>,
+    /// None if only the document is wanted.
+    broker: Option<Broker>,
 }
 
 impl ApiRouter {
-    pub(super) fn new(document: OpenApi) -> Self {
+    pub(super) fn new(document: OpenApi, broker: Option<Broker>) -> Self {
         Self {
             routes: OpenApiRouter::with_openapi(document),
+            broker,
         }
     }
 
     /// Adds one handler, as collected by `routes!(handler)`.
     pub(super) fn on(mut self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
-        let (schemas, paths, handler) = route;
+        let (schemas, mut paths, handler) = route;
+        for item in paths.paths.values_mut() {
+            operations(item).for_each(|operation| access.document(operation));
+        }
         let path = paths.paths.keys().next().cloned().unwrap_or_default();
         // The first release's routes, probes and metrics never looked at theirs.
         let takes_query = !path.starts_with("/v1/") || paths.paths.values().any(names_query);
         let gate = Gate(Arc::new(GateInner {
+            broker: self.broker.clone(),
             access,
             takes_query,
             meter: Meter::new(path),
@@ -131,6 +175,7 @@ fn names_query(path: &PathItem) -> bool {
 }
 
 struct GateInner {
+    broker: Option<Broker>,
     access: Access,
     takes_query: bool,
     meter: Meter,
@@ -162,14 +207,11 @@ impl Service<Request<Body>> for Gated {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (gate, mut route) = (self.gate.clone(), self.route.clone());
+        let (gate, route) = (self.gate.clone(), self.route.clone());
         Box::pin(async move {
             let began = Instant::now();
             let method = request.method().clone();
-            let response = match gate.admit(request).await {
-                Ok(request) => route.call(request).await?,
-                Err(error) => error.into_response(),
-            };
+            let response = gate.serve(request, route).await;
             gate.meter.count(method.as_str(), response.status(), began);
             Ok(response)
         })
@@ -177,10 +219,45 @@ impl Service<Request<Body>> for Gated {
 }
 
 impl GateInner {
-    /// Lets the request through if its sender may do what the route does. The name that was judged
-    /// is handed to the handler, which looks at no other.
-    async fn admit(&self, request: Request<Body>) -> Result<Request<Body>, ApiError> {
+    /// Lets the request through if its sender may do what the route does.
+    async fn serve(&self, request: Request<Body>, mut route: Route) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
+        // The node that forwarded it has checked it.
+        let is_forwarded = parts.extensions.get::<Judged>().is_some();
+        let secured = self.broker.as_ref().filter(|broker| broker.requires_auth());
+        let mut caller = None;
+        if let Some(broker) = secured.filter(|_| !is_forwarded) {
+            match gate::authenticate(broker, self.access, &parts).await {
+                Ok(user) => caller = user.map(|user| (broker, user)),
+                Err(refusal) => return refusal,
+            }
+        }
+        let resource = match self.resource(&mut parts).await {
+            Ok(resource) => resource,
+            Err(error) => return error.into_response(),
+        };
+        if let Some((broker, user)) = caller {
+            let request = Request::from_parts(parts, body);
+            return Box::pin(gate::serve(
+                broker,
+                user,
+                (self.access, resource),
+                request,
+                route,
+            ))
+            .await;
+        }
+        if !is_forwarded
+            && let Err(error) = gate::admit_anonymous(&mut parts, self.access, &resource)
+        {
+            return error.into_response();
+        }
+        let Ok(response) = route.call(Request::from_parts(parts, body)).await;
+        response
+    }
+
+    /// What the request is about. The name that is checked is handed to the handler, which looks at no other.
+    async fn resource(&self, parts: &mut Parts) -> Result<Resource, ApiError> {
         if !self.takes_query
             && let Some(query) = parts.uri.query().filter(|query| !query.is_empty())
         {
@@ -192,27 +269,22 @@ impl GateInner {
                 cut(name)
             )));
         }
-        let resource = match self.access.resource {
+        Ok(match self.access.resource {
             On::Public => Resource::Public,
-            On::Node => Resource::Cluster,
+            On::Node | On::Any => Resource::Cluster,
             On::Topic => {
-                let name = path_param(&mut parts, "topic").await?.unwrap_or_default();
+                let name = path_param(parts, "topic").await?.unwrap_or_default();
                 let name = TopicName::try_from(name)?;
                 parts.extensions.insert(name.clone());
                 Resource::Topic(name)
             }
             On::Group => {
-                let name = path_param(&mut parts, "group").await?.unwrap_or_default();
+                let name = path_param(parts, "group").await?.unwrap_or_default();
                 let name = GroupName::try_from(name)?;
                 parts.extensions.insert(name.clone());
                 Resource::Group(name)
             }
-        };
-        if parts.extensions.get::<Judged>().is_none() {
-            let peer = known_peer(&parts.extensions)?;
-            may(peer, self.access.operation, &resource)?;
-        }
-        Ok(Request::from_parts(parts, body))
+        })
     }
 }
 
@@ -221,13 +293,6 @@ pub(super) fn known_peer(extensions: &Extensions) -> Result<&Arc<Peer>, ApiError
     extensions
         .get::<Arc<Peer>>()
         .ok_or_else(|| ApiError::new(Code::Internal, "the sender is unknown"))
-}
-
-/// Whether the sender may do this, for what only the body names.
-pub(super) fn may(peer: &Peer, operation: Operation, resource: &Resource) -> Result<(), ApiError> {
-    auth::decide(&peer.principal, operation, resource, &peer.policy)
-        .into_result()
-        .map_err(|denied| ApiError::new(denied.code(), denied.to_string()))
 }
 
 /// Statuses whose counters are kept at hand.

@@ -6,16 +6,22 @@ use axum::Router;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use utoipa::OpenApi;
+use utoipa::openapi::security::{
+    ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme,
+};
 use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
 use super::admin::{cluster, legacy, node, topics};
+use super::auth::credentials::COOKIE;
+use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
 use super::fetch::{self, raw};
 use super::produce::{self, idempotency, publish};
-use super::router::{Access, ApiRouter, On};
+use super::router::{Access, ApiRouter, On, operations};
 use crate::auth::Operation;
+use crate::broker::Broker;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -36,6 +42,8 @@ use crate::auth::Operation;
         (name = "Queues", description = "Topics consumed message by message: acquire, then accept or give back"),
         (name = "Cluster", description = "The nodes together: who leads what, and what is moved"),
         (name = "Node", description = "The node, its health and its load"),
+        (name = "Authentication", description = "Logging in and out"),
+        (name = "Users and ACLs", description = "Users, API keys and access rules; for admins"),
         (name = "Console routes", description = "The first release's routes, kept as they were"),
     )
 )]
@@ -48,10 +56,10 @@ const fn on(operation: Operation, resource: On) -> Access {
     }
 }
 
-fn routes() -> ApiRouter {
+fn routes(broker: Option<Broker>) -> ApiRouter {
     use Operation::{Admin, Alter, Create, Delete, Describe, Read, Write};
-    ApiRouter::new(Document::openapi())
-        .on_list(on(Describe, On::Node), routes!(topics::list_topics))
+    ApiRouter::new(Document::openapi(), broker)
+        .on_list(on(Describe, On::Any), routes!(topics::list_topics))
         .on(on(Create, On::Topic), routes!(topics::put_topic))
         .on(on(Describe, On::Topic), routes!(topics::get_topic))
         .on(on(Alter, On::Topic), routes!(topics::patch_topic))
@@ -59,13 +67,13 @@ fn routes() -> ApiRouter {
         .on_list(on(Describe, On::Topic), routes!(topics::list_partitions))
         .on(on(Write, On::Topic), routes!(publish::publish))
         .on(on(Write, On::Topic), routes!(produce::records::produce))
-        .on(on(Write, On::Node), routes!(idempotency::new_producer))
-        .on(on(Write, On::Node), routes!(transactions::transact))
+        .on(on(Write, On::Any), routes!(idempotency::new_producer))
+        .on(on(Write, On::Any), routes!(transactions::transact))
         .on_list(on(Read, On::Topic), routes!(fetch::records::read_topic))
         .on_list(on(Read, On::Topic), routes!(fetch::records::read_partition))
         .on(on(Alter, On::Topic), routes!(topics::trim_partition))
         .on(on(Read, On::Topic), routes!(raw::get_record))
-        .on_list(on(Describe, On::Node), routes!(groups::list_groups))
+        .on_list(on(Describe, On::Any), routes!(groups::list_groups))
         .on_list(on(Describe, On::Group), routes!(groups::get_group))
         .on(on(Delete, On::Group), routes!(groups::delete_group))
         .on(on(Read, On::Group), routes!(groups::poll))
@@ -74,7 +82,7 @@ fn routes() -> ApiRouter {
         .on(on(Read, On::Group), routes!(groups::leave))
         .on_list(on(Describe, On::Group), routes!(offsets::get_offsets))
         .on(on(Alter, On::Group), routes!(offsets::reset_offsets))
-        .on_list(on(Describe, On::Node), routes!(queues::list_queues))
+        .on_list(on(Describe, On::Any), routes!(queues::list_queues))
         .on(on(Create, On::Group), routes!(queues::put_queue))
         .on_list(on(Describe, On::Group), routes!(queues::get_queue))
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
@@ -99,47 +107,93 @@ fn routes() -> ApiRouter {
         .on(on(Admin, On::Topic), routes!(cluster::elect))
         .on(on(Admin, On::Topic), routes!(cluster::recover_topic))
         .on(on(Describe, On::Node), routes!(node::get_node))
-        .on(on(Describe, On::Node), routes!(node::metrics))
+        .on(on(Describe, On::Any), routes!(node::metrics))
         .on(on(Read, On::Public), routes!(node::healthz))
         .on(on(Read, On::Public), routes!(node::readyz))
         .on_list(on(Read, On::Public), routes!(node::openapi_document))
+        .on(on(Read, On::Public), routes!(session::login))
+        .on(on(Describe, On::Any), routes!(session::logout))
+        .on(on(Describe, On::Any), routes!(session::whoami))
+        .on(on(Describe, On::Any), routes!(session::change_password))
+        .on_list(on(Admin, On::Node), routes!(accounts::list_users))
+        .on(on(Admin, On::Node), routes!(accounts::get_user))
+        .on(on(Admin, On::Node), routes!(accounts::put_user))
+        .on(on(Admin, On::Node), routes!(accounts::delete_user))
+        .on_list(on(Admin, On::Node), routes!(accounts::list_api_keys))
+        .on(on(Admin, On::Node), routes!(accounts::create_api_key))
+        .on(on(Admin, On::Node), routes!(accounts::delete_api_key))
+        .on_list(on(Admin, On::Node), routes!(accounts::list_acls))
+        .on(on(Admin, On::Node), routes!(accounts::create_acl))
+        .on(on(Admin, On::Node), routes!(accounts::delete_acl))
         .on(on(Admin, On::Node), routes!(legacy::start))
         .on(on(Admin, On::Node), routes!(legacy::stop))
-        .on(on(Write, On::Node), routes!(legacy::send))
-        .on(on(Read, On::Node), routes!(legacy::consume))
+        .on(on(Write, On::Any), routes!(legacy::send))
+        .on(on(Read, On::Any), routes!(legacy::consume))
         .on(on(Describe, On::Node), routes!(legacy::status))
 }
 
 /// The whole router.
 pub(crate) fn router(app: Arc<App>) -> Router {
-    routes().finish().0.with_state(app)
+    routes(Some(app.broker.clone())).finish().0.with_state(app)
 }
 
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
-    let mut document = routes().finish().1;
+    let mut document = routes(None).finish().1;
     for (path, item) in &mut document.paths.paths {
-        let operations = [
-            &mut item.get,
-            &mut item.put,
-            &mut item.post,
-            &mut item.patch,
-            &mut item.delete,
-        ];
-        for operation in operations.into_iter().flatten() {
+        for operation in operations(item) {
             complete_responses(path, operation);
         }
     }
+    add_security(&mut document);
     document
+}
+
+fn add_security(document: &mut utoipa::openapi::OpenApi) {
+    let http = |scheme, description| {
+        SecurityScheme::Http(
+            HttpBuilder::new()
+                .scheme(scheme)
+                .description(Some(description))
+                .build(),
+        )
+    };
+    let cookie = ApiKeyValue::with_description(COOKIE, "The console's session, set by /v1/login.");
+    let schemes = [
+        (
+            "bearer",
+            http(
+                HttpAuthScheme::Bearer,
+                "A session token, an API key or an OIDC token.",
+            ),
+        ),
+        (
+            "basic",
+            http(HttpAuthScheme::Basic, "A user name and a password."),
+        ),
+        ("cookie", SecurityScheme::ApiKey(ApiKey::Cookie(cookie))),
+    ];
+    // The empty requirement is for nodes without authentication, and for client certificates.
+    let mut accepted = vec![SecurityRequirement::default()];
+    for (name, scheme) in schemes {
+        accepted.push(SecurityRequirement::new(name, [""; 0]));
+        document
+            .components
+            .get_or_insert_default()
+            .add_security_scheme(name, scheme);
+    }
+    document.security = Some(accepted);
 }
 
 /// Adds the errors that come from the middleware and the extractors, and the description that every
 /// response must have.
 fn complete_responses(path: &str, operation: &mut utoipa::openapi::path::Operation) {
     let takes_body = operation.request_body.is_some() && path.starts_with("/v1/");
+    let is_public = operation.security.is_some();
     let responses = &mut operation.responses.responses;
     for status in ["400", "403"]
         .into_iter()
+        .chain(["401", "429"].into_iter().filter(|_| !is_public))
         .chain(takes_body.then_some("415"))
     {
         responses.entry(status.to_owned()).or_insert_with(|| {

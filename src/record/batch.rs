@@ -228,6 +228,22 @@ impl Batch {
         Ok(self.with_extension(extension))
     }
 
+    /// The same batch from another producer. One that fails its checksum stays as it is, and so invalid.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_producer_id(self, producer_id: u64) -> Self {
+        if producer_id == self.header.producer_id || self.verify().is_err() {
+            return self;
+        }
+        let mut header = Header {
+            producer_id,
+            ..self.header
+        };
+        let mut bytes = BytesMut::from(self.bytes);
+        seal_body(&mut header, &mut bytes);
+        let bytes = bytes.freeze();
+        Self { header, bytes }
+    }
+
     fn with_extension(&self, extension: Extension) -> Self {
         let payload = &self.bytes[HEADER_LEN + usize::from(self.header.extension_len)..];
         self.with_payload(extension, payload, self.header.codec)

@@ -61,13 +61,13 @@ codes! {
     InvalidRecord = ("invalid_record", 400, false, Refused),
     /// A topic setting is out of its bounds.
     InvalidSettings = ("invalid_settings", 400, false, Refused),
-    /// The caller may not do this.
+    /// The caller may not do this (403), or has no valid credentials (401).
     Forbidden = ("forbidden", 403, false, Refused),
     /// The `Host` header names a host that this node does not answer for.
     HostNotAllowed = ("host_not_allowed", 403, false, Refused),
     /// A web page of another origin sent this.
     OriginNotAllowed = ("origin_not_allowed", 403, false, Refused),
-    /// No such route.
+    /// No such route, user, API key or ACL.
     RouteNotFound = ("route_not_found", 404, false, Refused),
     /// No such topic.
     TopicNotFound = ("topic_not_found", 404, false, Refused),

@@ -117,6 +117,15 @@ fn named_time(text: &str) -> Option<&str> {
     name.eq_ignore_ascii_case("timestamp").then_some(time)
 }
 
+impl Timestamp {
+    /// The time in RFC 3339 form.
+    pub(crate) fn rfc3339(self) -> String {
+        jiff::Timestamp::from_millisecond(self.0)
+            .unwrap_or_default()
+            .to_string()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

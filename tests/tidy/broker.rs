@@ -16,6 +16,7 @@ const ROWS: &[(&str, u8)] = &[
     ("queues", 5),
     ("transactions", 6),
     ("admin", 7),
+    ("auth", TOP),
     ("brokers", TOP),
     ("coordinator_host", TOP),
     ("embedded", TOP),

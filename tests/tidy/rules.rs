@@ -67,6 +67,7 @@ const PURE: &[&str] = &[
     "src/schema/",
     "src/placement/",
     "src/producer/",
+    "src/metadata/catalog.rs",
     "src/metadata/chunked.rs",
     "src/metadata/command.rs",
     "src/metadata/state/",
@@ -138,6 +139,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("src/node/rpc/append_batcher.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("src/broker/queues/waiters.rs", 1),
+    // What a long request was allowed: its handler adds to it while its response is checked again.
+    ("src/broker/auth/user_broker.rs", 2),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("src/storage/segment.rs", 2),
 ];

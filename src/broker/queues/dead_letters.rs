@@ -313,8 +313,18 @@ impl Broker {
     /// how many: ask again for the others. Letters whose topic does not exist any more wait until it is there,
     /// behind all others: if nothing else was to be sent back, that is the error.
     pub async fn redrive(&self, queue: &GroupName, max: usize) -> Result<usize, GroupError> {
+        self.redrive_where(queue, max, &|_| true).await
+    }
+
+    /// As [`redrive`](Self::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
+    pub(crate) async fn redrive_where(
+        &self,
+        queue: &GroupName,
+        max: usize,
+        may_write: &(dyn Fn(&TopicName) -> bool + Sync),
+    ) -> Result<usize, GroupError> {
         let mut sent = 0;
-        match self.send_all_back(queue, max, &mut sent).await {
+        match self.send_all_back(queue, max, may_write, &mut sent).await {
             Err(error) if sent == 0 => Err(error),
             _ => Ok(sent),
         }
@@ -325,6 +335,7 @@ impl Broker {
         &self,
         queue: &GroupName,
         max: usize,
+        may_write: &(dyn Fn(&TopicName) -> bool + Sync),
         sent: &mut usize,
     ) -> Result<(), GroupError> {
         let settings = self.describe_queue(queue).await?.settings;
@@ -359,7 +370,10 @@ impl Broker {
             let mut homeless = Vec::new();
             while at < end && *sent < max && homeless.len() < HOMELESS {
                 let sent_back = match self.record_at(&from, partition, at).await {
-                    Ok(Some(stored)) => self.send_back(queue, &from, partition, stored).await,
+                    Ok(Some(stored)) => {
+                        self.send_back(queue, &from, partition, stored, may_write)
+                            .await
+                    }
                     Ok(None) => Ok(false),
                     Err(error) => Err(error.into()),
                 };
@@ -427,6 +441,7 @@ impl Broker {
         from: &TopicName,
         partition: Partition,
         stored: StoredRecord,
+        may_write: &(dyn Fn(&TopicName) -> bool + Sync),
     ) -> Result<bool, GroupError> {
         let mut record = stored.record;
         let header = |wanted: &str| {
@@ -443,6 +458,9 @@ impl Broker {
         // Anybody may write letters: none of ours names a topic that nobody may write to.
         if !is_ours || topic.is_internal() {
             return Ok(false);
+        }
+        if !may_write(&topic) {
+            return Err(TopicError::NotFound(topic).into());
         }
         self.node().existing_topic(&topic).await?;
         // A topic that was made anew has other letters at the same places.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::batching::Spread;
+use crate::auth::Scope;
 use crate::broker::{Broker, ProduceError};
 use crate::metadata::{Applied, Command};
 use crate::node::{Topic, TopicError};
@@ -57,6 +58,18 @@ pub(in crate::broker) struct Marking {
 }
 
 impl Once {
+    /// The same in the name space of one principal.
+    pub(crate) fn within(self, scope: Scope<'_>) -> Self {
+        match self {
+            Self::No => Self::No,
+            Self::Key(key) => Self::Key(scope.key(key)),
+            Self::Sequence(producer) => Self::Sequence(Producer {
+                id: scope.producer(producer.id),
+                ..producer
+            }),
+        }
+    }
+
     /// Checks the form of what was given.
     pub(in crate::broker) fn check(&self) -> Result<(), ProduceError> {
         match self {

@@ -178,6 +178,29 @@ impl Broker {
         })
     }
 
+    /// Appends the broker's own records to an internal topic, which the public methods refuse.
+    pub(super) async fn append_internal(
+        &self,
+        topic: &TopicName,
+        records: &[(Option<Partition>, Record)],
+    ) -> Result<(), ProduceError> {
+        let (topic, now) = (self.node().existing_topic(topic).await?, self.node().now());
+        let spread = self.spread_of(&topic, records, &Once::No, now).await?;
+        let built = batching::batches(
+            &topic,
+            records,
+            now,
+            &Once::No.marking(records, now, spread),
+        )?;
+        let requests = built.into_iter().map(|(partition, batch, _)| {
+            let (batches, expected) = (vec![owned(batch)], None);
+            (partition, AppendRequest { batches, expected })
+        });
+        self.append_all(&topic, requests.collect(), Acks::All)
+            .await
+            .map(drop)
+    }
+
     /// Appends batches as they are, all to one partition and together or not at all. Their
     /// checksums and records are verified first; the bytes are not encoded again unless the topic
     /// asks for compression.

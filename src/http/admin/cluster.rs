@@ -8,16 +8,17 @@ use axum::http::request::Parts;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::topics::rfc3339;
 use crate::api::v1::{
     Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
     HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport, PartitionCounts, Problem,
     Reassign, Recover, Recovered, RecoveredPartition, Replace, ReplicaMove,
 };
+use crate::auth::Resource;
 use crate::broker::{
     self, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription, Severity,
 };
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::error::ApiError;
 use crate::http::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
 use crate::metadata::Successor;
@@ -88,6 +89,7 @@ pub(crate) struct HeldParams {
 pub(crate) async fn list_held_partitions(
     State(app): State<Arc<App>>,
     PathNode(name): PathNode,
+    caller: Caller,
     Params(params): Params<HeldParams>,
 ) -> Result<axum::Json<HeldPartitionList>, ApiError> {
     let limit = page_limit(params.limit)?;
@@ -107,7 +109,19 @@ pub(crate) async fn list_held_partitions(
         None => None,
     };
     let node = app.broker.node_named(&name)?;
-    let (held, more) = app.broker.held_by(&name, &Asked { after, limit }).await?;
+    let (mut held, mut after, mut more) = (Vec::new(), after, true);
+    while more && held.len() < limit {
+        let limit = limit - held.len();
+        let page;
+        (page, more) = app.broker.held_by(&name, &Asked { after, limit }).await?;
+        after = page.last().map(|last| last.partition.clone());
+        let is_shown =
+            |topic: &crate::types::TopicName| caller.sees(Resource::Topic(topic.clone()));
+        held.extend(
+            page.into_iter()
+                .filter(|one| is_shown(&one.partition.topic)),
+        );
+    }
     let last = held.last().map(|held| held.partition.to_string());
     let partitions = held.into_iter().map(|held| {
         let record = &held.record;
@@ -267,7 +281,7 @@ fn wire_node(broker: &Broker, node: NodeDescription, controller: Option<NodeId>)
         peer: entry.peer.clone(),
         rack: entry.rack.clone(),
         incarnation: entry.incarnation.0,
-        registered_at: rfc3339(entry.registered_at),
+        registered_at: entry.registered_at.rfc3339(),
         voter: node.voter,
         heard: node.heard,
         silent_ms: node.silent_ms,
@@ -305,7 +319,7 @@ fn damaged(broker: &Broker, range: broker::DamagedRange) -> DamagedRange {
         from: range.offsets.start.0,
         to: range.offsets.end.0,
         bytes: range.bytes,
-        found_at: rfc3339(range.found_at),
+        found_at: range.found_at.rfc3339(),
         state: state.into(),
         text,
     }

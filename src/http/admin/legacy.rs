@@ -16,12 +16,11 @@ use crate::api::v1::{
 use crate::auth::{Operation, Resource};
 use crate::broker::{Broker, BrokerError, Produce, StartOptions};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::body::read_whole;
-use crate::http::conn::middleware::Peer;
 use crate::http::error::ApiError;
 use crate::http::extract::expect_json;
 use crate::http::produce::idempotency::once;
-use crate::http::router::{known_peer, may};
 use crate::record::Record;
 use crate::types::{BrokerId, Code, TopicName, limits};
 
@@ -89,17 +88,8 @@ fn find(app: &App, id: &str) -> Result<(BrokerId, Broker), Failed> {
     Ok((id, broker))
 }
 
-/// The topic that the body names, if the sender may use it so.
-fn topic_of(name: Option<&str>, peer: &Peer, operation: Operation) -> Result<TopicName, Failed> {
-    let topic = TopicName::try_from(name.unwrap_or(DEFAULT_TOPIC)).map_err(Failed::because)?;
-    may(peer, operation, &Resource::Topic(topic.clone())).map_err(Failed::Problem)?;
-    Ok(topic)
-}
-
-fn peer_of(request: &Request<Body>) -> Result<Arc<Peer>, Failed> {
-    known_peer(request.extensions())
-        .cloned()
-        .map_err(Failed::Problem)
+fn topic_of(name: Option<&str>) -> Result<TopicName, Failed> {
+    TopicName::try_from(name.unwrap_or(DEFAULT_TOPIC)).map_err(Failed::because)
 }
 
 /// Starts another broker in this process, with a storage of its own.
@@ -150,16 +140,20 @@ pub(crate) async fn stop(
 ))]
 pub(crate) async fn send(
     State(app): State<Arc<App>>,
+    caller: Caller,
     request: Request<Body>,
 ) -> Answer<&'static str> {
-    let peer = peer_of(&request)?;
     let how = Produce {
         once: once(request.headers(), None).map_err(Failed::Problem)?,
         ..Produce::default()
     };
     let wanted: SendMessage = body(request).await?;
     let (_, broker) = find(&app, &wanted.id)?;
-    let topic = topic_of(wanted.topic.as_deref(), &peer, Operation::Write)?;
+    let topic = topic_of(wanted.topic.as_deref())?;
+    caller
+        .require_write(&broker, &topic)
+        .await
+        .map_err(Failed::Problem)?;
     let mut record = Record::text(wanted.message);
     record.key = wanted.key.map(Into::into);
     let sent = broker
@@ -174,14 +168,28 @@ pub(crate) async fn send(
     (status = 200, description = "The message, or \"No messages available\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\", or the reason", body = String),
 ))]
-pub(crate) async fn consume(State(app): State<Arc<App>>, request: Request<Body>) -> Answer<String> {
-    let peer = peer_of(&request)?;
+pub(crate) async fn consume(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    request: Request<Body>,
+) -> Answer<String> {
     let wanted: ConsumeMessage = body(request).await?;
     let (id, broker) = find(&app, &wanted.id)?;
-    let topic = topic_of(wanted.topic.as_deref(), &peer, Operation::Read)?;
+    let topic = topic_of(wanted.topic.as_deref())?;
+    caller
+        .require(Operation::Read, Resource::Topic(topic.clone()))
+        .await
+        .map_err(Failed::Problem)?;
     let group = wanted.group.as_deref().unwrap_or(DEFAULT_GROUP);
     if limits::TOPIC_NAME_BYTES < group.len() {
         return Err(Failed::because("the group's name is too long"));
+    }
+    if caller.user().is_some() && group != DEFAULT_GROUP {
+        let group = Resource::Group(group.parse().map_err(Failed::because)?);
+        caller
+            .require(Operation::Read, group)
+            .await
+            .map_err(Failed::Problem)?;
     }
     let wait = Duration::from_millis(wanted.timeout_ms.unwrap_or(0).min(limits::READ_WAIT_MS_MAX));
     let consumed = tokio::select! {

@@ -3,6 +3,7 @@
 use crate::telemetry::*;
 
 const HELP: &[(&str, &str)] = &[
+    (AUDIT_DROPPED, "Audit events that were not recorded."),
     (AWAY_NODES, "Nodes of the cluster that are offline."),
     (BROKER_STARTS, "Brokers started in this process."),
     (BROKER_STOPS, "Brokers stopped in this process."),

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
-use super::topics::rfc3339;
 use crate::api::v1::{Health, Node, Problem};
-use crate::broker::{Lags, ListedQueue};
+use crate::auth::{Operation, Resource};
+use crate::broker::{Lags, ListedQueue, UserBroker};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::telemetry::{
     DISK_FREE, DISK_TOTAL, GROUP_LAG, QUEUE_DIED, QUEUE_MESSAGES, TOPIC_BYTES, TOPIC_RECORDS,
 };
-use crate::types::TopicName;
+use crate::types::{GroupName, TopicName};
 
 /// The node, its load and its storage.
 #[utoipa::path(get, path = "/v1/node", tag = "Node", responses((status = 200, body = Node)))]
@@ -28,7 +30,7 @@ pub(crate) async fn get_node(State(app): State<Arc<App>>) -> axum::Json<Node> {
     axum::Json(Node {
         id: app.broker.id().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        started_at: rfc3339(status.started_at),
+        started_at: status.started_at.rfc3339(),
         storage: app.broker.options().storage.display().to_string(),
         brokers: app.brokers.ids().iter().map(ToString::to_string).collect(),
         topics: status.topics,
@@ -94,8 +96,16 @@ pub(crate) fn alive() -> Vec<u8> {
     (status = 200, body = Health),
     (status = 503, description = "It does not", body = Health),
 ))]
-pub(crate) async fn readyz(State(app): State<Arc<App>>) -> impl IntoResponse {
-    let problems = problems(&app);
+pub(crate) async fn readyz(
+    State(app): State<Arc<App>>,
+    user: Option<Extension<Arc<UserBroker>>>,
+) -> impl IntoResponse {
+    // They name topics and nodes.
+    let may_know = user.is_some_and(|user| user.may(Operation::Describe, &Resource::Cluster));
+    let problems = match may_know || !app.broker.requires_auth() {
+        true => problems(&app),
+        false => Vec::new(),
+    };
     if app.broker.can_write() && !app.stop.is_cancelled() {
         return (
             StatusCode::OK,
@@ -123,7 +133,34 @@ pub(crate) async fn readyz(State(app): State<Arc<App>>) -> impl IntoResponse {
     (status = 200, body = String, content_type = "text/plain"),
     (status = 403, body = Problem, content_type = "application/problem+json"),
 ))]
-pub(crate) async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
+pub(crate) async fn metrics(State(app): State<Arc<App>>, caller: Caller) -> impl IntoResponse {
+    let mut text = match caller.sees(Resource::Cluster) {
+        true => node_metrics(&app),
+        false => String::new(),
+    };
+    let sees_topic = |topic: &TopicName| caller.sees(Resource::Topic(topic.clone()));
+    let sees_group = |group: &GroupName| caller.sees(Resource::Group(group.clone()));
+    let mut topics = app.broker.local_topic_sizes();
+    topics.retain(|(topic, ..)| sees_topic(topic));
+    put_topics(&mut text, topics);
+    let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
+    // A scrape does not wait for nodes that are away; the next one may have it all.
+    if let Ok((mut lags, mut queues)) = tokio::time::timeout(STANDINGS, standings).await {
+        lags.retain(|(group, topic), _| sees_group(group) && sees_topic(topic));
+        queues.retain(|queue| sees_group(&queue.name));
+        put_standings(&mut text, &lags, &queues);
+    }
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        super::metrics_help::described(&text),
+    )
+}
+
+/// The metrics that name no topic, group or queue.
+fn node_metrics(app: &App) -> String {
     let mut text = app
         .prometheus
         .as_ref()
@@ -148,19 +185,7 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
     for (name, bytes) in disk {
         let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
     }
-    put_topics(&mut text, app.broker.local_topic_sizes());
-    let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
-    // A scrape does not wait for nodes that are away; the next one may have it all.
-    if let Ok((lags, queues)) = tokio::time::timeout(STANDINGS, standings).await {
-        put_standings(&mut text, &lags, &queues);
-    }
-    (
-        [(
-            header::CONTENT_TYPE,
-            "text/plain; version=0.0.4; charset=utf-8",
-        )],
-        super::metrics_help::described(&text),
-    )
+    text
 }
 
 /// How long a scrape waits for leaders to say how many records there are.

@@ -11,26 +11,21 @@ use super::cluster::copy;
 use crate::api::v1::{
     self, PartitionInfo, PartitionList, Problem, TopicList, TopicPatch, TopicSummary, Trimmed,
 };
+use crate::auth::Resource;
 use crate::broker::{Broker, PartitionStatus, TopicDescription};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::settings::Settings;
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, PathPartition, Topic, page_limit};
 use crate::partition::State as PartitionState;
-use crate::types::{Code, NodeId, Offset, Timestamp, TopicName};
-
-/// A time as RFC 3339 has it.
-pub(crate) fn rfc3339(time: Timestamp) -> String {
-    jiff::Timestamp::from_millisecond(time.0)
-        .unwrap_or_default()
-        .to_string()
-}
+use crate::types::{Code, NodeId, Offset, TopicName};
 
 fn wire(topic: TopicDescription) -> v1::Topic {
     v1::Topic::new(
         topic.name,
         topic.id.to_string(),
-        rfc3339(topic.created_at),
+        topic.created_at.rfc3339(),
         &topic.settings,
     )
 }
@@ -55,6 +50,7 @@ pub(crate) struct ListParams {
 ))]
 pub(crate) async fn list_topics(
     State(app): State<Arc<App>>,
+    caller: Caller,
     Params(params): Params<ListParams>,
 ) -> Result<axum::Json<TopicList>, ApiError> {
     let limit = page_limit(params.limit)?;
@@ -66,7 +62,13 @@ pub(crate) async fn list_topics(
         ),
     };
     let prefix = params.prefix.unwrap_or_default();
-    let (topics, more) = app.broker.topics(after.as_ref(), &prefix, limit).await;
+    let is_listed = |name: &TopicName| {
+        name.as_str().starts_with(&prefix) && caller.sees(Resource::Topic(name.clone()))
+    };
+    let (topics, more) = app
+        .broker
+        .topics_where(after.as_ref(), is_listed, limit)
+        .await;
     let next_page_token = topics
         .last()
         .filter(|_| more)

@@ -17,7 +17,7 @@ use crate::types::{parse_size, parse_span};
 type Fields = Map<String, Value>;
 
 /// A body that changes settings.
-pub(crate) trait Patch: DeserializeOwned + Default {
+pub(crate) trait Patch: DeserializeOwned {
     /// Fields of a description that are not settings. They are ignored.
     const READ_ONLY: &[&str];
 

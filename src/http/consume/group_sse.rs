@@ -17,18 +17,20 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use utoipa::IntoParams;
 
-use super::groups::{Caller, member, membership, start};
+use super::event_id::Cursor;
+use super::groups::{membership, start};
 use crate::api::v1::{Problem, SSE};
 use crate::broker::{Broker, GroupError, Place, Poll, Polled};
 use crate::group::{MemberId, Subscription};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::body::flowing;
 use crate::http::codec::json_out::{Layout, put, put_fields};
 use crate::http::conn::response_budget::Desk;
 use crate::http::conn::tcp_acks::Ends;
 use crate::http::error::ApiError;
-use crate::http::extract::{Group, Params, cut, no_page};
-use crate::types::{Code, GroupName, Offset, Partition, TopicName};
+use crate::http::extract::{Group, Params, no_page};
+use crate::types::{Code, GroupName, Offset};
 
 /// What a stream of events shares in.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -102,7 +104,8 @@ pub(crate) async fn group_events(
         .split(',')
         .map(|name| name.trim().to_owned())
         .collect();
-    caller.may_read(topics.iter().map(String::as_str))?;
+    let topics = Subscription::try_from(topics)?;
+    caller.require_reads(topics.names().collect()).await?;
     let last = match headers.get("last-event-id") {
         None => None,
         Some(id) => Some(Cursor::parse(id.to_str().unwrap_or_default())?),
@@ -115,7 +118,7 @@ pub(crate) async fn group_events(
     poll.start = Some(start(params.start.as_deref())?);
     poll.session = SESSION;
     poll.unpacks = true;
-    poll.topics = Some(Subscription::try_from(topics)?);
+    poll.topics = Some(topics);
     let (lives, member_lives) = watch::channel(None);
     app.broker.keep_alive(&group, SESSION / 3, member_lives);
     let mut events = Events {
@@ -123,6 +126,7 @@ pub(crate) async fn group_events(
         broker: app.broker.clone(),
         stop: app.stop.clone(),
         line: Line::new(app, desk, caller.ends()),
+        caller,
         group,
         poll,
         cursor: last.unwrap_or_default(),
@@ -160,66 +164,6 @@ fn events_of(body: Body) -> Response {
     // Keeps proxies from holding back what comes in.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
-}
-
-/// Who reads, and what it has had: `MEMBER.GENERATION`, and for each topic `;TOPIC/` and
-/// `PARTITION:OFFSET` of each of its partitions, with commas between them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Cursor {
-    member: Option<(MemberId, u64)>,
-    had: BTreeMap<(TopicName, Partition), Offset>,
-}
-
-impl Cursor {
-    fn parse(text: &str) -> Result<Self, ApiError> {
-        let parts = || {
-            let mut parts = text.split(';');
-            let (id, generation) = parts.next()?.split_once('.')?;
-            let mut had = BTreeMap::new();
-            for part in parts {
-                let (topic, places) = part.rsplit_once('/')?;
-                let topic: TopicName = topic.parse().ok()?;
-                for place in places.split(',') {
-                    let (partition, offset) = place.split_once(':')?;
-                    let place = (topic.clone(), Partition(partition.parse().ok()?));
-                    had.insert(place, Offset(offset.parse().ok()?));
-                }
-            }
-            let member = Some((member(id).ok()?, generation.parse().ok()?));
-            Some(Self { member, had })
-        };
-        parts().ok_or_else(|| {
-            ApiError::invalid(format!(
-                "Last-Event-ID {:?} is not of this group's events",
-                cut(text)
-            ))
-        })
-    }
-
-    fn places(&self) -> Vec<Place> {
-        let had = self.had.iter().map(|((topic, partition), offset)| Place {
-            topic: topic.clone(),
-            partition: *partition,
-            offset: *offset,
-            from: None,
-        });
-        had.collect()
-    }
-}
-
-impl std::fmt::Display for Cursor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (id, generation) = self.member.unwrap_or((MemberId(0), 0));
-        write!(f, "{id}.{generation}")?;
-        let mut last = None;
-        for ((topic, partition), offset) in &self.had {
-            match last.replace(topic) == Some(topic) {
-                true => write!(f, ",{partition}:{offset}")?,
-                false => write!(f, ";{topic}/{partition}:{offset}")?,
-            }
-        }
-        Ok(())
-    }
 }
 
 /// The way to the client. Bytes are those of events, without what HTTP puts around them.
@@ -312,6 +256,7 @@ struct Events {
     broker: Broker,
     stop: CancellationToken,
     line: Line,
+    caller: Caller,
     group: GroupName,
     poll: Poll,
     cursor: Cursor,
@@ -360,6 +305,7 @@ impl Events {
             }
         }
         self.poll.wait = wait.min(self.due().map_or(wait, |due| due.max(PAUSE)));
+        self.caller.require_poll(&mut self.poll).await?;
         let polled = loop {
             let polled = tokio::select! {
                 polled = self.broker.poll(&self.group, &self.poll) => polled,
@@ -375,6 +321,9 @@ impl Events {
                 Err(error) => self.mend(error)?,
             }
         };
+        self.caller
+            .require_reads(polled.assignment.keys().cloned().collect())
+            .await?;
         // Before more is sent: what is on its way cannot be told from what was before it.
         let arrived = self.line.arrived().await;
         if polled.portions.is_empty() && arrived.is_none() {
@@ -564,37 +513,5 @@ impl Events {
             out.extend_from_slice(b": heartbeat\n\n");
         }
         Ok(out)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_member_has_had_comes_back_as_it_was_told() {
-        let cursor = Cursor {
-            member: Some((MemberId(17), 4)),
-            had: BTreeMap::from([
-                (("a.b-c_1".parse().unwrap(), Partition(0)), Offset(7)),
-                (("d".parse().unwrap(), Partition(0)), Offset(3)),
-                (("d".parse().unwrap(), Partition(12)), Offset(0)),
-            ]),
-        };
-        let text = "0000000000000011.4;a.b-c_1/0:7;d/0:3,12:0";
-        assert_eq!(cursor.to_string(), text);
-        assert_eq!(Cursor::parse(text).unwrap(), cursor);
-        for bad in [
-            "",
-            "x",
-            "1",
-            "1.2;a",
-            "1.2;a/0",
-            "1.2;a/0:x",
-            "1.2;/0:1",
-            "1.2;a/-1:1",
-        ] {
-            assert!(Cursor::parse(bad).is_err(), "{bad:?}");
-        }
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{self, HeaderMap, HeaderValue};
-use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -18,54 +17,20 @@ use crate::api::v1::{
     GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
     PollRequest, Problem, SkippedRecords,
 };
-use crate::auth::{Operation, Resource};
+use crate::auth::Resource;
 use crate::broker::{
     Broker, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
 };
 use crate::group::{MemberId, Phase, Subscription};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::accept::prefers_to_json;
 use crate::http::codec::json_out::{Layout, put, put_fields};
-use crate::http::conn::middleware::Peer;
 use crate::http::conn::response_budget::Desk;
-use crate::http::conn::tcp_acks::Ends;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use crate::http::fetch::position::From;
-use crate::http::router::{known_peer, may};
 use crate::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
-
-/// Who asks, for rights that depend on the body.
-pub(crate) struct Caller(Arc<Peer>);
-
-impl<S: Sync> axum::extract::FromRequestParts<S> for Caller {
-    type Rejection = ApiError;
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        known_peer(&parts.extensions).cloned().map(Self)
-    }
-}
-
-impl Caller {
-    /// Whether the caller may read these topics; patterns find only what it may read.
-    pub(crate) fn may_read<'a>(
-        &self,
-        topics: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), ApiError> {
-        for name in topics.into_iter().filter(|name| !name.contains('*')) {
-            self.may(Operation::Read, Resource::Topic(name.try_into()?))?;
-        }
-        Ok(())
-    }
-
-    /// The caller's connection.
-    pub(crate) fn ends(&self) -> Ends {
-        self.0.ends
-    }
-
-    pub(crate) fn may(&self, operation: Operation, resource: Resource) -> Result<(), ApiError> {
-        may(&self.0, operation, &resource)
-    }
-}
 
 pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
     Ok(Place {
@@ -193,29 +158,32 @@ pub(crate) async fn poll(
     desk: Desk,
     Json(request): Json<PollRequest>,
 ) -> Result<Response<Body>, ApiError> {
-    caller.may_read(request.topics.iter().map(String::as_str))?;
     let client = headers.get(header::USER_AGENT);
     let client = client.and_then(|client| client.to_str().ok());
     let client = client.map(|client| client.chars().take(64).collect());
     let mut poll = poll_of(&request, client)?;
+    caller.require_poll(&mut poll).await?;
     let as_batches = prefers_to_json(&headers, BATCHES);
     poll.unpacks = !as_batches;
-    let answer = |polled: Polled| match as_batches {
-        true => batches(&membership(&polled), &polled.portions),
-        false => page(&membership(&polled), &polled.portions),
+    let answer = |polled: Polled| {
+        let render = if as_batches { batches } else { page };
+        let rendered = render(&membership(&polled), &polled.portions);
+        rendered.map(|answer| (answer, polled.assignment.into_keys().collect()))
     };
     // Only the response tells the client the id of a new member: without it, nobody can use or end that one.
     let is_anonymous = poll.generation == 0 && poll.instance.is_none();
     let mut abandoned = LeaveOnDrop(is_anonymous.then_some((&app.broker, &group, poll.member)));
     // From here on it may have joined, and what it commits be kept.
     let unknown = |error: ApiError| error.with_outcome(Outcome::Unknown);
-    let (headers, pieces) = tokio::select! {
+    let ((headers, pieces), assigned) = tokio::select! {
         answer = app.broker.poll_into(&group, &poll, answer) => answer??,
         () = app.stop.cancelled() => {
             let error = ApiError::new(Code::NotReady, "the node is shutting down");
             return Err(unknown(error));
         }
     };
+    // The poll may name another member, or no topics at all.
+    caller.require_reads(assigned).await.map_err(unknown)?;
     let body = match desk.body(pieces).await {
         Ok(body) => body,
         Err(error) if poll.generation == 0 && poll.commit.is_empty() && poll.instance.is_none() => {
@@ -338,10 +306,12 @@ fn page(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiErro
 pub(crate) async fn commit(
     State(app): State<Arc<App>>,
     Group(group): Group,
+    caller: Caller,
     Json(request): Json<CommitRequest>,
 ) -> Result<StatusCode, ApiError> {
     let member = who(request.member.as_ref(), request.generation)?;
     let places: Vec<Place> = request.commit.iter().map(place).collect::<Result<_, _>>()?;
+    caller.require_commit(&places).await?;
     app.broker.commit(&group, member, &places).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -395,6 +365,35 @@ impl PageParams {
     }
 }
 
+/// One page of the groups or queues that the caller may describe, fetched with `list`.
+pub(crate) async fn visible<T, F: Future<Output = Listed<T>>>(
+    caller: &Caller,
+    mut page: Page,
+    list: impl Fn(Page) -> F,
+    name: fn(&T) -> &GroupName,
+) -> Listed<T> {
+    let limit = page.limit.unwrap_or(limits::PAGE_MAX);
+    let mut shown = Vec::new();
+    loop {
+        let mut listed = list(page.clone()).await;
+        page.after = listed.all.last().map(|last| name(last).clone());
+        page.limit = Some(limits::PAGE_MAX);
+        listed
+            .all
+            .retain(|one| caller.sees(Resource::Group(name(one).clone())));
+        shown.append(&mut listed.all);
+        // The page token must not name what the caller may not see, so hidden entries are paged past here.
+        if limit <= shown.len() || !listed.more || listed.missing.is_some() {
+            listed.more |= limit < shown.len();
+            shown.truncate(limit);
+            return Listed {
+                all: shown,
+                ..listed
+            };
+        }
+    }
+}
+
 /// What is listed, and why that may not be all; an error if nothing is known.
 pub(crate) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), ApiError> {
     match listed.missing {
@@ -410,9 +409,12 @@ pub(crate) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), Ap
 ))]
 pub(crate) async fn list_groups(
     State(app): State<Arc<App>>,
+    caller: Caller,
     Params(params): Params<PageParams>,
 ) -> Result<axum::Json<GroupList>, ApiError> {
-    let listed = app.broker.groups(&params.page()?).await;
+    let broker = &app.broker;
+    let list = |page| async move { broker.groups(&page).await };
+    let listed = visible(&caller, params.page()?, list, |group| &group.name).await;
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (groups, missing) = known(listed)?;

@@ -1,5 +1,6 @@
 //! The routes of consumer groups, queues and transactions.
 
+mod event_id;
 pub(super) mod group_sse;
 pub(super) mod groups;
 pub(super) mod offsets;

@@ -10,6 +10,7 @@ use super::groups::offset_of;
 use crate::api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
 use crate::broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, cut};
 use crate::http::fetch::position::From;
@@ -73,10 +74,14 @@ pub(crate) async fn get_offsets(
 pub(crate) async fn reset_offsets(
     State(app): State<Arc<App>>,
     Group(group): Group,
+    caller: Caller,
     headers: HeaderMap,
     Json(request): Json<ResetRequest>,
 ) -> Result<axum::Json<ResetResult>, ApiError> {
     let reset = wanted(&request)?;
+    caller
+        .require_reads(Vec::from_iter(reset.topic.clone()))
+        .await?;
     let resets = match headers.contains_key(header::IF_MATCH) {
         false => app.broker.reset_group(&group, &reset).await?,
         true => {

@@ -13,15 +13,17 @@ use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::groups::{Caller, PageParams, default_topic, known, start};
+use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
 use crate::api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
     QueueCounts, QueueList, QueuePartition, QueuePatch, QueueSettings, QueueSummary,
     RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
-use crate::broker::{Acquire, ListedQueue, Message, QueueDescription};
+use crate::auth::{Operation, Resource};
+use crate::broker::{Acquire, GroupError, ListedQueue, Message, QueueDescription, TopicError};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::json_out::{put, put_stored};
 use crate::http::codec::settings;
 use crate::http::conn::response_budget::Desk;
@@ -96,12 +98,19 @@ pub(crate) async fn put_queue(
 ) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
     let patch = patch.unwrap_or_default();
     let before = match app.broker.describe_queue(&queue).await {
-        Ok(described) => described.settings,
+        Ok(described) => {
+            caller
+                .require(Operation::Alter, Resource::Group(queue.clone()))
+                .await?;
+            described.settings
+        }
         Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,
         Err(error) => return Err(error.into()),
     };
     let settings = patched(before, &patch)?;
-    caller.may_read(settings.topics.iter().map(TopicName::as_str))?;
+    if let Some(user) = caller.user() {
+        user.authorize_queue(&settings).await?;
+    }
     let start = start(patch.start.as_deref())?;
     let status = match app.broker.put_queue(&queue, settings, start).await? {
         true => StatusCode::CREATED,
@@ -185,9 +194,12 @@ pub(crate) async fn get_queue(
 ))]
 pub(crate) async fn list_queues(
     State(app): State<Arc<App>>,
+    caller: Caller,
     Params(params): Params<PageParams>,
 ) -> Result<axum::Json<QueueList>, ApiError> {
-    let listed = app.broker.queues(&params.page()?).await;
+    let broker = &app.broker;
+    let list = |page| async move { broker.queues(&page).await };
+    let listed = visible(&caller, params.page()?, list, |queue| &queue.name).await;
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
@@ -240,7 +252,11 @@ pub(crate) async fn acquire(
     if let Some(topics) = &request.topics {
         settings.topics = names(topics)?;
     }
-    caller.may_read(settings.topics.iter().map(TopicName::as_str))?;
+    if request.topics.is_some() {
+        caller
+            .require_reads(settings.topics.iter().cloned().collect())
+            .await?;
+    }
     let lock = request
         .lock
         .as_deref()
@@ -260,12 +276,18 @@ pub(crate) async fn acquire(
             .unwrap_or_default(),
         make: Some((settings, start(None)?)),
     };
+    if let Some(user) = caller.user() {
+        user.authorize_acquire(&queue, &acquire).await?;
+    }
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     drop(desk.take(ROOM).await?);
     let messages = tokio::select! {
         messages = app.broker.acquire(&queue, &acquire) => messages?,
         () = app.stop.cancelled() => Vec::new(),
     };
+    if let Some(user) = caller.user() {
+        user.authorize_messages(&messages).await?;
+    }
     let mut out = b"{\"messages\":[".to_vec();
     for (index, message) in messages.iter().enumerate() {
         if index != 0 {
@@ -390,7 +412,9 @@ pub(crate) async fn dead_letters(
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
     let settings = app.broker.describe_queue(&queue).await?.settings;
-    caller.may_read(settings.dead_letter.iter().map(TopicName::as_str))?;
+    caller
+        .require_reads(Vec::from_iter(settings.dead_letter.clone()))
+        .await?;
     let room = desk.take(ROOM).await?;
     let letters = app.broker.dead_letters(&queue, limit).await?;
     let mut out = b"{\"topic\":".to_vec();
@@ -422,10 +446,30 @@ pub(crate) async fn dead_letters(
 pub(crate) async fn redrive(
     State(app): State<Arc<App>>,
     Group(queue): Group,
+    caller: Caller,
     OptionalJson(request): OptionalJson<RedriveRequest>,
 ) -> Result<axum::Json<Redriven>, ApiError> {
     let max = request.max.unwrap_or(REDRIVEN);
-    let redriven = app.broker.redrive(&queue, max).await?;
+    if caller.user().is_some() {
+        let settings = app.broker.describe_queue(&queue).await?.settings;
+        caller
+            .require_reads(Vec::from_iter(settings.dead_letter))
+            .await?;
+        for topic in settings.topics {
+            caller
+                .require(Operation::Write, Resource::Topic(topic))
+                .await?;
+        }
+    }
+    let may_write =
+        |topic: &TopicName| caller.may(Operation::Write, &Resource::Topic(topic.clone()));
+    let redriven = app.broker.redrive_where(&queue, max, &may_write).await;
+    if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven {
+        caller
+            .require(Operation::Write, Resource::Topic(topic.clone()))
+            .await?;
+    }
+    let redriven = redriven?;
     Ok(axum::Json(Redriven { redriven }))
 }
 

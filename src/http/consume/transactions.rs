@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::groups::{Caller, place, who};
+use super::groups::{place, who};
 use super::queues::actions;
 use crate::api::v1::{
     Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
@@ -21,6 +21,7 @@ use crate::api::v1::{
 use crate::auth::{Operation, Resource};
 use crate::broker::{self, FinishedMessages, FinishedOffsets, Once};
 use crate::http::App;
+use crate::http::auth::caller::Caller;
 use crate::http::codec::body::read_admitted;
 use crate::http::codec::json_in::{Listed, record_of_line, too_many};
 use crate::http::error::ApiError;
@@ -106,16 +107,24 @@ pub(crate) async fn transact(
     };
     let asked = broker::TransactionRequest {
         key,
-        records: records(&wire.records, &caller)?,
-        offsets: wire
-            .group
-            .map(|asked| offsets(asked, &caller))
-            .transpose()?,
-        messages: wire
-            .queue
-            .map(|asked| messages(asked, &caller))
-            .transpose()?,
+        records: records(&wire.records)?,
+        offsets: wire.group.map(offsets).transpose()?,
+        messages: wire.queue.map(messages).transpose()?,
     };
+    for topic in wire.records.keys() {
+        caller.require_write(&app.broker, &topic.parse()?).await?;
+    }
+    if let Some(offsets) = &asked.offsets {
+        caller
+            .require(Operation::Read, Resource::Group(offsets.group.clone()))
+            .await?;
+        caller.require_commit(&offsets.places).await?;
+    }
+    if let Some(messages) = &asked.messages {
+        caller
+            .require(Operation::Read, Resource::Group(messages.queue.clone()))
+            .await?;
+    }
     let mut records = BTreeMap::<String, Vec<Position>>::new();
     let mut durability = Ack::Fsync;
     let done = app.broker.transact(&asked).await?;
@@ -144,11 +153,10 @@ type Records = Vec<(
     crate::record::Record,
 )>;
 
-fn records(topics: &BTreeMap<String, Listed<'_>>, caller: &Caller) -> Result<Records, ApiError> {
+fn records(topics: &BTreeMap<String, Listed<'_>>) -> Result<Records, ApiError> {
     let mut records = Records::new();
     for (name, of_topic) in topics {
         let topic = TopicName::try_from(name.as_str())?;
-        caller.may(Operation::Write, Resource::Topic(topic.clone()))?;
         for raw in &of_topic.0 {
             let record = record_of_line(&Bytes::copy_from_slice(raw.get().as_bytes()))?;
             records.push((topic.clone(), record.0, record.1));
@@ -157,9 +165,8 @@ fn records(topics: &BTreeMap<String, Listed<'_>>, caller: &Caller) -> Result<Rec
     Ok(records)
 }
 
-fn offsets(asked: TransactionGroup, caller: &Caller) -> Result<FinishedOffsets, ApiError> {
+fn offsets(asked: TransactionGroup) -> Result<FinishedOffsets, ApiError> {
     let group = GroupName::try_from(asked.group)?;
-    caller.may(Operation::Read, Resource::Group(group.clone()))?;
     Ok(FinishedOffsets {
         group,
         member: who(asked.member.as_ref(), asked.generation)?,
@@ -167,9 +174,8 @@ fn offsets(asked: TransactionGroup, caller: &Caller) -> Result<FinishedOffsets, 
     })
 }
 
-fn messages(asked: TransactionQueue, caller: &Caller) -> Result<FinishedMessages, ApiError> {
+fn messages(asked: TransactionQueue) -> Result<FinishedMessages, ApiError> {
     let queue = GroupName::try_from(asked.queue)?;
-    caller.may(Operation::Read, Resource::Group(queue.clone()))?;
     let asked = AcknowledgeRequest {
         accept: asked.accept,
         release: asked.release,

@@ -156,9 +156,11 @@ fn written(parts: &Parts, chosen: Option<Partition>) -> PassedRequest {
 
 fn list(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     let headers = headers.iter();
-    // What concerns the client's connection alone.
+    // Not the client's credentials, nor what concerns its connection alone.
     let headers = headers.filter(|(name, _)| {
         ![
+            header::AUTHORIZATION,
+            header::COOKIE,
             header::CONNECTION,
             header::TRANSFER_ENCODING,
             header::EXPECT,

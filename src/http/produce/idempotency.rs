@@ -14,6 +14,7 @@ use crate::api::v1::{
 };
 use crate::broker::Once;
 use crate::http::App;
+use crate::http::auth::caller::scope;
 use crate::http::error::ApiError;
 use crate::record::Producer;
 
@@ -78,7 +79,7 @@ pub(crate) fn once(headers: &HeaderMap, stamp: Option<ProducerStamp>) -> Result<
             )));
         }
     };
-    match (key, in_headers, stamp) {
+    let once = match (key, in_headers, stamp) {
         (None, None, None) => Ok(Once::No),
         // A quoted string, as the IETF's draft has it, or the bare words that people write.
         (Some(key), None, None) => {
@@ -93,7 +94,11 @@ pub(crate) fn once(headers: &HeaderMap, stamp: Option<ProducerStamp>) -> Result<
         _ => Err(ApiError::invalid(
             "give an idempotency key or a producer's sequence, and that once",
         )),
-    }
+    }?;
+    Ok(match scope(headers) {
+        Some(scope) => once.within(scope),
+        None => once,
+    })
 }
 
 /// Says that the answer is that of an earlier request.

@@ -21,6 +21,7 @@ use crate::api::v1::{
 };
 use crate::broker::{self, Once, Produce};
 use crate::http::App;
+use crate::http::auth::caller::scope;
 use crate::http::codec::body::{Share, read_admitted};
 use crate::http::codec::cloudevents;
 use crate::http::codec::json_splitter::{Form, may_be_long, read_into};
@@ -251,8 +252,15 @@ async fn produce_batches(
 ) -> Result<Response, ApiError> {
     let (bytes, _share) =
         read_admitted(headers, body, limits::BATCH_BYTES, Some(&app.admission)).await?;
-    let batches = split_batches(bytes)
+    let mut batches = split_batches(bytes)
         .map_err(|error| ApiError::new(Code::InvalidBody, crate::http::error::chain(&error)))?;
+    if let Some(scope) = scope(headers) {
+        let scoped = batches.into_iter().map(|batch| {
+            let id = scope.producer(batch.header.producer_id);
+            batch.with_producer_id(id)
+        });
+        batches = scoped.collect();
+    }
     let once = once(headers, None)?;
     if matches!(once, Once::Sequence(_)) {
         return Err(ApiError::invalid(

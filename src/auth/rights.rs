@@ -1,0 +1,317 @@
+//! The decision for authenticated callers: roles and ACLs. Deny wins over allow, and the default is deny.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::{AclOperation, AclResource, AclRule, AuthError, Effect, Operation, Quota, Resource};
+
+/// The role that may do everything.
+pub(crate) const ADMIN: &str = "admin";
+/// The topic of the audit log.
+pub(crate) const AUDIT_TOPIC: &str = "__audit";
+
+/// An authenticated caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Subject {
+    pub(crate) name: String,
+    pub(crate) roles: Vec<String>,
+    pub(crate) limits: Quota,
+}
+
+impl Subject {
+    pub(crate) fn is_admin(&self) -> bool {
+        self.roles.iter().any(|role| role == ADMIN)
+    }
+}
+
+/// A set of operations.
+type Mask = u8;
+
+const fn bit(operation: Operation) -> Mask {
+    1 << operation as u8
+}
+
+const DESCRIBE: Mask = bit(Operation::Describe);
+const READ: Mask = bit(Operation::Read);
+const WRITE: Mask = bit(Operation::Write);
+/// Everything that an ACL can name.
+const ALL: Mask = bit(Operation::Admin) - 1;
+
+fn mask(operation: AclOperation) -> Mask {
+    match operation {
+        AclOperation::Describe => DESCRIBE,
+        AclOperation::Read => READ,
+        AclOperation::Write => WRITE,
+        AclOperation::Create => bit(Operation::Create),
+        AclOperation::Alter => bit(Operation::Alter),
+        AclOperation::Delete => bit(Operation::Delete),
+        AclOperation::All => ALL,
+    }
+}
+
+/// What a built-in role allows on every resource of a kind.
+fn built_in(role: &str, kind: AclResource) -> Mask {
+    use AclResource::{Cluster, Group, Topic};
+    match (role, kind) {
+        (ADMIN, _) | ("operator", Topic | Group) => ALL,
+        ("producer", Topic) => DESCRIBE | WRITE,
+        ("consumer", Topic | Group) => DESCRIBE | READ,
+        ("operator", Cluster) | ("viewer", _) => DESCRIBE,
+        _ => 0,
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Grant {
+    allow: Mask,
+    deny: Mask,
+}
+
+impl Grant {
+    fn and(self, other: Self) -> Self {
+        Self {
+            allow: self.allow | other.allow,
+            deny: self.deny | other.deny,
+        }
+    }
+}
+
+/// One principal's rules for one kind of resource. A lookup costs one probe per distinct prefix length.
+#[derive(Debug, Default)]
+struct Rules {
+    literals: HashMap<String, Grant>,
+    prefixes: HashMap<String, Grant>,
+    prefix_lengths: BTreeSet<usize>,
+}
+
+impl Rules {
+    fn matching(&self, name: &str) -> impl Iterator<Item = Grant> {
+        let lengths = self.prefix_lengths.range(..=name.len());
+        let prefixes = lengths.filter_map(|length| self.prefixes.get(name.get(..*length)?));
+        prefixes.chain(self.literals.get(name)).copied()
+    }
+}
+
+/// All ACLs, indexed by principal and kind of resource.
+#[derive(Debug, Default)]
+pub(crate) struct Rights {
+    users: HashMap<String, [Rules; 3]>,
+    roles: HashMap<String, [Rules; 3]>,
+}
+
+impl Rights {
+    pub(crate) fn add(&mut self, rule: &AclRule) {
+        let of_principal = match rule.principal.strip_prefix("role:") {
+            Some(role) => self.roles.entry(role.to_owned()),
+            None => self.users.entry(rule.principal.clone()),
+        };
+        let rules = &mut of_principal.or_default()[rule.resource as usize];
+        let grant = match rule.name.strip_suffix('*') {
+            Some(prefix) => {
+                rules.prefix_lengths.insert(prefix.len());
+                rules.prefixes.entry(prefix.to_owned()).or_default()
+            }
+            None => rules.literals.entry(rule.name.clone()).or_default(),
+        };
+        let operations = rule.operations.iter().fold(0, |all, one| all | mask(*one));
+        match rule.effect {
+            Effect::Allow => grant.allow |= operations | DESCRIBE,
+            Effect::Deny => grant.deny |= operations,
+        }
+    }
+
+    fn rules(&self, subject: &Subject, kind: AclResource) -> impl Iterator<Item = &Rules> {
+        let of_roles = subject.roles.iter().filter_map(|role| self.roles.get(role));
+        let all = of_roles.chain(self.users.get(&subject.name));
+        all.map(move |rules| &rules[kind as usize])
+    }
+
+    fn grant(&self, subject: &Subject, kind: AclResource, name: &str) -> Grant {
+        let roles = subject.roles.iter();
+        let allow = roles.fold(0, |all, role| all | built_in(role, kind));
+        self.rules(subject, kind)
+            .flat_map(|rules| rules.matching(name))
+            .fold(Grant { allow, deny: 0 }, Grant::and)
+    }
+
+    /// Whether `subject` may do `operation` on `resource`.
+    pub(crate) fn allows(
+        &self,
+        subject: &Subject,
+        operation: Operation,
+        resource: &Resource,
+    ) -> bool {
+        // No ACL reaches this, so that no ACL can lock the admins out.
+        if operation == Operation::Admin {
+            return subject.is_admin();
+        }
+        let grant = match resource {
+            Resource::Public => return operation.only_looks(),
+            Resource::Topic(topic) => {
+                let sets_retention = operation == Operation::Alter && topic.as_str() == AUDIT_TOPIC;
+                let is_open = subject.is_admin() && (operation.only_looks() || sets_retention);
+                if topic.is_internal() && !is_open {
+                    return false;
+                }
+                self.grant(subject, AclResource::Topic, topic.as_str())
+            }
+            Resource::Group(group) => self.grant(subject, AclResource::Group, group.as_str()),
+            Resource::Cluster | Resource::Broker(_) => {
+                self.grant(subject, AclResource::Cluster, "")
+            }
+        };
+        grant.allow & !grant.deny & bit(operation) != 0
+    }
+
+    /// As [`allows`](Self::allows), with an error that names the operation and the resource.
+    pub(crate) fn check(
+        &self,
+        subject: &Subject,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), AuthError> {
+        if self.allows(subject, operation, resource) {
+            return Ok(());
+        }
+        let is_internal = matches!(resource, Resource::Topic(topic) if topic.is_internal());
+        let (verb, why) = match operation {
+            Operation::Admin => ("administer".to_owned(), ": that needs the admin role"),
+            operation => (
+                format!("{operation:?}").to_ascii_lowercase(),
+                if is_internal { ": it is internal" } else { "" },
+            ),
+        };
+        let name = &subject.name;
+        Err(AuthError::Forbidden(format!(
+            "user {name} may not {verb} {resource}{why}"
+        )))
+    }
+
+    /// Whether an ACL denies `subject` to write a topic.
+    pub(crate) fn denies_write(&self, subject: &Subject, topic: &str) -> bool {
+        self.grant(subject, AclResource::Topic, topic).deny & WRITE != 0
+    }
+
+    /// The topics that `subject` may read, as patterns: those that are allowed, and the exceptions.
+    pub(crate) fn readable(&self, subject: &Subject) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut allow, mut deny) = (BTreeSet::new(), BTreeSet::new());
+        for rules in self.rules(subject, AclResource::Topic) {
+            let literals = rules.literals.iter().map(|(name, grant)| (name, "", grant));
+            let prefixes = rules
+                .prefixes
+                .iter()
+                .map(|(name, grant)| (name, "*", grant));
+            for (name, star, grant) in literals.chain(prefixes) {
+                if grant.deny & READ != 0 {
+                    deny.insert(format!("{name}{star}"));
+                } else if grant.allow & READ != 0 {
+                    allow.insert(format!("{name}{star}"));
+                }
+            }
+        }
+        let reads_all = |role: &String| built_in(role, AclResource::Topic) & READ != 0;
+        if subject.roles.iter().any(reads_all) {
+            allow = BTreeSet::from(["*".to_owned()]);
+        }
+        (allow, deny)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use AclOperation as Op;
+
+    use super::*;
+
+    fn subject(roles: &[&str]) -> Subject {
+        Subject {
+            name: "ada".into(),
+            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+            limits: Quota::default(),
+        }
+    }
+
+    fn topic(name: &str) -> Resource {
+        Resource::Topic(name.parse().unwrap())
+    }
+
+    fn rights(rules: &[(&str, Effect, Op, &str)]) -> Rights {
+        let mut rights = Rights::default();
+        for (principal, effect, operation, name) in rules {
+            let rule = AclRule::new(*principal, *effect, [*operation], AclResource::Topic, *name);
+            rights.add(&rule.normalized().unwrap());
+        }
+        rights
+    }
+
+    /// The first letters of the allowed operations; `x` for delete and `!` for admin.
+    fn allowed(rights: &Rights, subject: &Subject, resource: &Resource) -> String {
+        let letters = Operation::ALL.into_iter().zip("drwcax!".chars());
+        let letters = letters.filter(|(operation, _)| rights.allows(subject, *operation, resource));
+        letters.map(|(_, letter)| letter).collect()
+    }
+
+    #[test]
+    fn built_in_roles_allow_what_the_manual_says() {
+        let group = Resource::Group("g".parse().unwrap());
+        let resources = [
+            topic("t"),
+            group,
+            Resource::Cluster,
+            topic("__groups"),
+            topic("__audit"),
+        ];
+        for (role, expected) in [
+            ("admin", ["drwcax!", "drwcax!", "drwcax!", "dr!", "dra!"]),
+            ("operator", ["drwcax", "drwcax", "d", "", ""]),
+            ("producer", ["dw", "", "", "", ""]),
+            ("consumer", ["dr", "dr", "", "", ""]),
+            ("viewer", ["d", "d", "d", "", ""]),
+            ("other", [""; 5]),
+        ] {
+            let of = |resource| allowed(&Rights::default(), &subject(&[role]), resource);
+            assert_eq!(resources.each_ref().map(of), expected, "{role}");
+        }
+    }
+
+    #[test]
+    fn a_deny_wins_whichever_rule_is_more_specific() {
+        let rights = rights(&[
+            ("ada", Effect::Allow, Op::Write, "orders*"),
+            ("ada", Effect::Allow, Op::All, "orders.secret.eu"),
+            ("role:Team", Effect::Deny, Op::All, "orders.secret*"),
+            ("role:team", Effect::Allow, Op::Read, "*"),
+            ("bob", Effect::Allow, Op::All, "*"),
+        ]);
+        for (roles, name, expected) in [
+            (&[][..], "orders", "dw"),
+            (&[], "order", ""),
+            (&[], "orders.secret.eu", "drwcax"),
+            (&["team"], "orders.secret.eu", ""),
+            (&["team"], "orders.eu", "drw"),
+            (&["team"], "__audit", ""),
+            (&["team", "admin"], "orders.secret", "!"),
+        ] {
+            let found = allowed(&rights, &subject(roles), &topic(name));
+            assert_eq!(found, expected, "{roles:?} {name}");
+        }
+        let (allow, deny) = rights.readable(&subject(&["team"]));
+        assert_eq!(Vec::from_iter(allow), ["*", "orders.secret.eu"]);
+        assert_eq!(Vec::from_iter(deny), ["orders.secret*"]);
+    }
+
+    #[test]
+    fn a_rule_that_could_never_match_is_refused() {
+        for (principal, operations, resource, name) in [
+            ("group:x", &[Op::Read][..], AclResource::Topic, "t"),
+            ("role:", &[Op::Read], AclResource::Topic, "t"),
+            ("ada", &[], AclResource::Topic, "t"),
+            ("ada", &[Op::Read], AclResource::Topic, "*.eu"),
+            ("ada", &[Op::Read], AclResource::Topic, ""),
+            ("ada", &[Op::Read], AclResource::Topic, "__audit"),
+            ("ada", &[Op::Describe], AclResource::Cluster, "main"),
+        ] {
+            let rule = AclRule::new(principal, Effect::Allow, operations, resource, name);
+            assert!(rule.clone().normalized().is_err(), "{rule}");
+        }
+    }
+}

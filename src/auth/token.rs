@@ -1,0 +1,306 @@
+//! JSON Web Tokens: our own session tokens, and those of an OIDC provider.
+//!
+//! Expiry is not checked here but by [`Directory::resolve`](super::Directory::resolve), on every use.
+
+use std::sync::Arc;
+
+use jsonwebtoken::errors::{Error, ErrorKind};
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::credential::Proof;
+use super::rights::Subject;
+use super::{AuthError, Quota, jwt_crypto, names};
+use crate::types::{Code, Secret, Timestamp};
+
+/// The issuer and the audience of session tokens. The signing key tells clusters apart.
+const SELF: &str = "pilgrimage";
+/// Milliseconds by which a provider's clock may be ahead of this node's.
+const CLOCK_SKEW: i64 = 60_000;
+
+/// An OpenID Connect provider whose tokens are accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OidcOptions {
+    /// The provider's URL, as in its tokens' `iss`. Its keys are found by discovery.
+    pub issuer: String,
+    /// What a token's `aud` must name.
+    pub audience: String,
+    /// The claim with the caller's name. Default `sub`.
+    pub user_claim: String,
+    /// The claim with the caller's roles; dots lead into nested objects. Default `roles`.
+    pub roles_claim: String,
+}
+
+impl OidcOptions {
+    /// A provider with the default claims.
+    pub fn new(issuer: impl Into<String>, audience: impl Into<String>) -> Self {
+        Self {
+            issuer: issuer.into(),
+            audience: audience.into(),
+            user_claim: "sub".into(),
+            roles_claim: "roles".into(),
+        }
+    }
+
+    /// Whether `issuer` is this provider. People write its URL with or without the final slash.
+    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
+        issuer.trim_end_matches('/') == self.issuer.trim_end_matches('/')
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct SessionClaims {
+    iss: String,
+    aud: String,
+    sub: String,
+    exp: i64,
+    jti: Uuid,
+    epoch: Uuid,
+}
+
+/// Says why without quoting the token.
+fn refused(error: Error) -> AuthError {
+    let why = match error.kind() {
+        ErrorKind::InvalidSignature => "its signature does not match".to_owned(),
+        ErrorKind::InvalidAlgorithm => "its algorithm is not accepted".to_owned(),
+        ErrorKind::InvalidAudience => "it is for another audience".to_owned(),
+        ErrorKind::InvalidIssuer => "it is from another issuer".to_owned(),
+        ErrorKind::MissingRequiredClaim(claim) => format!("it has no valid {claim} claim"),
+        _ => "it is neither an API key nor a signed JWT".to_owned(),
+    };
+    AuthError::unauthenticated(format!("the token is not valid: {why}"))
+}
+
+fn validation(algorithm: Algorithm, audience: &str) -> Validation {
+    jwt_crypto::install();
+    let mut validation = Validation::new(algorithm);
+    validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+    validation.set_audience(&[audience]);
+    validation.validate_exp = false;
+    validation
+}
+
+pub(crate) fn header(token: &str) -> Result<Header, AuthError> {
+    jsonwebtoken::decode_header(token).map_err(refused)
+}
+
+/// Whether a token with this header can only be a session's.
+pub(crate) fn is_session(header: &Header) -> bool {
+    header.alg == Algorithm::HS256
+}
+
+/// A session token. `id` is a random value; `expires_at` is cut to whole seconds.
+pub(crate) fn issue_session(
+    key: &Secret,
+    (user, epoch): (&str, Uuid),
+    id: Uuid,
+    expires_at: Timestamp,
+) -> Result<Secret, AuthError> {
+    jwt_crypto::install();
+    let claims = SessionClaims {
+        iss: SELF.into(),
+        aud: SELF.into(),
+        sub: user.to_owned(),
+        exp: expires_at.0 / 1000,
+        jti: id,
+        epoch,
+    };
+    EncodingKey::from_secret(key.expose().as_bytes())
+        .and_then(|key| jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key))
+        .map(Secret::from)
+        .map_err(|error| AuthError::Failed(Code::Internal, format!("signing a token: {error}")))
+}
+
+pub(crate) fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthError> {
+    let key = key.ok_or_else(|| refused(ErrorKind::InvalidSignature.into()))?;
+    let key = DecodingKey::from_secret(key.expose().as_bytes()).map_err(refused)?;
+    let mut validation = validation(Algorithm::HS256, SELF);
+    validation.set_issuer(&[SELF]);
+    let decoded = jsonwebtoken::decode::<SessionClaims>(token, &key, &validation);
+    let claims = decoded.map_err(refused)?.claims;
+    Ok(Proof::Session {
+        user: claims.sub,
+        epoch: claims.epoch,
+        id: claims.jti,
+        expires_at: Timestamp(claims.exp.saturating_mul(1000)),
+    })
+}
+
+/// A provider's public signing keys, each with its id and the algorithm that it is limited to.
+#[derive(Default)]
+pub(crate) struct KeySet(Vec<(Option<String>, Option<String>, DecodingKey)>);
+
+impl KeySet {
+    /// The usable keys of a JWKS document. Symmetric keys are not: the document is public.
+    pub(crate) fn parse(document: &Value) -> Self {
+        let keys = document["keys"].as_array().into_iter().flatten();
+        let keys = keys.filter_map(|written| {
+            let jwk = Jwk::deserialize(written).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = matches!(
+                jwk.common.public_key_use,
+                None | Some(PublicKeyUse::Signature)
+            );
+            let algorithm = written["alg"].as_str().map(str::to_owned);
+            (signs && key.family() != AlgorithmFamily::Hmac).then_some((
+                jwk.common.key_id,
+                algorithm,
+                key,
+            ))
+        });
+        Self(keys.collect())
+    }
+
+    /// Whether the key that the header names is among these.
+    pub(crate) fn knows(&self, header: &Header) -> bool {
+        self.named_by(header).next().is_some()
+    }
+
+    fn named_by(&self, header: &Header) -> impl Iterator<Item = (&Option<String>, &DecodingKey)> {
+        let named = self
+            .0
+            .iter()
+            .filter(|(id, ..)| header.kid.is_none() || *id == header.kid);
+        named.map(|(_, algorithm, key)| (algorithm, key))
+    }
+
+    /// Verifies a provider's token. Keys and key URLs in its header are ignored.
+    pub(crate) fn verify(
+        &self,
+        options: &OidcOptions,
+        header: &Header,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<Proof, AuthError> {
+        let validation = validation(header.alg, &options.audience);
+        let used = format!("{:?}", header.alg);
+        let mut failure = Error::from(ErrorKind::InvalidSignature);
+        for (algorithm, key) in self.named_by(header) {
+            if algorithm
+                .as_ref()
+                .is_some_and(|algorithm| *algorithm != used)
+            {
+                continue;
+            }
+            match jsonwebtoken::decode::<Value>(token, key, &validation) {
+                Ok(decoded) => return proof_of(options, &decoded.claims, now),
+                Err(error) => failure = error,
+            }
+        }
+        Err(refused(failure))
+    }
+}
+
+fn proof_of(options: &OidcOptions, claims: &Value, now: Timestamp) -> Result<Proof, AuthError> {
+    let missing = |claim: &str| refused(ErrorKind::MissingRequiredClaim(claim.to_owned()).into());
+    let time = |claim| {
+        let seconds = claims[claim].as_f64().ok_or_else(|| missing(claim))?;
+        Ok::<_, AuthError>(Timestamp((seconds * 1000.0) as i64))
+    };
+    if !claims["iss"]
+        .as_str()
+        .is_some_and(|issuer| options.is_issuer(issuer))
+    {
+        return Err(refused(ErrorKind::InvalidIssuer.into()));
+    }
+    if claims.get("nbf").is_some() && now.0 + CLOCK_SKEW < time("nbf")?.0 {
+        return Err(AuthError::unauthenticated("the token is not valid yet"));
+    }
+    let name = claim(claims, &options.user_claim).as_str();
+    let name = name.and_then(|name| names::oidc(name).ok());
+    let roles: Vec<&str> = match claim(claims, &options.roles_claim) {
+        Value::Array(roles) => roles.iter().filter_map(Value::as_str).collect(),
+        Value::String(role) => vec![role],
+        _ => Vec::new(),
+    };
+    let subject = Subject {
+        name: name.ok_or_else(|| missing(&options.user_claim))?,
+        roles: roles
+            .into_iter()
+            .filter_map(|role| names::role(role).ok())
+            .collect(),
+        limits: Quota::default(),
+    };
+    Ok(Proof::Oidc {
+        subject: Arc::new(subject),
+        expires_at: time("exp")?,
+    })
+}
+
+/// The claim of that name, which may be a URL with dots; or else the one at that path.
+fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
+    let nested = || name.split('.').fold(claims, |object, key| &object[key]);
+    claims.get(name).unwrap_or_else(nested)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_session_token_verifies_only_unchanged_and_under_its_key() {
+        let (key, id) = (Secret::from("k".repeat(64)), Uuid::from_u128(7));
+        let token = issue_session(&key, ("ada", Uuid::nil()), id, Timestamp(5_999)).unwrap();
+        let token = token.expose();
+        let expected = Proof::Session {
+            user: "ada".into(),
+            epoch: Uuid::nil(),
+            id,
+            expires_at: Timestamp(5_000),
+        };
+        assert_eq!(verify_session(Some(&key), token), Ok(expected));
+        assert!(verify_session(Some(&"l".repeat(64).into()), token).is_err());
+        assert!(verify_session(None, token).is_err());
+        for at in 0..token.len() - 1 {
+            let other = if &token[at..=at] == "A" { "B" } else { "A" };
+            let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
+            assert!(verify_session(Some(&key), &changed).is_err(), "{at}");
+        }
+    }
+
+    #[test]
+    fn claims_give_the_name_and_the_roles() {
+        let mut options = OidcOptions::new("https://id.example/", "log");
+        options.roles_claim = "realm.roles".into();
+        let claims = json!({"iss": "https://id.example", "sub": "admin", "exp": 9,
+            "realm": {"roles": ["Viewer", "no role", 1]}});
+        let Ok(Proof::Oidc {
+            subject,
+            expires_at,
+        }) = proof_of(&options, &claims, Timestamp(0))
+        else {
+            panic!("refused");
+        };
+        assert_eq!(
+            (subject.name.as_str(), expires_at),
+            ("oidc:admin", Timestamp(9_000))
+        );
+        assert_eq!(subject.roles, ["viewer"]);
+        for (claim, value) in [
+            ("iss", json!("https://id.example.org")),
+            ("sub", json!("a\nb")),
+            ("exp", json!("9")),
+            ("nbf", json!(61)),
+        ] {
+            let mut claims = claims.clone();
+            claims[claim] = value;
+            assert!(
+                proof_of(&options, &claims, Timestamp(0)).is_err(),
+                "{claim}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_symmetric_key_of_a_provider_is_never_used() {
+        let keys =
+            KeySet::parse(&json!({"keys": [{"kty": "oct", "k": "c2VjcmV0", "kid": "a"}, 1]}));
+        assert!(!keys.knows(&Header::new(Algorithm::HS384)));
+    }
+}

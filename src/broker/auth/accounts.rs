@@ -1,0 +1,180 @@
+//! Managing users, API keys and ACLs.
+
+use uuid::Uuid;
+
+use super::random_hex;
+use crate::api::v1::{Acl, ApiKey, NewApiKey, User, UserPatch};
+use crate::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
+use crate::auth::{AclRule, AuthError};
+use crate::broker::Broker;
+use crate::types::{Timestamp, parse_span};
+
+/// The longest life of an API key that expires.
+const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
+
+fn user_of(name: &str, user: &UserRecord) -> User {
+    User {
+        name: name.to_owned(),
+        roles: user.roles.clone(),
+        has_password: user.password_hash.is_some(),
+        limits: user.limits,
+        created_at: user.created_at.rfc3339(),
+    }
+}
+
+fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
+    ApiKey {
+        id: id.to_owned(),
+        key: None,
+        user: key.user.clone(),
+        name: key.name.clone(),
+        created_at: key.created_at.rfc3339(),
+        expires_at: key.expires_at.map(Timestamp::rfc3339),
+    }
+}
+
+impl Broker {
+    /// Creates a user or changes one. The first value says whether the user is new.
+    ///
+    /// # Errors
+    /// If a field is not valid, or the last admin would lose that role.
+    pub async fn put_user(&self, name: &str, patch: &UserPatch) -> Result<(bool, User), AuthError> {
+        let password_hash = match &patch.password {
+            Some(password) => Some(self.parts.auth.passwords.hash(password).await?),
+            None => None,
+        };
+        let change = UserChange {
+            password_hash,
+            roles: patch.roles.clone(),
+            limits: patch.limits,
+        };
+        self.edit_directory(|directory| {
+            let (write, user) =
+                directory.put_user(name, change.clone(), self.node().now(), Uuid::new_v4())?;
+            Ok((
+                vec![write],
+                (directory.user(name).is_err(), user_of(name, &user)),
+            ))
+        })
+        .await
+    }
+
+    /// One user.
+    ///
+    /// # Errors
+    /// If there is no such user.
+    pub async fn user(&self, name: &str) -> Result<User, AuthError> {
+        Ok(user_of(name, self.latest_directory().await.user(name)?))
+    }
+
+    /// All users, by name.
+    pub async fn users(&self) -> Vec<User> {
+        let directory = self.latest_directory().await;
+        directory
+            .users
+            .iter()
+            .map(|(name, (user, _))| user_of(name, user))
+            .collect()
+    }
+
+    /// Deletes a user, with the user's sessions, API keys and ACLs.
+    ///
+    /// # Errors
+    /// If there is no such user, or it is the last admin.
+    pub async fn delete_user(&self, name: &str) -> Result<(), AuthError> {
+        self.edit_directory(|directory| Ok((directory.delete_user(name)?, ())))
+            .await
+    }
+
+    /// Creates an API key. Only this result has the key itself.
+    ///
+    /// # Errors
+    /// If there is no such user, or a field is not valid.
+    pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
+        let now = self.node().now();
+        let expires_at = new.expires_in.as_deref().map(|text| {
+            let life = parse_span(text).map(|life| life.as_millis());
+            let life = life.filter(|life| (1..=KEY_LIFE_MS).contains(life));
+            life.map(|life| Timestamp(now.0 + life as i64))
+                .ok_or_else(|| {
+                    AuthError::invalid(
+                        "expires_in is a duration such as 12h or 90d, up to 100 years",
+                    )
+                })
+        });
+        let id = random_hex::<8>();
+        let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
+        let record = KeyRecord {
+            user: new.user.trim().to_owned(),
+            name: new.name.clone(),
+            hash: key_hash(&key),
+            created_at: now,
+            expires_at: expires_at.transpose()?,
+        };
+        self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
+            .await?;
+        Ok(ApiKey {
+            key: Some(key.into()),
+            ..key_of(&id, &record)
+        })
+    }
+
+    /// All API keys, by id.
+    pub async fn api_keys(&self) -> Vec<ApiKey> {
+        let directory = self.latest_directory().await;
+        directory
+            .keys
+            .iter()
+            .map(|(id, key)| key_of(id, key))
+            .collect()
+    }
+
+    /// Revokes an API key.
+    ///
+    /// # Errors
+    /// If there is no key with this id.
+    pub async fn delete_api_key(&self, id: &str) -> Result<(), AuthError> {
+        self.edit_directory(|directory| Ok((vec![directory.delete_key(id)?], ())))
+            .await
+    }
+
+    /// Adds an ACL. The first value is false if an equal rule existed.
+    ///
+    /// # Errors
+    /// If the rule is not valid.
+    pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
+        let rule = rule.normalized()?;
+        let edit = self.edit_directory(|directory| {
+            let (write, id) = directory.add_acl(&rule)?;
+            let is_new = write.is_some();
+            Ok((Vec::from_iter(write), (is_new, id)))
+        });
+        let (is_new, id) = edit.await?;
+        Ok((is_new, Acl { id, rule }))
+    }
+
+    /// All ACLs, by principal and name.
+    pub async fn acls(&self) -> Vec<Acl> {
+        let acls = self.latest_directory().await.acls.clone();
+        let mut acls: Vec<_> = acls
+            .into_iter()
+            .map(|(id, rule)| Acl { id, rule })
+            .collect();
+        acls.sort_by(|a, b| {
+            (&a.rule.principal, &a.rule.name).cmp(&(&b.rule.principal, &b.rule.name))
+        });
+        acls
+    }
+
+    /// Deletes an ACL, and returns its rule.
+    ///
+    /// # Errors
+    /// If there is no ACL with this id.
+    pub async fn delete_acl(&self, id: &str) -> Result<AclRule, AuthError> {
+        self.edit_directory(|directory| {
+            let (write, rule) = directory.delete_acl(id)?;
+            Ok((vec![write], rule))
+        })
+        .await
+    }
+}

@@ -1,0 +1,291 @@
+//! From credentials to a caller: passwords, tokens, keys and certificates; logging in and out.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quick_cache::sync::Cache;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::{AuditEvent, UserBroker};
+use crate::api::v1::{PasswordChange, Session};
+use crate::auth::directory::{KEY_PREFIX, UserChange};
+use crate::auth::{AuthError, Credentials, Proof, token};
+use crate::broker::Broker;
+use crate::types::{Secret, Timestamp};
+
+const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
+const CACHED_PROOFS: usize = 10_000;
+const WRONG_PASSWORD: &str = "the user name or the password is wrong";
+
+/// Credentials that were verified, by their salted hash. Only the expensive part is cached: whether a proof
+/// still holds is checked on every use.
+pub(super) struct ProofCache {
+    salt: Uuid,
+    proofs: Cache<[u8; 32], Arc<Proof>>,
+}
+
+impl Default for ProofCache {
+    fn default() -> Self {
+        Self {
+            salt: Uuid::new_v4(),
+            proofs: Cache::new(CACHED_PROOFS),
+        }
+    }
+}
+
+impl ProofCache {
+    fn key(&self, fields: &[&[u8]]) -> [u8; 32] {
+        let mut hash = Sha256::new().chain_update(self.salt);
+        for field in fields {
+            hash.update((field.len() as u32).to_le_bytes());
+            hash.update(field);
+        }
+        hash.finalize().into()
+    }
+}
+
+/// What failed logins are counted by. One IPv6 client has a whole /64.
+fn network(address: SocketAddr) -> IpAddr {
+    match address.ip().to_canonical() {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        ip => ip,
+    }
+}
+
+impl Broker {
+    /// Verifies credentials, and returns a handle that is limited to the caller's rights.
+    ///
+    /// # Errors
+    /// [`AuthError::Unauthenticated`]; [`AuthError::Throttled`] after many wrong passwords.
+    pub async fn authenticate(&self, credentials: &Credentials) -> Result<UserBroker, AuthError> {
+        match credentials {
+            Credentials::Password { username, password } => {
+                self.authenticate_password(username, password, None).await
+            }
+            Credentials::Token(token) => self.authenticate_token(token.expose().trim(), None).await,
+        }
+    }
+
+    /// The caller for a cached proof that still holds.
+    fn cached(&self, key: &[u8; 32], from: Option<SocketAddr>) -> Option<UserBroker> {
+        let proof = self.parts.auth.proofs.proofs.get(key)?;
+        UserBroker::new(self, &self.directory(), proof, from).ok()
+    }
+
+    pub(crate) async fn authenticate_token(
+        &self,
+        token: &str,
+        from: Option<SocketAddr>,
+    ) -> Result<UserBroker, AuthError> {
+        let cache = &self.parts.auth.proofs;
+        let key = cache.key(&[token.as_bytes()]);
+        if let Some(user) = self.cached(&key, from) {
+            return Ok(user);
+        }
+        let user = Box::pin(self.verify_token(token, from)).await?;
+        cache.proofs.insert(key, user.proof().clone());
+        Ok(user)
+    }
+
+    async fn verify_token(
+        &self,
+        token: &str,
+        from: Option<SocketAddr>,
+    ) -> Result<UserBroker, AuthError> {
+        let header = match token.starts_with(KEY_PREFIX) {
+            true => None,
+            false => Some(token::header(token)?),
+        };
+        let provider = self
+            .parts
+            .auth
+            .enabled
+            .get()
+            .and_then(|enabled| enabled.oidc.as_ref());
+        if let Some((header, provider)) = header.as_ref().zip(provider)
+            && !token::is_session(header)
+        {
+            let proof = provider.verify(header, token, self.node().now()).await?;
+            return UserBroker::new(self, &self.directory(), proof.into(), from);
+        }
+        self.with_directory(|directory| {
+            let proof = match header {
+                Some(_) => token::verify_session(directory.signing_key.as_ref(), token)?,
+                None => directory.verify_key(token)?,
+            };
+            UserBroker::new(self, directory, proof.into(), from)
+        })
+        .await
+    }
+
+    /// The caller whose verified client certificate has this common name.
+    #[cfg(feature = "server")]
+    pub(crate) async fn authenticate_certificate(
+        &self,
+        name: &str,
+        from: SocketAddr,
+    ) -> Result<UserBroker, AuthError> {
+        let proof = Arc::new(Proof::Certificate {
+            user: name.to_owned(),
+        });
+        self.with_directory(|directory| UserBroker::new(self, directory, proof.clone(), Some(from)))
+            .await
+    }
+
+    pub(crate) async fn authenticate_password(
+        &self,
+        name: &str,
+        password: &Secret,
+        from: Option<SocketAddr>,
+    ) -> Result<UserBroker, AuthError> {
+        let cache = &self.parts.auth.proofs;
+        let key = cache.key(&[name.as_bytes(), password.expose().as_bytes()]);
+        // A connection that has shown the password goes on while others from its address are throttled. For all
+        // others the throttle comes before the cache, or cache hits would be a way to guess at full speed.
+        let connection = from.map(|from| from.to_string()).unwrap_or_default();
+        let connection_key = cache.key(&[&key, connection.as_bytes(), &[]]);
+        if let Some(user) = self.cached(&connection_key, from) {
+            return Ok(user);
+        }
+        let user = Box::pin(self.verify_password(&key, name, password, from)).await?;
+        cache.proofs.insert(connection_key, user.proof().clone());
+        Ok(user)
+    }
+
+    async fn verify_password(
+        &self,
+        key: &[u8; 32],
+        name: &str,
+        password: &Secret,
+        from: Option<SocketAddr>,
+    ) -> Result<UserBroker, AuthError> {
+        let (cache, passwords) = (&self.parts.auth.proofs, &self.parts.auth.passwords);
+        let attempt = (from.map(network), cache.key(&[name.as_bytes()]));
+        passwords.admit(&attempt)?;
+        if let Some(user) = self.cached(key, from) {
+            return Ok(user);
+        }
+        let hasher = passwords.turn(&attempt).await?;
+        // A client that opens many connections at once pays for one hash.
+        if let Some(user) = self.cached(key, from) {
+            return Ok(user);
+        }
+        let directory = self.latest_directory().await;
+        let stored = directory.user(name).ok();
+        let hash = stored.and_then(|user| user.password_hash.clone());
+        let is_right = passwords.verify(hasher, &attempt, password, hash).await?;
+        let stored = stored
+            .filter(|_| is_right)
+            .ok_or_else(|| AuthError::unauthenticated(WRONG_PASSWORD))?;
+        let proof = Arc::new(Proof::Password {
+            user: name.to_owned(),
+            epoch: stored.epoch,
+        });
+        cache.proofs.insert(*key, proof.clone());
+        UserBroker::new(self, &self.directory(), proof, from)
+    }
+
+    /// Verifies a password, and returns a session token that every node of the cluster accepts.
+    ///
+    /// # Errors
+    /// As [`authenticate`](Self::authenticate).
+    pub async fn login(&self, username: &str, password: &Secret) -> Result<Session, AuthError> {
+        self.login_from(username, password, None).await
+    }
+
+    pub(crate) async fn login_from(
+        &self,
+        username: &str,
+        password: &Secret,
+        from: Option<SocketAddr>,
+    ) -> Result<Session, AuthError> {
+        let user = self.authenticate_password(username, password, from).await;
+        let session = user.and_then(|user| self.issue_session(user.proof()));
+        self.audit(AuditEvent {
+            event: "login",
+            principal: self.known_user(username),
+            address: from,
+            action: "login".into(),
+            result: if session.is_ok() {
+                "success"
+            } else {
+                "failure"
+            },
+            detail: session.as_ref().err().map(ToString::to_string),
+        });
+        session
+    }
+
+    /// `name`, if it is a user's. Any other may be a password in the wrong field, and must not be recorded.
+    pub(crate) fn known_user(&self, name: &str) -> Option<String> {
+        self.directory().user(name).ok().map(|_| name.to_owned())
+    }
+
+    pub(crate) fn session_ttl(&self) -> Duration {
+        let enabled = self.parts.auth.enabled.get();
+        enabled
+            .and_then(|enabled| enabled.session_ttl)
+            .unwrap_or(SESSION_TTL)
+    }
+
+    fn issue_session(&self, proof: &Proof) -> Result<Session, AuthError> {
+        let directory = self.directory();
+        let (Proof::Password { user, epoch }, Some(key)) = (proof, &directory.signing_key) else {
+            return Err(AuthError::unauthenticated(WRONG_PASSWORD));
+        };
+        let seconds = self.session_ttl().as_secs().min(u32::MAX.into()) as i64;
+        let expires_at = Timestamp(((self.node().now().0 + 999) / 1000 + seconds) * 1000);
+        Ok(Session {
+            token: token::issue_session(key, (user, *epoch), Uuid::new_v4(), expires_at)?,
+            expires_at: expires_at.rfc3339(),
+        })
+    }
+}
+
+impl UserBroker {
+    /// Ends the session that this handle was authenticated with. Other credentials stay valid.
+    ///
+    /// # Errors
+    /// If the metadata cannot be written.
+    pub async fn logout(&self) -> Result<(), AuthError> {
+        let broker = self.broker();
+        let edit = broker.edit_directory(|directory| {
+            let write = directory.end_session(self.proof(), broker.node().now(), Uuid::new_v4());
+            Ok((Vec::from_iter(write), ()))
+        });
+        edit.await?;
+        broker.audit(self.event("logout", "logout".into(), "success"));
+        Ok(())
+    }
+
+    /// Changes the caller's own password, which ends all of the caller's sessions.
+    ///
+    /// # Errors
+    /// [`AuthError::Forbidden`] if the current password is wrong.
+    pub async fn change_password(&self, change: &PasswordChange) -> Result<(), AuthError> {
+        let (broker, name) = (self.broker(), self.name());
+        let verified = broker.authenticate_password(name, &change.current_password, self.address());
+        let verified = verified.await.map_err(|error| match error {
+            AuthError::Unauthenticated(_) => {
+                AuthError::Forbidden("the current password is wrong".into())
+            }
+            error => error,
+        })?;
+        let change = UserChange {
+            password_hash: Some(broker.parts.auth.passwords.hash(&change.password).await?),
+            ..UserChange::default()
+        };
+        let edit = broker.edit_directory(|directory| {
+            // An admin may have deleted the user or reset the password meanwhile.
+            let now = broker.node().now();
+            directory.resolve(verified.proof(), now)?;
+            let (write, _) = directory.put_user(name, change.clone(), now, Uuid::new_v4())?;
+            Ok((vec![write], ()))
+        });
+        edit.await?;
+        broker.audit(self.event("change", "change own password".into(), "success"));
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! The rights that groups and queues need: on the group itself, and on every topic that it hands out.
+
+use super::{AccessError, UserBroker};
+use crate::auth::{AuthError, Operation, Resource};
+use crate::broker::{Acquire, GroupError, Message, Place, Poll, Polled};
+use crate::group::{MemberId, Subscription};
+use crate::queue::{Action, LockLost, Settings, Token};
+use crate::types::{GroupName, TopicName};
+
+impl UserBroker {
+    pub(crate) async fn authorize_reads(
+        &self,
+        mut topics: Vec<TopicName>,
+    ) -> Result<(), AuthError> {
+        topics.dedup();
+        for topic in topics {
+            self.authorize(Operation::Read, &Resource::Topic(topic))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn authorize_group(&self, group: &GroupName) -> Result<(), AuthError> {
+        self.authorize(Operation::Read, &Resource::Group(group.clone()))
+            .await
+    }
+
+    /// Checks the topics that a poll names, and limits its patterns to what the caller may read.
+    pub(crate) async fn authorize_poll(&self, poll: &mut Poll) -> Result<(), AuthError> {
+        let places = poll
+            .commit
+            .iter()
+            .chain(&poll.position)
+            .map(|place| place.topic.clone());
+        let named = poll.topics.iter().flat_map(Subscription::names);
+        self.authorize_reads(named.chain(places).collect()).await?;
+        if let Some(subscription) = poll.topics.as_mut().filter(|topics| topics.has_patterns()) {
+            let directory = self.broker().directory();
+            let subject = self.subject_in(&directory)?;
+            let (mut allow, deny) = directory.rights.readable(subject);
+            if subject.is_admin() {
+                allow.insert("__*".into());
+            }
+            subscription.restrict(allow, deny);
+        }
+        Ok(())
+    }
+
+    /// Checks an acquire before it locks messages, which would use up their deliveries.
+    pub(crate) async fn authorize_acquire(
+        &self,
+        queue: &GroupName,
+        acquire: &Acquire,
+    ) -> Result<(), AccessError<GroupError>> {
+        let directory = self.broker().directory();
+        let subject = self.subject_in(&directory)?;
+        let made = acquire.make.as_ref().map(|(settings, _)| settings);
+        let existing = self.broker().queue_settings(queue).await;
+        match (existing.map_err(AccessError::Broker)?, made) {
+            (Some(settings), _) => {
+                self.authorize_reads(Vec::from_iter(settings.topics))
+                    .await?
+            }
+            (None, Some(settings)) => {
+                // Consumers may create a queue by using it, so its own dead-letter topic needs no grant.
+                let mut settings = settings.clone();
+                let own = Settings::of(queue).dead_letter;
+                settings.dead_letter.take_if(|topic| {
+                    own.as_ref() == Some(topic)
+                        && !directory.rights.denies_write(subject, topic.as_str())
+                });
+                self.authorize_queue(&settings).await?;
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Checks messages before they are handed out: the queue may have got other topics meanwhile.
+    pub(crate) async fn authorize_messages(&self, messages: &[Message]) -> Result<(), AuthError> {
+        self.authorize_reads(
+            messages
+                .iter()
+                .map(|message| message.topic.clone())
+                .collect(),
+        )
+        .await
+    }
+
+    /// Checks the topics that a queue with these settings reads, writes and creates.
+    pub(crate) async fn authorize_queue(&self, settings: &Settings) -> Result<(), AuthError> {
+        for topic in &settings.topics {
+            self.authorize_creating(Operation::Read, topic).await?;
+        }
+        let Some(topic) = &settings.dead_letter else {
+            return Ok(());
+        };
+        let resource = Resource::Topic(topic.clone());
+        self.authorize(Operation::Write, &resource).await?;
+        // A dead-letter topic is created even where a produce creates none.
+        match self.broker().node().known_topic(topic).await? {
+            Some(_) => Ok(()),
+            None => self.authorize(Operation::Create, &resource).await,
+        }
+    }
+
+    /// As [`Broker::poll`](crate::Broker::poll); needs `read` on the group and on its topics. A pattern matches
+    /// only topics that the caller may read.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn poll(
+        &self,
+        group: &GroupName,
+        poll: &Poll,
+    ) -> Result<Polled, AccessError<GroupError>> {
+        let mut poll = poll.clone();
+        self.authorize_group(group).await?;
+        self.authorize_poll(&mut poll).await?;
+        let polled = self
+            .broker()
+            .poll(group, &poll)
+            .await
+            .map_err(AccessError::Broker)?;
+        // The poll may name another member, or no topics at all.
+        self.authorize_reads(polled.assignment.keys().cloned().collect())
+            .await?;
+        Ok(polled)
+    }
+
+    /// As [`Broker::commit`](crate::Broker::commit); needs `read` on the group and on the topics.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn commit(
+        &self,
+        group: &GroupName,
+        member: Option<(MemberId, u64)>,
+        places: &[Place],
+    ) -> Result<(), AccessError<GroupError>> {
+        self.authorize_group(group).await?;
+        self.authorize_reads(places.iter().map(|place| place.topic.clone()).collect())
+            .await?;
+        self.broker()
+            .commit(group, member, places)
+            .await
+            .map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::acquire`](crate::Broker::acquire); needs `read` on the queue and on its topics.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn acquire(
+        &self,
+        queue: &GroupName,
+        acquire: &Acquire,
+    ) -> Result<Vec<Message>, AccessError<GroupError>> {
+        self.authorize_group(queue).await?;
+        self.authorize_acquire(queue, acquire).await?;
+        let messages = self
+            .broker()
+            .acquire(queue, acquire)
+            .await
+            .map_err(AccessError::Broker)?;
+        self.authorize_messages(&messages).await?;
+        Ok(messages)
+    }
+
+    /// As [`Broker::acknowledge`](crate::Broker::acknowledge); needs `read` on the queue.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn acknowledge(
+        &self,
+        queue: &GroupName,
+        actions: Vec<(Token, Action)>,
+    ) -> Result<Vec<Result<(), LockLost>>, AccessError<GroupError>> {
+        self.authorize_group(queue).await?;
+        self.broker()
+            .acknowledge(queue, actions)
+            .await
+            .map_err(AccessError::Broker)
+    }
+}

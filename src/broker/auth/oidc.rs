@@ -1,0 +1,158 @@
+//! Fetches and caches the signing keys of an OpenID Connect provider.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jsonwebtoken::Header;
+use reqwest::Url;
+use serde_json::Value;
+use tokio::sync::{Notify, watch};
+
+use crate::auth::token::KeySet;
+use crate::auth::{AuthError, OidcOptions, Proof};
+use crate::types::{Code, Timestamp};
+
+/// The least time between two fetches, whatever key ids tokens name.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The age at which keys are fetched again, so that a withdrawn key stops working.
+const MAX_AGE: Duration = Duration::from_secs(300);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const DOCUMENT_BYTES: usize = 1024 * 1024;
+
+pub(super) struct Provider {
+    options: OidcOptions,
+    http: reqwest::Client,
+    fetched: watch::Sender<Fetched>,
+    wanted: Notify,
+}
+
+#[derive(Default)]
+struct Fetched {
+    /// When a fetch last ended.
+    at: Option<Instant>,
+    /// From the last fetch that succeeded.
+    keys: Option<Arc<KeySet>>,
+}
+
+impl Fetched {
+    fn knows(&self, header: &Header) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.knows(header))
+    }
+
+    fn needs_fetch(&self, header: &Header) -> bool {
+        !self.knows(header) || self.at.is_none_or(|at| MAX_AGE < at.elapsed())
+    }
+}
+
+/// Keys that come over plain HTTP could be anyone's, unless they never leave this machine.
+fn trusted(text: &str) -> Result<Url, String> {
+    let url = Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback = host == "localhost"
+        || host
+            .parse()
+            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+    match url.scheme() {
+        "https" => Ok(url),
+        "http" if is_loopback => Ok(url),
+        _ => Err(format!(
+            "{text} must be an https URL, unless it is on loopback"
+        )),
+    }
+}
+
+impl Provider {
+    /// Contacts nobody: a node starts while its provider is down.
+    pub(super) fn new(options: OidcOptions) -> Result<Self, AuthError> {
+        let invalid = |why: String| AuthError::invalid(format!("the OIDC issuer: {why}"));
+        let issuer = trusted(&options.issuer).map_err(invalid)?;
+        let mut http = reqwest::Client::builder()
+            .timeout(FETCH_TIMEOUT)
+            .redirect(reqwest::redirect::Policy::none());
+        if issuer.scheme() == "http" {
+            http = http.no_proxy().tls_certs_only([]);
+        }
+        Ok(Self {
+            options,
+            http: http.build().map_err(|error| invalid(causes(&error)))?,
+            fetched: watch::Sender::default(),
+            wanted: Notify::new(),
+        })
+    }
+
+    pub(super) async fn verify(
+        &self,
+        header: &Header,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<Proof, AuthError> {
+        if self.fetched.borrow().needs_fetch(header) {
+            let mut fetched = self.fetched.subscribe();
+            self.wanted.notify_one();
+            let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
+        }
+        let keys = self.fetched.borrow().keys.clone().ok_or_else(|| {
+            let detail = "the OIDC provider's keys cannot be fetched; the node's log says why";
+            AuthError::Failed(Code::NotReady, detail.into())
+        })?;
+        keys.verify(&self.options, header, token, now)
+    }
+
+    /// Fetches the keys when a token needs them, and at a bounded rate.
+    pub(super) async fn run(self: Arc<Self>) {
+        loop {
+            self.wanted.notified().await;
+            let keys = self.fetch_keys().await;
+            self.fetched.send_modify(|fetched| {
+                fetched.at = Some(Instant::now());
+                match keys {
+                    Ok(keys) => fetched.keys = Some(Arc::new(keys)),
+                    Err(error) => {
+                        tracing::warn!(error, "the OIDC provider's keys cannot be fetched")
+                    }
+                }
+            });
+            tokio::time::sleep(REFETCH_INTERVAL).await;
+        }
+    }
+
+    async fn fetch_keys(&self) -> Result<KeySet, String> {
+        let issuer = self.options.issuer.trim_end_matches('/');
+        let discovery = self
+            .get(&format!("{issuer}/.well-known/openid-configuration"))
+            .await?;
+        let named = discovery["issuer"].as_str().unwrap_or_default();
+        if !self.options.is_issuer(named) {
+            return Err(format!(
+                "the provider calls itself {named:?}, not {issuer:?}"
+            ));
+        }
+        let keys = discovery["jwks_uri"]
+            .as_str()
+            .ok_or("its configuration has no jwks_uri")?;
+        Ok(KeySet::parse(&self.get(keys).await?))
+    }
+
+    async fn get(&self, url: &str) -> Result<Value, String> {
+        let sent = self.http.get(trusted(url)?).send().await;
+        let mut response = sent
+            .and_then(reqwest::Response::error_for_status)
+            .map_err(|error| causes(&error))?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| causes(&error))? {
+            if DOCUMENT_BYTES < body.len() + chunk.len() {
+                return Err(format!("{url} is larger than {DOCUMENT_BYTES} bytes"));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        serde_json::from_slice(&body).map_err(|error| format!("{url} is not JSON: {error}"))
+    }
+}
+
+fn causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
+}

@@ -1,0 +1,340 @@
+//! An authenticated caller: the one check that every protocol calls, and the embedded API behind it.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::AuditEvent;
+use crate::api::v1::Identity;
+use crate::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
+use crate::broker::{
+    Broker, ConsumeError, FetchError, Fetched, Once, Placed, Produce, ProduceError, Produced,
+    TopicDescription, TopicError,
+};
+use crate::record::{Record, StoredRecord};
+use crate::types::{FetchPosition, Partition, Timestamp, TopicName};
+
+/// Why a method of [`UserBroker`] failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AccessError<E> {
+    /// The caller may not do this, or is no longer authenticated. Nothing happened.
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    /// The error of the same method of [`Broker`].
+    #[error(transparent)]
+    Broker(E),
+}
+
+/// A broker that is limited to the rights of one caller; see [`Broker::authenticate`].
+///
+/// Every call is checked against the current users and ACLs, so revoking a credential or a permission affects
+/// handles that exist already. Quotas apply to HTTP requests only.
+pub struct UserBroker {
+    broker: Broker,
+    proof: Arc<Proof>,
+    /// The caller at the time of authentication. Decisions use the current roles instead.
+    subject: Arc<Subject>,
+    address: Option<SocketAddr>,
+    /// What a request has been allowed so far, if it is to be checked again while it runs.
+    granted: Option<Mutex<HashSet<(Operation, Resource)>>>,
+}
+
+impl std::fmt::Debug for UserBroker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "UserBroker({})", self.name())
+    }
+}
+
+impl UserBroker {
+    pub(super) fn new(
+        broker: &Broker,
+        directory: &Directory,
+        proof: Arc<Proof>,
+        address: Option<SocketAddr>,
+    ) -> Result<Self, AuthError> {
+        Ok(Self {
+            subject: directory.resolve(&proof, broker.node().now())?.clone(),
+            broker: broker.clone(),
+            proof,
+            address,
+            granted: None,
+        })
+    }
+
+    pub(super) fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    pub(super) fn proof(&self) -> &Arc<Proof> {
+        &self.proof
+    }
+
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.address
+    }
+
+    /// The caller's name.
+    pub fn name(&self) -> &str {
+        &self.subject.name
+    }
+
+    /// Who the caller was when it was authenticated.
+    pub fn identity(&self) -> Identity {
+        Identity {
+            name: self.subject.name.clone(),
+            roles: self.subject.roles.clone(),
+            method: self.proof.method(),
+            expires_at: self.proof.expires_at().map(Timestamp::rfc3339),
+        }
+    }
+
+    pub(crate) fn event(
+        &self,
+        event: &'static str,
+        action: String,
+        result: &'static str,
+    ) -> AuditEvent {
+        AuditEvent {
+            event,
+            principal: Some(self.name().to_owned()),
+            address: self.address,
+            action,
+            result,
+            detail: None,
+        }
+    }
+
+    pub(super) fn subject_in<'a>(
+        &'a self,
+        directory: &'a Directory,
+    ) -> Result<&'a Subject, AuthError> {
+        Ok(directory.resolve(&self.proof, self.broker.node().now())?)
+    }
+
+    /// Checks that the caller may do `operation` on `resource` now.
+    ///
+    /// # Errors
+    /// [`AuthError::Forbidden`]; [`AuthError::Unauthenticated`] if the credentials have expired or were revoked.
+    pub async fn authorize(
+        &self,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), AuthError> {
+        let check = |directory: &Directory| {
+            directory
+                .rights
+                .check(self.subject_in(directory)?, operation, resource)
+        };
+        if let Err(error) = self.broker.with_directory(check).await {
+            // The HTTP layer records its own refusals, with the request.
+            if self.address.is_none() {
+                self.broker
+                    .audit(self.event("denied", error.to_string(), "denied"));
+            }
+            return Err(error);
+        }
+        if let Some(granted) = &self.granted {
+            let mut granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
+            granted.insert((operation, resource.clone()));
+        }
+        Ok(())
+    }
+
+    /// Whether the caller may do this. For filtering lists: a refusal is not audited.
+    pub fn may(&self, operation: Operation, resource: &Resource) -> bool {
+        let directory = self.broker.directory();
+        let subject = self.subject_in(&directory);
+        subject.is_ok_and(|subject| directory.rights.allows(subject, operation, resource))
+    }
+
+    /// Checks `operation` on a topic that using it would create if it does not exist.
+    pub(crate) async fn authorize_creating(
+        &self,
+        operation: Operation,
+        topic: &TopicName,
+    ) -> Result<(), AuthError> {
+        self.authorize(operation, &Resource::Topic(topic.clone()))
+            .await?;
+        self.authorize_creation(&self.broker, topic).await
+    }
+
+    /// Checks `create` if producing through `broker` would create `topic`.
+    pub(crate) async fn authorize_creation(
+        &self,
+        broker: &Broker,
+        topic: &TopicName,
+    ) -> Result<(), AuthError> {
+        let node = broker.node();
+        if node.find_topic(topic).is_some() || !node.options().auto_create_topics {
+            return Ok(());
+        }
+        let resource = Resource::Topic(topic.clone());
+        if self.may(Operation::Create, &resource)
+            || Box::pin(node.known_topic(topic)).await?.is_some()
+        {
+            return Ok(());
+        }
+        let checked = Box::pin(self.authorize(Operation::Create, &resource)).await;
+        checked.map_err(|error| match error {
+            AuthError::Forbidden(detail) => {
+                AuthError::Forbidden(format!("{detail}, which does not exist"))
+            }
+            error => error,
+        })
+    }
+
+    /// As [`Broker::create_topic`]; needs `create` on the topic.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn create_topic(
+        &self,
+        topic: &str,
+        partitions: impl Into<Option<u32>>,
+    ) -> Result<TopicDescription, AccessError<TopicError>> {
+        self.authorize(Operation::Create, &Resource::Topic(name(topic)?))
+            .await?;
+        let created = self.broker.create_topic(topic, partitions).await;
+        self.audit_change(format!("create topic {topic}"), created)
+    }
+
+    /// As [`Broker::delete_topic`]; needs `delete` on the topic.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn delete_topic(&self, topic: &TopicName) -> Result<(), AccessError<TopicError>> {
+        self.authorize(Operation::Delete, &Resource::Topic(topic.clone()))
+            .await?;
+        let deleted = self.broker.delete_topic(topic).await;
+        self.audit_change(format!("delete topic {topic}"), deleted)
+    }
+
+    fn audit_change<T, E>(&self, action: String, done: Result<T, E>) -> Result<T, AccessError<E>> {
+        let result = if done.is_ok() { "success" } else { "failure" };
+        self.broker.audit(self.event("change", action, result));
+        done.map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::publish_with_ack`]; needs `write` on the topic, and `create` if it does not exist.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn send_message(
+        &self,
+        topic: &str,
+        message: impl Into<Record>,
+    ) -> Result<Placed, AccessError<ProduceError>> {
+        self.authorize_creating(Operation::Write, &name(topic)?)
+            .await?;
+        self.broker
+            .publish_with_ack(topic, message)
+            .await
+            .map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::produce_once`], with the rights of [`send_message`](Self::send_message). Idempotency keys and
+    /// producer ids are the caller's own.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn produce_once(
+        &self,
+        topic: &TopicName,
+        records: Vec<(Option<Partition>, Record)>,
+        how: &Produce,
+    ) -> Result<Produced, AccessError<ProduceError>> {
+        self.authorize_creating(Operation::Write, topic).await?;
+        let how = Produce {
+            once: Once::within(how.once.clone(), Scope(self.name().as_bytes())),
+            ..*how
+        };
+        self.broker
+            .produce_once(topic, records, &how)
+            .await
+            .map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::receive_message`]; needs `read` on the topic.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn receive_message(
+        &self,
+        topic: &str,
+    ) -> Result<Option<StoredRecord>, AccessError<ConsumeError>> {
+        self.authorize(Operation::Read, &Resource::Topic(name(topic)?))
+            .await?;
+        self.broker
+            .receive_message(topic)
+            .await
+            .map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::fetch`]; needs `read` on the topic.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn fetch(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        from: impl Into<FetchPosition>,
+        max_bytes: usize,
+    ) -> Result<Fetched, AccessError<FetchError>> {
+        self.authorize(Operation::Read, &Resource::Topic(topic.clone()))
+            .await?;
+        self.broker
+            .fetch(topic, partition, from, max_bytes)
+            .await
+            .map_err(AccessError::Broker)
+    }
+}
+
+/// For requests that last, and for quotas.
+#[cfg_attr(
+    not(feature = "server"),
+    expect(dead_code, reason = "used by the HTTP API")
+)]
+impl UserBroker {
+    /// Remembers what is authorized from now on, for [`recheck`](Self::recheck).
+    pub(crate) fn remember_grants(&mut self) {
+        self.granted = Some(Default::default());
+    }
+
+    /// Checks that the credentials, and everything that was remembered, still hold.
+    pub(crate) fn recheck(&self) -> Result<(), AuthError> {
+        let directory = self.broker.directory();
+        let subject = self.subject_in(&directory)?;
+        let Some(granted) = &self.granted else {
+            return Ok(());
+        };
+        let granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
+        granted.iter().try_for_each(|(operation, resource)| {
+            directory.rights.check(subject, *operation, resource)
+        })
+    }
+
+    /// Counts a request against the caller's quota.
+    pub(crate) fn admit(&self) -> Result<(), AuthError> {
+        self.broker.parts.auth.quotas.admit(&self.subject)
+    }
+
+    pub(crate) fn has_byte_quota(&self) -> bool {
+        self.subject.limits.bytes_per_second.is_some()
+    }
+
+    /// Counts bytes against the caller's quota, and says how long a stream should pause after them.
+    pub(crate) fn count_bytes(&self, bytes: u64) -> Option<Duration> {
+        self.broker
+            .parts
+            .auth
+            .quotas
+            .count_bytes(&self.subject, bytes)
+    }
+}
+
+fn name(topic: &str) -> Result<TopicName, AuthError> {
+    Ok(TopicName::try_from(topic).map_err(TopicError::from)?)
+}

@@ -1,0 +1,201 @@
+//! Users, API keys and ACLs.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use serde_json::Value;
+
+use super::gate::AuditDetail;
+use crate::api::v1::{
+    Acl, AclList, AclRule, ApiKey, ApiKeyList, NewApiKey, Problem, User, UserList, UserPatch,
+};
+use crate::http::App;
+use crate::http::codec::settings::{Patch, Settings};
+use crate::http::error::ApiError;
+use crate::http::extract::Json;
+use crate::types::parse_size;
+
+impl Patch for UserPatch {
+    const READ_ONLY: &[&str] = &["name", "has_password", "created_at"];
+
+    fn canonical(name: String, mut value: Value) -> Result<(String, Value), ApiError> {
+        if let Some(bytes) = value.get_mut("bytes_per_second")
+            && let Some(size) = bytes.as_str().and_then(parse_size)
+        {
+            *bytes = size.into();
+        }
+        Ok((name, value))
+    }
+}
+
+impl Patch for AclRule {
+    const READ_ONLY: &[&str] = &["id"];
+
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        let lower = |value: Value| match value {
+            Value::String(text) => text.to_ascii_lowercase().into(),
+            value => value,
+        };
+        let value = match (name.as_str(), value) {
+            ("operations", Value::Array(all)) => all.into_iter().map(lower).collect(),
+            ("effect" | "resource", value) => lower(value),
+            (_, value) => value,
+        };
+        Ok((name, value))
+    }
+}
+
+fn status(is_new: bool) -> StatusCode {
+    if is_new {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
+    }
+}
+
+/// All users.
+#[utoipa::path(get, path = "/v1/users", tag = "Users and ACLs", responses((status = 200, body = UserList)))]
+pub(crate) async fn list_users(State(app): State<Arc<App>>) -> axum::Json<UserList> {
+    let users = app.broker.users().await;
+    axum::Json(UserList { users })
+}
+
+/// One user.
+#[utoipa::path(get, path = "/v1/users/{name}", tag = "Users and ACLs",
+    params(("name" = String, Path, description = "Name of the user")),
+    responses(
+        (status = 200, body = User),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_user(
+    State(app): State<Arc<App>>,
+    Path(name): Path<String>,
+) -> Result<axum::Json<User>, ApiError> {
+    Ok(axum::Json(app.broker.user(&name).await?))
+}
+
+/// Creates a user, or changes the fields that the body names.
+#[utoipa::path(put, path = "/v1/users/{name}", tag = "Users and ACLs",
+    params(("name" = String, Path, description = "Name of the user")),
+    request_body = UserPatch,
+    responses(
+        (status = 200, description = "The user is changed", body = User),
+        (status = 201, description = "The user is created", body = User),
+        (status = 409, description = "The last admin would lose that role", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "There are too many users", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn put_user(
+    State(app): State<Arc<App>>,
+    Path(name): Path<String>,
+    Settings(patch): Settings<UserPatch>,
+) -> Result<impl IntoResponse, ApiError> {
+    let patch = patch.unwrap_or_default();
+    let (is_new, user) = app.broker.put_user(&name, &patch).await?;
+    let password = if patch.password.is_some() {
+        "set"
+    } else {
+        "unchanged"
+    };
+    let detail = AuditDetail(format!(
+        "roles [{}], password {password}",
+        user.roles.join(",")
+    ));
+    Ok((status(is_new), Extension(detail), axum::Json(user)))
+}
+
+/// Deletes a user, with the user's sessions, API keys and ACLs.
+#[utoipa::path(delete, path = "/v1/users/{name}", tag = "Users and ACLs",
+    params(("name" = String, Path, description = "Name of the user")),
+    responses(
+        (status = 204, description = "The user is deleted"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It is the last admin", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn delete_user(
+    State(app): State<Arc<App>>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    app.broker.delete_user(&name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// All API keys, without their secrets.
+#[utoipa::path(get, path = "/v1/api-keys", tag = "Users and ACLs", responses((status = 200, body = ApiKeyList)))]
+pub(crate) async fn list_api_keys(State(app): State<Arc<App>>) -> axum::Json<ApiKeyList> {
+    let api_keys = app.broker.api_keys().await;
+    axum::Json(ApiKeyList { api_keys })
+}
+
+/// Creates an API key with a user's rights. Only this response shows the key.
+#[utoipa::path(post, path = "/v1/api-keys", tag = "Users and ACLs", request_body = NewApiKey, responses(
+    (status = 201, body = ApiKey),
+    (status = 404, description = "There is no such user", body = Problem, content_type = "application/problem+json"),
+    (status = 422, description = "There are too many keys", body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn create_api_key(
+    State(app): State<Arc<App>>,
+    Json(new): Json<NewApiKey>,
+) -> Result<impl IntoResponse, ApiError> {
+    let key = app.broker.create_api_key(&new).await?;
+    let detail = AuditDetail(format!("key {} for {}", key.id, key.user));
+    Ok((StatusCode::CREATED, Extension(detail), axum::Json(key)))
+}
+
+/// Revokes an API key.
+#[utoipa::path(delete, path = "/v1/api-keys/{id}", tag = "Users and ACLs",
+    params(("id" = String, Path, description = "Id of the key")),
+    responses(
+        (status = 204, description = "The key is revoked"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn delete_api_key(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    app.broker.delete_api_key(&id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// All ACLs.
+#[utoipa::path(get, path = "/v1/acls", tag = "Users and ACLs", responses((status = 200, body = AclList)))]
+pub(crate) async fn list_acls(State(app): State<Arc<App>>) -> axum::Json<AclList> {
+    let acls = app.broker.acls().await;
+    axum::Json(AclList { acls })
+}
+
+/// Adds an ACL. A matching `deny` wins over every role and every `allow`.
+#[utoipa::path(post, path = "/v1/acls", tag = "Users and ACLs", request_body = AclRule, responses(
+    (status = 200, description = "An equal rule exists", body = Acl),
+    (status = 201, description = "The rule is added", body = Acl),
+    (status = 422, description = "There are too many ACLs", body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn create_acl(
+    State(app): State<Arc<App>>,
+    Settings(rule): Settings<AclRule>,
+) -> Result<impl IntoResponse, ApiError> {
+    let rule = rule.ok_or_else(|| ApiError::invalid("the body must be an ACL rule"))?;
+    let (is_new, acl) = app.broker.create_acl(rule).await?;
+    let detail = AuditDetail(acl.rule.to_string());
+    Ok((status(is_new), Extension(detail), axum::Json(acl)))
+}
+
+/// Deletes an ACL.
+#[utoipa::path(delete, path = "/v1/acls/{id}", tag = "Users and ACLs",
+    params(("id" = String, Path, description = "Id of the ACL")),
+    responses(
+        (status = 204, description = "The rule is deleted"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn delete_acl(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+) -> Result<impl IntoResponse, ApiError> {
+    let rule = app.broker.delete_acl(&id).await?;
+    Ok((
+        StatusCode::NO_CONTENT,
+        Extension(AuditDetail(rule.to_string())),
+    ))
+}

@@ -1,0 +1,124 @@
+//! Who sent a request, for the rights that depend on its body or its response.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName};
+
+use crate::auth::{self, Operation, Resource, Scope};
+use crate::broker::{Broker, Place, Poll, UserBroker};
+use crate::http::App;
+use crate::http::conn::middleware::Peer;
+use crate::http::conn::tcp_acks::Ends;
+use crate::http::error::ApiError;
+use crate::http::router::known_peer;
+use crate::types::{Code, TopicName};
+
+/// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
+pub(super) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
+
+/// The name space of the request's idempotency key or producer id; none without authentication.
+pub(crate) fn scope(headers: &HeaderMap) -> Option<Scope<'_>> {
+    headers.get(PRINCIPAL).map(|name| Scope(name.as_bytes()))
+}
+
+/// Checks a caller of a node without authentication.
+pub(super) fn check_anonymous(
+    peer: &Peer,
+    operation: Operation,
+    resource: &Resource,
+) -> Result<(), ApiError> {
+    auth::decide(&peer.principal, operation, resource, &peer.policy)
+        .into_result()
+        .map_err(|denied| ApiError::new(denied.code(), denied.to_string()))
+}
+
+/// The sender of a request. It is a user wherever the node requires authentication.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    peer: Arc<Peer>,
+    user: Option<Arc<UserBroker>>,
+}
+
+impl FromRequestParts<Arc<App>> for Caller {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
+        let user = parts.extensions.get().cloned();
+        if user.is_none() && app.broker.requires_auth() {
+            return Err(ApiError::new(Code::Internal, "the sender is unknown"));
+        }
+        let peer = known_peer(&parts.extensions)?.clone();
+        Ok(Self { peer, user })
+    }
+}
+
+impl Caller {
+    /// The authenticated caller; none on a node without authentication.
+    pub(crate) fn user(&self) -> Option<&UserBroker> {
+        self.user.as_deref()
+    }
+
+    /// The caller's connection.
+    pub(crate) fn ends(&self) -> Ends {
+        self.peer.ends
+    }
+
+    pub(crate) async fn require(
+        &self,
+        operation: Operation,
+        resource: Resource,
+    ) -> Result<(), ApiError> {
+        match &self.user {
+            Some(user) => Ok(user.authorize(operation, &resource).await?),
+            None => check_anonymous(&self.peer, operation, &resource),
+        }
+    }
+
+    /// Requires `write`, and `create` if producing through `broker` would create the topic.
+    pub(crate) async fn require_write(
+        &self,
+        broker: &Broker,
+        topic: &TopicName,
+    ) -> Result<(), ApiError> {
+        self.require(Operation::Write, Resource::Topic(topic.clone()))
+            .await?;
+        match &self.user {
+            Some(user) => Ok(user.authorize_creation(broker, topic).await?),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn require_reads(&self, topics: Vec<TopicName>) -> Result<(), ApiError> {
+        match &self.user {
+            Some(user) => Ok(user.authorize_reads(topics).await?),
+            None => Ok(()),
+        }
+    }
+
+    /// Requires `read` on the topics whose offsets are committed.
+    pub(crate) async fn require_commit(&self, places: &[Place]) -> Result<(), ApiError> {
+        self.require_reads(places.iter().map(|place| place.topic.clone()).collect())
+            .await
+    }
+
+    /// Requires `read` on what a poll names, and limits its patterns to what the caller may read.
+    pub(crate) async fn require_poll(&self, poll: &mut Poll) -> Result<(), ApiError> {
+        match &self.user {
+            Some(user) => Ok(user.authorize_poll(poll).await?),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the caller may do this, for filtering.
+    pub(crate) fn may(&self, operation: Operation, resource: &Resource) -> bool {
+        self.user
+            .as_ref()
+            .is_none_or(|user| user.may(operation, resource))
+    }
+
+    /// Whether a list may show `resource`.
+    pub(crate) fn sees(&self, resource: Resource) -> bool {
+        self.may(Operation::Describe, &resource)
+    }
+}

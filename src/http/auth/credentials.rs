@@ -1,0 +1,91 @@
+//! The credentials of a request: its `Authorization` header, its session cookie or its client certificate.
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+
+use crate::auth::AuthError;
+use crate::broker::{Broker, UserBroker};
+use crate::http::conn::middleware::Peer;
+use crate::types::Secret;
+
+/// The cookie that holds the console's session token.
+pub(crate) const COOKIE: &str = "pilgrimage_session";
+
+pub(super) enum Presented<'a> {
+    Token(&'a str),
+    Basic(String, Secret),
+    Certificate(&'a str),
+    Malformed,
+}
+
+impl<'a> Presented<'a> {
+    pub(super) fn find(headers: &'a HeaderMap, peer: &'a Peer) -> Option<Self> {
+        let mut given = headers.get_all(header::AUTHORIZATION).iter();
+        if let Some(value) = given.next() {
+            let only = Self::parse(value).filter(|_| given.next().is_none());
+            return Some(only.unwrap_or(Self::Malformed));
+        }
+        let cookies = headers.get_all(header::COOKIE).iter();
+        // As bytes: another program's cookie for this host may not be ASCII.
+        let cookie = cookies
+            .flat_map(|cookies| cookies.as_bytes().split(|byte| *byte == b';'))
+            .find_map(|cookie| {
+                str::from_utf8(cookie)
+                    .ok()?
+                    .trim()
+                    .strip_prefix(COOKIE)?
+                    .strip_prefix('=')
+            });
+        let certificate = peer.certificate_name.as_deref().map(Self::Certificate);
+        cookie.map(Self::Token).or(certificate)
+    }
+
+    fn parse(value: &'a HeaderValue) -> Option<Self> {
+        let (scheme, rest) = value.to_str().ok()?.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Self::Token(rest.trim()));
+        }
+        let pair = scheme
+            .eq_ignore_ascii_case("basic")
+            .then(|| STANDARD_PAD_INDIFFERENT.decode(rest.trim()))?;
+        let pair = String::from_utf8(pair.ok()?).ok()?;
+        let (name, password) = pair.split_once(':')?;
+        Some(Self::Basic(name.to_owned(), password.into()))
+    }
+
+    pub(super) async fn verify(
+        &self,
+        broker: &Broker,
+        peer: &Peer,
+    ) -> Result<UserBroker, AuthError> {
+        let from = peer.ends.1;
+        match self {
+            Self::Token(token) => broker.authenticate_token(token, Some(from)).await,
+            Self::Basic(name, password) => {
+                broker
+                    .authenticate_password(name, password, Some(from))
+                    .await
+            }
+            Self::Certificate(name) => broker.authenticate_certificate(name, from).await,
+            Self::Malformed => Err(AuthError::unauthenticated(
+                "give one Authorization header, with \"Bearer TOKEN\" or with Basic credentials",
+            )),
+        }
+    }
+
+    /// The user that these credentials claim to be, if that is a user.
+    pub(super) fn claimed_user(&self, broker: &Broker) -> Option<String> {
+        match self {
+            Self::Basic(name, _) => broker.known_user(name),
+            Self::Certificate(name) => Some((*name).to_owned()),
+            Self::Token(_) | Self::Malformed => None,
+        }
+    }
+}
+
+/// Whether a 401 may offer Basic. A browser would put its own dialog over the console's login page.
+pub(super) fn offers_basic(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT);
+    !agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
