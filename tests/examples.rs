@@ -103,6 +103,36 @@ fn a_message_is_sent_received_and_survives_a_restart() {
 }
 
 #[test]
+fn each_kind_of_credential_authenticates_until_it_is_revoked() {
+    proves(
+        "authentication",
+        &[
+            "password: ada with roles [\"consumer\"]",
+            "wrong password: refused, the user name or the password is wrong",
+            "session: ada with roles [\"consumer\"]",
+            "session after logout: refused, the session has ended; log in again",
+            "API key: ada with roles [\"consumer\"]",
+            "revoked API key: refused, the API key is not valid",
+        ],
+    );
+}
+
+#[test]
+fn an_authenticated_handle_has_only_the_rights_of_its_user() {
+    proves(
+        "authenticated_send_receive",
+        &[
+            "shop sent offset 0",
+            "billing received order 17",
+            "refused: user shop may not read topic orders",
+            "refused: user billing may not write topic orders",
+            "refused: user shop may not create topic orders.eu, which does not exist",
+            "refused: the password has changed, or the user was deleted",
+        ],
+    );
+}
+
+#[test]
 fn many_messages_come_once_and_in_order_under_each_key() {
     proves(
         "many_messages",

@@ -160,7 +160,10 @@ impl Directory {
         let at_epoch = |name, epoch| self.users.get(name).filter(|(user, _)| user.epoch == epoch);
         let (found, otherwise) = match proof {
             Proof::Oidc { subject, .. } => return Ok(subject),
-            Proof::Password { user, epoch } => (at_epoch(user, *epoch), "the password has changed"),
+            Proof::Password { user, epoch } => (
+                at_epoch(user, *epoch),
+                "the password has changed, or the user was deleted",
+            ),
             Proof::Session {
                 user, epoch, id, ..
             } => (

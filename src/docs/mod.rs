@@ -24,5 +24,8 @@ pub mod protocol {}
 #[doc = include_str!("operations.md")]
 pub mod operations {}
 
+#[doc = include_str!("security.md")]
+pub mod security {}
+
 #[doc = include_str!("performance.md")]
 pub mod performance {}

@@ -140,7 +140,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("src/broker/queues/waiters.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
-    ("src/broker/auth/user_broker.rs", 2),
+    ("src/broker/auth/user_broker.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("src/storage/segment.rs", 2),
 ];

@@ -2,6 +2,7 @@
 //! and the state's alone: nodes and partitions (`cluster`), and any order of commands (`model`).
 
 mod apply;
+mod catalog;
 mod cluster;
 mod disk;
 mod model;
