@@ -47,8 +47,11 @@ const BANNED: &[(&str, &str)] = &[
         "RUSTSEC-2021-0145: unaligned read; std has is_terminal",
     ),
     ("serde_yaml", "archived by its author"),
-    ("time", "one crate for calendar time, and it is jiff"),
 ];
+
+/// The crates that may depend on `time`. Ours use jiff; rcgen needs `time` for the dates in a certificate, and the
+/// others are its optional or own dependencies.
+const MAY_USE_TIME: &[&str] = &["asn1-rs", "rcgen", "x509-parser", "yasna"];
 
 /// Versions below which a crate has a defect that matters here.
 const AT_LEAST: &[(&str, [u64; 3], &str)] = &[
@@ -99,8 +102,14 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
     ("rand_core", 3, "0.6: rand 0.8; 0.9: rand 0.9"),
     ("sha2", 2, "0.10: sqlx-core"),
     ("syn", 2, "2: the older derive macros; not in the binary"),
+    (
+        "synstructure",
+        2,
+        "0.13: rcgen's optional parser, which is not built",
+    ),
     ("tower-http", 2, "0.6: reqwest"),
-    ("windows-sys", 2, "on Windows alone"),
+    ("windows-link", 3, "on Windows alone"),
+    ("windows-sys", 3, "on Windows alone"),
     ("zstd", 2, "0.13: chitchat"),
     ("zstd-safe", 2, "7: chitchat's zstd"),
 ];
@@ -112,6 +121,8 @@ struct Locked {
     version: String,
     /// None for the members of this workspace.
     source: Option<String>,
+    /// Names of the packages that it depends on.
+    dependencies: Vec<String>,
 }
 
 fn locked(lock: &str) -> Vec<Locked> {
@@ -125,6 +136,11 @@ fn locked(lock: &str) -> Vec<Locked> {
         name: field(block, "name").unwrap(),
         version: field(block, "version").unwrap(),
         source: field(block, "source"),
+        dependencies: block
+            .lines()
+            .filter_map(|line| line.strip_prefix(" \"")?.split([' ', '"']).next())
+            .map(str::to_owned)
+            .collect(),
     };
     lock.split("[[package]]").skip(1).map(package).collect()
 }
@@ -204,6 +220,7 @@ fn breaches(packages: &[Locked]) -> Vec<String> {
         name,
         version,
         source,
+        ..
     } in packages
     {
         if source.as_deref().is_some_and(|source| source != CRATES_IO) {
@@ -252,6 +269,15 @@ fn every_crate_comes_from_crates_io_and_none_is_banned_or_known_to_be_defective(
         .map(|p| p.name.as_str())
         .collect();
     assert_eq!(own, ["pilgrimage", "pilgrimage-cli", "pilgrimage-model"]);
+}
+
+#[test]
+fn time_comes_in_only_through_rcgen() {
+    let packages = own_lock();
+    let uses_time = |package: &&Locked| package.dependencies.iter().any(|name| name == "time");
+    let users = packages.iter().filter(uses_time);
+    let users: Vec<&str> = users.map(|package| package.name.as_str()).collect();
+    assert_eq!(users, MAY_USE_TIME);
 }
 
 #[test]
