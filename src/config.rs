@@ -6,6 +6,7 @@
 
 mod node_config;
 mod nodes;
+mod security;
 mod units;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,7 +23,7 @@ use crate::types::{
     majority_above_two,
 };
 
-pub use node_config::{NodeConfig, NodeOptions};
+pub use node_config::{NodeConfig, NodeConfigError, NodeOptions};
 pub(crate) use nodes::PEER_PORT;
 
 /// How log lines look.
@@ -103,7 +104,7 @@ pub struct Options {
     pub allowed_hosts: Option<Vec<String>>,
     /// Origins whose web pages may call the node: `https://HOST[:PORT]`.
     pub cors_origins: Option<Vec<String>>,
-    /// Lets everybody who reaches the node read and write. Needed to listen beyond loopback.
+    /// Lets everybody who reaches the node read and write, without credentials.
     pub allow_anonymous: Option<bool>,
     /// How log lines look. Default `text`.
     pub log_format: Option<LogFormat>,
@@ -302,16 +303,17 @@ impl Config {
                 }
             }
         };
-        Self::new(options.over(below))
+        Self::new(options.over(below), false)
     }
 
-    fn new(options: Options) -> Result<Self, ConfigError> {
+    /// `can_authenticate`: the caller requires credentials on a listener beyond loopback.
+    fn new(options: Options, can_authenticate: bool) -> Result<Self, ConfigError> {
         let listen = options
             .listen
             .as_deref()
             .map_or(Ok(DEFAULT_LISTEN), address)?;
         let allow_anonymous = options.allow_anonymous.unwrap_or(false);
-        if !listen.ip().to_canonical().is_loopback() && !allow_anonymous {
+        if !listen.ip().to_canonical().is_loopback() && !allow_anonymous && !can_authenticate {
             return Err(ConfigError::Exposed(listen));
         }
         let allowed_hosts = options.allowed_hosts.unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Composition root (layer 10): starts a node in order and ends it in order.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,10 +14,12 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 use crate::auth::guard::InvalidEntry;
-use crate::broker::{self, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError};
+use crate::broker::{
+    self, AuthError, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError,
+};
 use crate::cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
 use crate::config::{Config, LogFormat, NodeConfig, PEER_PORT};
-use crate::http::{self, App, serve};
+use crate::http::{self, App, Tls, TlsError, serve};
 use crate::tasks::{Tasks, Unfinished};
 use crate::telemetry;
 use crate::types::InvalidSettings;
@@ -65,11 +68,27 @@ pub enum ServerError {
     Unfinished(#[from] Unfinished),
 }
 
+/// Why [`Running::start_with`] did not start a node.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The address, the storage or the cluster cannot be used.
+    #[error(transparent)]
+    Server(#[from] ServerError),
+    /// A certificate, key or CA file cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// Authentication could not be turned on.
+    #[error("cannot enable authentication: {0}")]
+    Auth(#[from] AuthError),
+}
+
 /// A node at work.
 #[derive(Debug)]
 pub struct Running {
     address: SocketAddr,
     storage: PathBuf,
+    password_file: Option<PathBuf>,
     brokers: Brokers,
     /// Ends the listener; everything else ends after it.
     stop: CancellationToken,
@@ -90,20 +109,54 @@ impl Running {
     /// # Errors
     /// See [`ServerError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
-        Self::start_with(config.into()).await
+        let no_auth = |_| std::future::ready(Ok(None));
+        Self::launch(config, ExtraOptions::default(), None, no_auth).await
     }
 
-    /// As [`start`](Self::start), with the settings that [`Config`] does not have.
+    /// As [`start`](Self::start), with authentication, TLS and the other settings that [`Config`] does not have.
     ///
     /// # Errors
-    /// See [`ServerError`]; nothing is left running.
-    pub async fn start_with(config: NodeConfig) -> Result<Self, ServerError> {
+    /// See [`StartError`]; nothing is left running.
+    pub async fn start_with(config: NodeConfig) -> Result<Self, StartError> {
         let NodeConfig {
-            base: config,
+            base,
             bootstrap_expect,
+            auth,
+            tls,
         } = config;
+        let tls = match tls {
+            Some(files) => Some(Tls::load(files).await?),
+            None => None,
+        };
+        if auth.is_some() && tls.is_none() && !base.listen.ip().to_canonical().is_loopback() {
+            tracing::warn!(
+                address = %base.listen,
+                "TLS is off: passwords and tokens reach this address unencrypted"
+            );
+        }
+        let enable_auth = |broker: Broker| async move {
+            match auth {
+                Some(auth) => broker.enable_auth(auth).await.map_err(StartError::Auth),
+                None => Ok(None),
+            }
+        };
+        Self::launch(base, ExtraOptions { bootstrap_expect }, tls, enable_auth).await
+    }
+
+    /// `enable_auth` runs before the first request is served. It is a parameter so that [`start`](Self::start) has
+    /// only the errors of [`ServerError`].
+    async fn launch<E, F>(
+        config: Config,
+        extra: ExtraOptions,
+        tls: Option<Tls>,
+        enable_auth: impl FnOnce(Broker) -> F,
+    ) -> Result<Self, E>
+    where
+        E: From<ServerError>,
+        F: Future<Output = Result<Option<PathBuf>, E>>,
+    {
         if config.nodes != 1 {
-            return Err(ServerError::SeveralNodes(config.nodes));
+            return Err(ServerError::SeveralNodes(config.nodes).into());
         }
         raise_file_limit();
         // Before anything is recovered: a second start on the same port must not touch anything.
@@ -122,18 +175,30 @@ impl Running {
             })?;
 
         let mut options = broker::Options::new(config.id.clone(), config.storage.clone());
-        options.defaults = config.topic_defaults()?;
+        options.defaults = config.topic_defaults().map_err(ServerError::from)?;
         options.spread = config.spread;
         options.keeps_min_insync = config.keeps_min_insync;
         options.auto_create_topics = config.auto_create_topics;
         options.scrub = config.scrub;
-        options.cluster = cluster_options(&config, address).await?;
+        options.cluster = cluster_options(&config, address, tls.is_some()).await?;
         // Before the broker opens, or the counters that it registers would be lost.
         let prometheus = prometheus();
         let waits = options.waits.subscribe();
-        let broker = tokio::select! {
-            broker = Broker::open_with(options, ExtraOptions { bootstrap_expect }) => broker?,
-            never = serve::hold_off(&listener, waits) => match never {},
+        let open = async {
+            let opened = Broker::open_with(options, extra).await;
+            let broker = opened.map_err(ServerError::from)?;
+            match enable_auth(broker.clone()).await {
+                Ok(password_file) => Ok((broker, password_file)),
+                Err(error) => {
+                    broker.close().await;
+                    Err(error)
+                }
+            }
+        };
+        let (broker, password_file) = tokio::select! {
+            opened = open => opened?,
+            never = serve::hold_off(&listener, tls.as_ref(), waits) => match never {},
+            never = reload_certificates(tls.clone()) => match never {},
         };
         let broker_tasks = Tasks::new();
         let brokers = Brokers::new(broker, &broker_tasks);
@@ -154,7 +219,7 @@ impl Running {
             Ok(app) => Arc::new(app),
             Err(error) => {
                 brokers.close().await;
-                return Err(error.into());
+                return Err(ServerError::from(error).into());
             }
         };
         let router = http::router(app.clone());
@@ -173,16 +238,25 @@ impl Running {
                 listener,
                 app,
                 router,
-                serve::Settings::default(),
+                serve::Settings::default().with_tls(tls.clone()),
                 stop.clone(),
             ),
         );
+        if tls.is_some() {
+            let reload = stop
+                .clone()
+                .run_until_cancelled_owned(reload_certificates(tls));
+            tasks.spawn("tls-reload", async {
+                reload.await;
+            });
+        }
         if let Some(prometheus) = prometheus {
             tasks.spawn("metrics-upkeep", upkeep(prometheus, stop.clone()));
         }
         Ok(Self {
             address,
             storage: config.storage,
+            password_file,
             brokers,
             stop,
             tasks,
@@ -203,6 +277,11 @@ impl Running {
     /// Directory of its data.
     pub fn storage(&self) -> &std::path::Path {
         &self.storage
+    }
+
+    /// The file with the password of `admin`, if this start generated one.
+    pub fn admin_password_file(&self) -> Option<&std::path::Path> {
+        self.password_file.as_deref()
     }
 
     /// The node's own broker.
@@ -237,9 +316,17 @@ impl Running {
     }
 }
 
+async fn reload_certificates(tls: Option<Tls>) -> Infallible {
+    match tls {
+        Some(tls) => tls.reload().await,
+        None => std::future::pending().await,
+    }
+}
+
 async fn cluster_options(
     config: &Config,
     address: SocketAddr,
+    is_tls: bool,
 ) -> Result<ClusterOptions, ServerError> {
     let listen = match config.peer_listen {
         Some(listen) => listen,
@@ -263,13 +350,14 @@ async fn cluster_options(
             Some(read?)
         }
     };
+    let scheme = if is_tls { "https" } else { "http" };
     Ok(ClusterOptions {
         listen: Some(listen),
         advertise: config.peer_advertise.clone(),
         http: config
             .advertise
             .clone()
-            .unwrap_or_else(|| format!("http://{}", reachable(address))),
+            .unwrap_or_else(|| format!("{scheme}://{}", reachable(address))),
         join: config.join.clone(),
         bootstrap: config.bootstrap,
         secret,
@@ -397,135 +485,4 @@ async fn upkeep(prometheus: PrometheusHandle, stop: CancellationToken) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Options;
-
-    fn config(dir: &std::path::Path) -> Config {
-        let options = Options {
-            listen: Some("0".into()),
-            storage: Some(dir.to_owned()),
-            ..Options::default()
-        };
-        Config::load(options, None).unwrap()
-    }
-
-    async fn post(at: SocketAddr, path: &str, body: &'static str) -> String {
-        let client = reqwest::Client::new();
-        let request = client
-            .post(format!("http://{at}{path}"))
-            .header("content-type", "application/json")
-            .body(body);
-        request.send().await.unwrap().text().await.unwrap()
-    }
-
-    #[test]
-    fn clients_are_told_an_address_that_somebody_can_have() {
-        let told = |listen: &str| reachable(listen.parse().unwrap());
-        assert_eq!(told("127.0.0.1:8080"), "127.0.0.1:8080".parse().unwrap());
-        for everywhere in ["0.0.0.0:8080", "[::]:8080"] {
-            let told = told(everywhere);
-            assert!(!told.ip().is_unspecified() && told.port() == 8080, "{told}");
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_second_start_on_the_same_port_or_storage_says_so() {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let running = Running::start(config(one.path())).await.unwrap();
-
-        let mut same_port = config(two.path());
-        same_port.listen = running.address();
-        let error = Running::start(same_port).await.unwrap_err();
-        assert!(matches!(error, ServerError::AddressInUse(at) if at == running.address()));
-        assert_eq!(std::fs::read_dir(two.path()).unwrap().count(), 0);
-
-        let error = Running::start(config(one.path())).await.unwrap_err();
-        assert!(matches!(
-            error,
-            ServerError::Open(OpenError::InUse(path)) if path == one.path()
-        ));
-        running.shutdown().await.unwrap();
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn stopping_its_own_broker_ends_the_node_and_keeps_its_data() {
-        let dir = tempfile::tempdir().unwrap();
-        let running = Running::start(config(dir.path())).await.unwrap();
-        let sent = post(
-            running.address(),
-            "/send",
-            r#"{"id":"broker1","message":"kept"}"#,
-        );
-        assert_eq!(sent.await, "\"Message sent\"");
-        let stopped = post(running.address(), "/stop", r#"{"id":"broker1"}"#);
-        assert_eq!(stopped.await, "\"Broker stopped\"");
-        running.stopped().await;
-        let address = running.address();
-        running.shutdown().await.unwrap();
-        assert!(tokio::net::TcpStream::connect(address).await.is_err());
-
-        let running = Running::start(config(dir.path())).await.unwrap();
-        let consumed = post(running.address(), "/consume", r#"{"id":"broker1"}"#);
-        assert_eq!(consumed.await, "\"kept\"");
-        running.shutdown().await.unwrap();
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn readers_that_wait_do_not_hold_up_the_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let running = Running::start(config(dir.path())).await.unwrap();
-        post(
-            running.address(),
-            "/v1/topics/t/records",
-            r#"{"records":[{"value":1}]}"#,
-        )
-        .await;
-        let url = format!("http://{}/v1/topics/t/records", running.address());
-        let follow = reqwest::get(format!("{url}?follow=true")).await.unwrap();
-        let wait = tokio::spawn(reqwest::get(format!("{url}?from=latest&wait=60s")));
-        let began = std::time::Instant::now();
-        running.shutdown().await.unwrap();
-        assert!(began.elapsed() < Duration::from_secs(8));
-        assert!(follow.text().await.unwrap().contains("\"offset\":0"));
-        // The wait was answered, or had not been accepted yet.
-        if let Ok(answer) = wait.await.unwrap() {
-            assert_eq!(answer.status(), 200);
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn one_port_speaks_http2_too_and_its_requests_are_measured() {
-        let dir = tempfile::tempdir().unwrap();
-        let running = Running::start(config(dir.path())).await.unwrap();
-        let client = reqwest::Client::builder()
-            .http2_prior_knowledge()
-            .build()
-            .unwrap();
-        let url = format!("http://{}", running.address());
-        let sent = client
-            .post(format!("{url}/v1/topics/t/publish"))
-            .body("x")
-            .send();
-        let sent = sent.await.unwrap();
-        assert_eq!(
-            (sent.status(), sent.version()),
-            (200.try_into().unwrap(), http2())
-        );
-        let metrics = client.get(format!("{url}/metrics")).send().await.unwrap();
-        let metrics = metrics.text().await.unwrap();
-        for series in [
-            r#"pilgrimage_requests_total{route="/v1/topics/{topic}/publish",method="POST",status="200"}"#,
-            "request_duration_seconds_bucket",
-            "pilgrimage_connections",
-            "pilgrimage_fsync_total",
-        ] {
-            assert!(metrics.contains(series), "{series} is not in {metrics}");
-        }
-        running.shutdown().await.unwrap();
-    }
-
-    fn http2() -> reqwest::Version {
-        reqwest::Version::HTTP_2
-    }
-}
+mod tests;

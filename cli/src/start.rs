@@ -1,24 +1,30 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
+mod security;
+mod test_mode;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use clap::{ArgAction, Args};
 use pilgrimage::broker::OpenError;
-use pilgrimage::client::{Client, ProduceOptions, Publish};
-use pilgrimage::config::{Config, ConfigError, LogFormat, NodeConfig, NodeOptions, Options};
-use pilgrimage::server::{self, Running, ServerError};
-use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
+use pilgrimage::config::{
+    Config, ConfigError, LogFormat, NodeConfig, NodeConfigError, NodeOptions, Options,
+};
+use pilgrimage::server::{self, Running, ServerError, StartError};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::registry::{Entry, RegisterError, Registration, Registry};
 use crate::{input, local_cluster, output};
+
+pub(crate) use security::ADMIN_PASSWORD;
 
 const AFTER_HELP: &str = "\
 Each setting can also stand in a TOML file (--config) under its name with underscores, or in the
 environment as PILGRIMAGE_ and its name in capitals. The command line counts most, then the
-environment, then the file, then the default.
+environment, then the file, then the default. The admin password has no flag: set
+PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file.
 SIGTERM and Ctrl-C end the node in order: requests finish, logs are synced. Logs go to stderr.";
 
 /// Start a node: console, API and documentation on one port, data in one directory.
@@ -146,7 +152,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     config: Option<PathBuf>,
-    /// Lets everybody who reaches the node read, write and delete; needed to listen beyond loopback.
+    /// Lets everybody who reaches the node read, write and delete, without credentials.
     #[arg(long, env = "PILGRIMAGE_ALLOW_ANONYMOUS", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     allow_anonymous: Option<bool>,
     /// Whether writing to a topic that does not exist creates it [default: true].
@@ -214,17 +220,34 @@ pub(crate) struct StartArgs {
     /// Ends the node when its standard input ends: with the process that started it.
     #[arg(long, hide = true)]
     attached: bool,
+    /// Writes reports for the supervisor instead of the greeting, until these nodes are active.
+    #[arg(long, hide = true, value_delimiter = ',')]
+    await_nodes: Option<Vec<String>>,
+    #[command(flatten)]
+    security: security::SecurityArgs,
 }
 
 impl StartArgs {
-    fn node_options(&self) -> NodeOptions {
-        let mut options = NodeOptions::default();
+    /// Completes `options` with the admin password and the configuration file, and starts logging.
+    fn load(&self, mut options: NodeOptions) -> Result<NodeConfig, Failure> {
+        options.admin_password = security::admin_password()?;
+        let has_password = options.admin_password.is_some();
+        let config = NodeConfig::load(options, self.config.as_deref())?;
+        server::log_to_stderr(config.base.log_format, &config.base.log_level);
+        if has_password && config.auth.is_none() {
+            tracing::warn!("{ADMIN_PASSWORD} is ignored: authentication is off without --auth");
+        }
+        Ok(config)
+    }
+
+    pub(crate) fn node_options(&self) -> NodeOptions {
+        let mut options = self.security.options();
         options.base = self.options();
         options.bootstrap_expect = self.bootstrap_expect;
         options
     }
 
-    pub(crate) fn options(&self) -> Options {
+    fn options(&self) -> Options {
         Options {
             listen: self.listen.clone(),
             storage: self.storage.clone(),
@@ -259,6 +282,21 @@ impl From<ConfigError> for Failure {
     }
 }
 
+impl From<NodeConfigError> for Failure {
+    fn from(error: NodeConfigError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Server(error) => error.into(),
+            other => Self::failed(other.to_string()),
+        }
+    }
+}
+
 impl From<ServerError> for Failure {
     fn from(error: ServerError) -> Self {
         let mut message = error.to_string();
@@ -286,13 +324,12 @@ impl From<ServerError> for Failure {
 /// Runs `start`.
 pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
     if args.test_mode {
-        return test(args).await;
+        return test_mode::run(args).await;
     }
-    let node_config = NodeConfig::load(args.node_options(), args.config.as_deref())?;
+    let node_config = args.load(args.node_options())?;
     let config = &node_config.base;
-    server::log_to_stderr(config.log_format, &config.log_level);
     if config.nodes != 1 {
-        return local_cluster::run(config).await;
+        return local_cluster::run(&node_config).await;
     }
     local_cluster::keep_out(&config.storage)?;
     // First of all: who runs under this id already must not be disturbed.
@@ -302,7 +339,7 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
         running = Running::start_with(node_config.clone()) => running?,
         _ = &mut told_to_end => return Ok(()),
     };
-    let url = reachable(running.address());
+    let url = reachable(node_config.scheme(), running.address());
     if let Some(registration) = &mut registration {
         let entry = Entry {
             id: config.id.clone(),
@@ -317,10 +354,18 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
             ));
         }
     }
-    // Whether anybody reads this is not what the node lives for.
-    let _ = output::line(&greeting(config, &running, &url));
+    let announce = async {
+        if let Some(ids) = &args.await_nodes {
+            return local_cluster::write_reports(&running, ids).await;
+        }
+        // Whether anybody reads this is not what the node lives for.
+        let _ = output::line(&greeting(config, &running, &url));
+        std::future::pending().await
+    };
     let mut spare = 0;
     let failed = tokio::select! {
+        biased;
+        never = announce => match never {},
         by = &mut told_to_end => {
             // A service manager's signal is for this process and the one that holds the input: it
             // may come after the input's end, and is no second word then.
@@ -392,112 +437,36 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 }
 
 /// The address that a client on this machine uses.
-pub(crate) fn reachable(address: SocketAddr) -> String {
+pub(crate) fn reachable(scheme: &str, address: SocketAddr) -> String {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
         ip => ip,
     };
-    format!("http://{}", SocketAddr::new(ip, address.port()))
+    format!("{scheme}://{}", SocketAddr::new(ip, address.port()))
 }
 
 fn greeting(config: &Config, running: &Running, url: &str) -> String {
     let storage = absolute(running.storage());
-    let lines = output::fields(&[
+    let mut fields = vec![
         ("  Console", format!("{url}/")),
         ("  API", format!("{url}/v1")),
         ("  Docs", format!("{url}/docs")),
         ("  Data", storage.display().to_string()),
-        ("  Peers", running.peer_address().to_owned()),
-    ]);
-    format!("Broker {} is ready.\n{lines}", config.id)
+    ];
+    let password_file = running.admin_password_file();
+    fields.extend(password_file.map(|file| login_field(absolute(file).display())));
+    fields.push(("  Peers", running.peer_address().to_owned()));
+    format!(
+        "Broker {} is ready.\n{}",
+        config.id,
+        output::fields(&fields)
+    )
 }
 
-/// Starts a node, and proves that what goes in comes out.
-async fn test(args: StartArgs) -> Result<(), Failure> {
-    let temporary = match &args.storage {
-        Some(_) => None,
-        None => Some(
-            tempfile::tempdir()
-                .map_err(|error| Failure::failed(format!("make a temporary directory: {error}")))?,
-        ),
-    };
-    let mut options = args.options();
-    options.listen = Some("127.0.0.1:0".into());
-    options.storage = options
-        .storage
-        .or_else(|| temporary.as_ref().map(|dir| dir.path().to_owned()));
-    options.log_level = options.log_level.or_else(|| Some("warn".into()));
-    let config = Config::load(options, args.config.as_deref())?;
-    if config.nodes != 1 {
-        return Err(Failure::usage(
-            "--test-mode tests one node: leave out --nodes",
-        ));
-    }
-    server::log_to_stderr(config.log_format, &config.log_level);
-    let running = Running::start(config.clone()).await?;
-    let url = reachable(running.address());
-    let proof = round_trip(&url, running.storage()).await;
-    running.shutdown().await?;
-    output::line(&format!(
-        "Broker {} started at {url}.\n{}",
-        config.id, proof?
-    ))?;
-    output::line("Test passed.")
-}
-
-/// Values that a text rendering, a length or a line end could spoil.
-fn samples() -> [Vec<u8>; 4] {
-    [
-        b"Hello, World!".to_vec(),
-        Vec::new(),
-        b"\r\n\0\xff\xfe".to_vec(),
-        vec![b'x'; 100_000],
-    ]
-}
-
-async fn round_trip(url: &str, storage: &Path) -> Result<String, Failure> {
-    let client = Client::new(url)?;
-    let topic: TopicName = format!("test-{}", uuid::Uuid::new_v4().simple()).parse()?;
-    client
-        .create_topic(
-            &topic,
-            &TopicPatch {
-                partitions: Some(1),
-                ..TopicPatch::default()
-            },
-        )
-        .await?;
-    let samples = samples();
-    for value in &samples {
-        client
-            .publish(
-                &topic,
-                &Publish::new(value.clone()),
-                &ProduceOptions::default(),
-            )
-            .await?;
-    }
-    for (offset, value) in samples.iter().enumerate() {
-        let read = client
-            .record(&topic, Partition(0), Offset(offset as u64))
-            .await?;
-        if read.value != *value {
-            return Err(Failure::new(
-                Exit::Failed,
-                format!(
-                    "record {offset} was read back with {} bytes that were not written",
-                    read.value.len()
-                ),
-            ));
-        }
-    }
-    client.delete_topic(&topic).await?;
-    Ok(format!(
-        "Wrote {n} records to {} and read the same {n} back.",
-        storage.display(),
-        n = samples.len()
-    ))
+/// The greeting's line about a generated admin password.
+pub(crate) fn login_field(file: impl std::fmt::Display) -> (&'static str, String) {
+    ("  Login", format!("admin, with the password in {file}"))
 }
 
 #[cfg(test)]
@@ -511,7 +480,7 @@ mod tests {
             ("[::]:80", "http://[::1]:80"),
             ("10.0.0.1:80", "http://10.0.0.1:80"),
         ] {
-            assert_eq!(reachable(listen.parse().unwrap()), url);
+            assert_eq!(reachable("http", listen.parse().unwrap()), url);
         }
     }
 }

@@ -1,14 +1,20 @@
-//! All settings of a node: those of [`Options`], and the later ones beside them.
+//! All settings of a node: those of [`Options`], and those for security and for founding a cluster.
 
-use std::path::Path;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
-use super::{Config, ConfigError, Options};
+use super::{Config, ConfigError, Options, security, units};
+use crate::broker::AuthOptions;
+use crate::http::TlsFiles;
+use crate::types::Secret;
 
-/// All settings as they were given; an absent one has its default. In the file they stand side by side.
+/// All settings as they were given; an absent one has its default. The file has them all at its top level.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[non_exhaustive]
 pub struct NodeOptions {
@@ -17,29 +23,145 @@ pub struct NodeOptions {
     pub base: Options,
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
     pub bootstrap_expect: Option<u32>,
+    /// Requires credentials. Default: true for a listener beyond loopback without `allow_anonymous`, and with OIDC or
+    /// `tls_client_ca`.
+    pub auth: Option<bool>,
+    /// Accepts credentials without TLS beyond loopback, for a node behind a proxy that terminates TLS. Default false.
+    pub allow_plaintext: Option<bool>,
+    /// The password with which the first start creates the user `admin`. Default: generated. Not a key of the file.
+    #[serde(skip)]
+    pub admin_password: Option<Secret>,
+    /// A file with that password, on one line.
+    pub admin_password_file: Option<PathBuf>,
+    /// Sets the password and role of `admin` again, although the user exists. Default false.
+    pub reset_admin_password: Option<bool>,
+    /// How long a login session lasts, from one second to 365 days. Default 12 hours.
+    #[serde(default, deserialize_with = "units::duration")]
+    pub session_ttl: Option<Duration>,
+    /// PEM file with the server's certificate chain, leaf first. Turns TLS on.
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file with the certificate's private key.
+    pub tls_key: Option<PathBuf>,
+    /// PEM file with the CAs whose client certificates authenticate users.
+    pub tls_client_ca: Option<PathBuf>,
+    /// URL of the OIDC provider whose tokens are accepted.
+    pub oidc_issuer: Option<String>,
+    /// The audience (`aud`) that those tokens must have.
+    pub oidc_audience: Option<String>,
+    /// The claim that names the user. Default `sub`.
+    pub oidc_user_claim: Option<String>,
+    /// The claim that lists the user's roles. Default `roles`.
+    pub oidc_roles_claim: Option<String>,
 }
 
 /// The keys of the file that are not those of [`Options`].
-const OWN_KEYS: &[&str] = &["bootstrap_expect"];
+const OWN_KEYS: &[&str] = &[
+    "bootstrap_expect",
+    "auth",
+    "allow_plaintext",
+    "admin_password_file",
+    "reset_admin_password",
+    "session_ttl",
+    "tls_cert",
+    "tls_key",
+    "tls_client_ca",
+    "oidc_issuer",
+    "oidc_audience",
+    "oidc_user_claim",
+    "oidc_roles_claim",
+];
+
+/// Why [`NodeConfig::load`] refused a configuration.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeConfigError {
+    /// The file cannot be read, or a setting of [`Options`] is not valid.
+    #[error(transparent)]
+    Base(#[from] ConfigError),
+    /// The file has a key that is not a setting.
+    #[error("{}, `{}`", .0.to_string().trim_end(), OWN_KEYS.join("`, `"))]
+    UnknownKey(ConfigError),
+    /// A setting has a value that it cannot have.
+    #[error("{setting} {why}")]
+    Invalid {
+        /// The setting.
+        setting: &'static str,
+        /// What is wrong with its value.
+        why: String,
+    },
+    /// Two settings contradict each other.
+    #[error("{0} cannot be combined with {1}")]
+    Conflict(&'static str, &'static str),
+    /// The first setting is of no use without the second.
+    #[error("{0} needs {1}")]
+    Requires(&'static str, &'static str),
+    /// Credentials would cross a network unencrypted.
+    #[error(
+        "listening on {0} requires credentials, and TLS to protect them: give --tls-cert and --tls-key \
+         (`pilgrimage tls init` makes them for development), or --allow-plaintext if a proxy terminates TLS, \
+         or --allow-anonymous to let everybody read and write"
+    )]
+    Plaintext(SocketAddr),
+    /// The admin password cannot be read from its file.
+    #[error("admin_password_file {}: {source}", .path.display())]
+    PasswordFile {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
+}
 
 impl NodeOptions {
     fn over(self, below: Self) -> Self {
+        // The password and its file are two forms of one setting.
+        let below_password_file = below
+            .admin_password_file
+            .filter(|_| self.admin_password.is_none());
         Self {
             base: self.base.over(below.base),
             bootstrap_expect: self.bootstrap_expect.or(below.bootstrap_expect),
+            auth: self.auth.or(below.auth),
+            allow_plaintext: self.allow_plaintext.or(below.allow_plaintext),
+            admin_password: self.admin_password,
+            admin_password_file: self.admin_password_file.or(below_password_file),
+            reset_admin_password: self.reset_admin_password.or(below.reset_admin_password),
+            session_ttl: self.session_ttl.or(below.session_ttl),
+            tls_cert: self.tls_cert.or(below.tls_cert),
+            tls_key: self.tls_key.or(below.tls_key),
+            tls_client_ca: self.tls_client_ca.or(below.tls_client_ca),
+            oidc_issuer: self.oidc_issuer.or(below.oidc_issuer),
+            oidc_audience: self.oidc_audience.or(below.oidc_audience),
+            oidc_user_claim: self.oidc_user_claim.or(below.oidc_user_claim),
+            oidc_roles_claim: self.oidc_roles_claim.or(below.oidc_roles_claim),
         }
     }
 
-    fn read(path: &Path) -> Result<Self, ConfigError> {
+    fn read(path: &Path) -> Result<Self, NodeConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
             source,
         })?;
+        // Checked first, because the parser's errors quote the line.
+        if text.lines().any(sets_admin_password) {
+            return Err(NodeConfigError::Invalid {
+                setting: "admin_password",
+                why: format!(
+                    "is not a key of {}: use admin_password_file, or PILGRIMAGE_ADMIN_PASSWORD",
+                    path.display()
+                ),
+            });
+        }
         Self::parse(&text).map_err(|mut source| {
             source.set_input(Some(&text));
-            ConfigError::Parse {
+            let is_unknown_key = source.message().starts_with("unknown field");
+            let error = ConfigError::Parse {
                 path: path.to_owned(),
                 source: Box::new(source),
+            };
+            match is_unknown_key {
+                true => NodeConfigError::UnknownKey(error),
+                false => error.into(),
             }
         })
     }
@@ -59,6 +181,14 @@ impl NodeOptions {
     }
 }
 
+/// Whether a line of the file has `admin_password` as its key, in any spelling.
+fn sets_admin_password(line: &str) -> bool {
+    let key = line.split(['=', ':']).next().unwrap_or_default();
+    let key = key.trim_matches([' ', '\t', '"', '\'', '\u{feff}']);
+    let key = key.to_ascii_lowercase().replace('-', "_");
+    key.trim_start_matches("pilgrimage_") == "admin_password"
+}
+
 /// A complete, valid configuration of a node.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -67,21 +197,55 @@ pub struct NodeConfig {
     pub base: Config,
     /// See [`NodeOptions::bootstrap_expect`].
     pub bootstrap_expect: Option<u32>,
+    /// How callers are authenticated; none if they are not.
+    pub auth: Option<AuthOptions>,
+    /// The listener's certificate; none for plain HTTP.
+    pub tls: Option<TlsFiles>,
 }
 
 impl NodeConfig {
-    /// The configuration that `options`, and below them the file, ask for.
+    /// The configuration that `options`, and below them the file, ask for. Unlike [`Config::load`], it turns
+    /// authentication on for a listener beyond loopback.
     ///
     /// # Errors
-    /// The first setting that is not valid.
-    pub fn load(options: NodeOptions, file: Option<&Path>) -> Result<Self, ConfigError> {
+    /// The first setting that is not valid, or that contradicts another.
+    pub fn load(options: NodeOptions, file: Option<&Path>) -> Result<Self, NodeConfigError> {
         let below = file.map(NodeOptions::read).transpose()?;
         let options = options.over(below.unwrap_or_default());
+        let base = Config::new(options.base.clone(), options.auth != Some(false))?;
+        if let Some(expected) = options.bootstrap_expect {
+            check_bootstrap_expect(expected, &base)?;
+        }
         Ok(Self {
-            base: Config::new(options.base)?,
             bootstrap_expect: options.bootstrap_expect,
+            tls: security::tls(&options, &base)?,
+            auth: security::auth(&options, &base)?,
+            base,
         })
     }
+
+    /// The scheme of the listener's URLs: `https` or `http`.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+}
+
+fn check_bootstrap_expect(expected: u32, base: &Config) -> Result<(), NodeConfigError> {
+    let setting = "bootstrap_expect";
+    if base.nodes != 1 {
+        return Err(ConfigError::SingleNode(setting).into());
+    }
+    if base.bootstrap {
+        return Err(NodeConfigError::Conflict(setting, "bootstrap"));
+    }
+    let most = base.join.len() + 1;
+    if !(1..=most).contains(&(expected as usize)) {
+        let why = format!(
+            "must be between 1 and {most} (this node and those of join), and is {expected}"
+        );
+        return Err(NodeConfigError::Invalid { setting, why });
+    }
+    Ok(())
 }
 
 impl From<Config> for NodeConfig {
@@ -89,6 +253,11 @@ impl From<Config> for NodeConfig {
         Self {
             base,
             bootstrap_expect: None,
+            auth: None,
+            tls: None,
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -90,7 +90,7 @@ mod tests {
 
     fn config(text: &str) -> Config {
         let options: Options = toml::from_str(text).unwrap();
-        Config::new(options).unwrap()
+        Config::load(options, None).unwrap()
     }
 
     #[test]

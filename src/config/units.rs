@@ -1,5 +1,7 @@
 //! Durations and sizes in the configuration file: a plain number, or a string with a unit.
 
+use std::time::Duration;
+
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -18,6 +20,16 @@ enum Written {
 pub(super) fn millis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     let parse = |text: &str| parse_span(text)?.as_millis().try_into().ok();
     number(from, parse, "a duration such as \"500ms\" or \"7d\"")
+}
+
+/// For a setting whose name has no unit: a plain number is refused.
+pub(super) fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    let parsed = Option::<Written>::deserialize(from)?.map(|written| match written {
+        Written::Number(_) => None,
+        Written::Text(text) => parse_span(&text),
+    });
+    let invalid = || D::Error::custom("expected a duration with a unit, such as \"12h\"");
+    parsed.map(|parsed| parsed.ok_or_else(invalid)).transpose()
 }
 
 pub(super) fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {

@@ -34,6 +34,8 @@ use crate::auth::guard::{AllowedHosts, InvalidEntry};
 use crate::broker::{Broker, Brokers};
 use crate::types::limits;
 
+pub(crate) use self::conn::tls::Tls;
+pub use self::conn::tls::{TlsError, TlsFiles};
 pub(crate) use self::produce::forward::serve_passed;
 pub use self::routes::document;
 pub(crate) use self::routes::router;

@@ -1,5 +1,5 @@
 //! Connections: accepted, bounded in number and patience, served over HTTP/1.1 or HTTP/2 on one
-//! port, and drained on shutdown.
+//! port, with or without TLS, and drained on shutdown.
 
 use std::convert::Infallible;
 use std::io;
@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::App;
 use super::conn::middleware::{self, Peer};
 use super::conn::timeouts::{Activity, Patience, PatientIo};
+use super::conn::tls::{self, Tls, TlsStream};
 use super::error::ApiError;
 use crate::auth::Principal;
 use crate::telemetry;
@@ -56,13 +57,20 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// How connections are served.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Settings {
     patience: Patience,
     /// Connections served at once.
     connections: usize,
     /// How long requests may take to end once the node shuts down.
     drain: Duration,
+    tls: Option<Tls>,
+}
+
+impl Settings {
+    pub(crate) fn with_tls(self, tls: Option<Tls>) -> Self {
+        Self { tls, ..self }
+    }
 }
 
 impl Default for Settings {
@@ -71,6 +79,7 @@ impl Default for Settings {
             patience: Patience::default(),
             connections: connection_limit(getrlimit(Resource::Nofile).current),
             drain: Duration::from_secs(10),
+            tls: None,
         }
     }
 }
@@ -105,12 +114,14 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
+    let mut refusals = JoinSet::new();
     let gauge = metrics::gauge!(telemetry::CONNECTIONS);
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
             accepted = listener.accept() => accepted,
             Some(_) = connections.join_next() => continue,
+            Some(_) = refusals.join_next() => continue,
         };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
@@ -120,22 +131,34 @@ pub(crate) async fn serve(
             }
         };
         if settings.connections <= app.connections.load(Ordering::Relaxed) {
-            turn_away(&stream);
+            turn_away(stream, settings.tls.as_ref(), &mut refusals);
             continue;
         }
         app.connections.fetch_add(1, Ordering::Relaxed);
         gauge.increment(1.0);
         let (app, router, gauge, stop) = (app.clone(), router.clone(), gauge.clone(), stop.clone());
+        let (tls, patience) = (settings.tls.clone(), settings.patience);
         connections.spawn(async move {
             // Counts the connection out however its task ends.
             let _counted = Counted {
                 app: app.clone(),
                 gauge,
             };
-            let Some(peer) = meet(&app, &stream, from) else {
+            let Some(mut peer) = meet(&app, &stream, from) else {
                 return;
             };
-            serve_connection(stream, peer, app, router, settings.patience, stop).await;
+            let Some(tls) = tls else {
+                return serve_connection(stream, peer, app, router, patience, stop).await;
+            };
+            // Boxed, so that the tasks of plain connections do not have the size of the TLS state.
+            Box::pin(async move {
+                if let Some(stream) = handshake(&tls, stream, from, patience.head, &stop).await {
+                    peer.is_tls = true;
+                    peer.certificate_name = tls::client_name(&stream);
+                    serve_connection(Box::new(stream), peer, app, router, patience, stop).await;
+                }
+            })
+            .await;
         });
     }
     drop(listener);
@@ -177,9 +200,20 @@ async fn pause_after(error: &io::Error) {
 
 /// Tells everybody that the node is starting, until it is dropped. Whoever asks whether the process is alive
 /// hears that it is: it may wait long for the rest of its cluster, as `waits` tells.
-pub(crate) async fn hold_off(listener: &TcpListener, waits: watch::Receiver<String>) -> Infallible {
-    let alive = super::admin::node::alive();
-    let words = || {
+pub(crate) async fn hold_off(
+    listener: &TcpListener,
+    tls: Option<&Tls>,
+    waits: watch::Receiver<String>,
+) -> Infallible {
+    let response = |request: &[u8]| {
+        // Browsers try again to open a stream of events if nobody answers, and never after a refusal.
+        let wants_events = |line: &[u8]| line.ends_with(b"text/event-stream");
+        if request.split(|byte| *byte == b'\r').any(wants_events) {
+            return Vec::new();
+        }
+        if request.starts_with(b"GET /healthz ") {
+            return super::admin::node::alive();
+        }
         let detail = match waits.borrow().as_str() {
             "" => "the node is starting; try again shortly".to_owned(),
             waits => format!("the node is starting: {waits}"),
@@ -193,7 +227,7 @@ pub(crate) async fn hold_off(listener: &TcpListener, waits: watch::Receiver<Stri
             Some(()) = waiting.next() => continue,
         };
         match accepted {
-            Ok((stream, _)) => waiting.push(hold_one_off(stream, &alive, &words)),
+            Ok((stream, _)) => waiting.push(respond_once(stream, tls, &response)),
             Err(error) => pause_after(&error).await,
         }
     }
@@ -202,45 +236,79 @@ pub(crate) async fn hold_off(listener: &TcpListener, waits: watch::Receiver<Stri
 /// Connections that are told at once that the node is starting.
 const HELD_OFF: usize = 256;
 
-async fn hold_one_off(stream: TcpStream, alive: &[u8], words: &impl Fn() -> Vec<u8>) {
-    let mut request = vec![0; BUFFER_BYTES];
-    {
-        // A connection that is closed over an unread request takes the answer with it. A new one counts as
-        // readable until somebody has tried.
-        let read = async {
-            while stream.readable().await.is_ok() {
-                match stream.try_read(&mut request) {
-                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-                    read => return read.unwrap_or(0),
-                }
-            }
-            0
+/// Responds to the first request of a connection with what `response` makes of it, and closes the connection.
+async fn respond_once(
+    stream: TcpStream,
+    tls: Option<&Tls>,
+    response: impl FnOnce(&[u8]) -> Vec<u8>,
+) {
+    let exchange = async {
+        let Some(tls) = tls else {
+            return exchange(stream, HEAD_WAIT, response).await;
         };
-        let read = tokio::time::timeout(HEAD_WAIT, read).await.unwrap_or(0);
-        let request = &request[..read];
-        // Browsers try again to open a stream of events if nobody answers, and never after a refusal.
-        let wants_events = |line: &[u8]| line.ends_with(b"text/event-stream");
-        if request.split(|byte| *byte == b'\r').any(wants_events) {
-            return;
-        }
-        let asks_for_life = request.starts_with(b"GET /healthz ");
-        let _ = match asks_for_life {
-            true => stream.try_write(alive),
-            false => stream.try_write(&words()),
-        };
-    }
+        // Or the response would wait for the acknowledgement of the handshake's last message.
+        stream.set_nodelay(true)?;
+        let stream = tls.accept_http1(stream).await?;
+        // With TLS 1.2 the request is a round trip behind the handshake.
+        exchange(stream, REFUSAL_TIMEOUT / 2, response).await
+    };
+    // A client that fails or is too slow sees the connection close.
+    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, exchange).await;
 }
+
+async fn exchange(
+    mut io: impl AsyncRead + AsyncWrite + Unpin,
+    head_wait: Duration,
+    response: impl FnOnce(&[u8]) -> Vec<u8>,
+) -> io::Result<()> {
+    // Closing with an unread request would reset the connection, and the response might be lost.
+    let mut request = vec![0; BUFFER_BYTES];
+    let read = tokio::time::timeout(head_wait, io.read(&mut request)).await;
+    request.truncate(read.unwrap_or(Ok(0))?);
+    io.write_all(&response(&request)).await?;
+    io.shutdown().await
+}
+
+/// Longest life of a connection that only gets a fixed response, handshake included.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node that is starting waits for what a connection wants.
 const HEAD_WAIT: Duration = Duration::from_millis(100);
 
-fn turn_away(stream: &TcpStream) {
+/// TLS connections beyond the limit that get a response at the same time; further ones are closed. Each takes a
+/// handshake and a file descriptor.
+const TLS_REFUSALS: usize = 16;
+
+fn turn_away(stream: TcpStream, tls: Option<&Tls>, refusals: &mut JoinSet<()>) {
     let refused = ApiError::new(
         Code::NotReady,
         "the node serves as many connections as it can; try again shortly",
     );
-    // A peer that does not take the answer sees the connection close.
-    let _ = stream.try_write(&refused.last_words());
+    let response = refused.last_words();
+    match tls.cloned() {
+        // A peer that does not take the answer sees the connection close.
+        None => drop(stream.try_write(&response)),
+        Some(tls) if refusals.len() < TLS_REFUSALS => {
+            refusals.spawn(async move { respond_once(stream, Some(&tls), |_| response).await });
+        }
+        Some(_) => {}
+    }
+}
+
+/// The TLS handshake of a connection that is served; none if it fails or the node stops.
+async fn handshake(
+    tls: &Tls,
+    stream: TcpStream,
+    from: SocketAddr,
+    timeout: Duration,
+    stop: &CancellationToken,
+) -> Option<TlsStream> {
+    let accept = tokio::time::timeout(timeout, tls.accept(stream));
+    let accepted = stop.run_until_cancelled(accept).await?;
+    accepted
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .inspect_err(|error| tracing::debug!(%from, %error, "TLS handshake failed"))
+        .ok()
 }
 
 /// Sets a new connection's socket up and sees who is there.

@@ -10,6 +10,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("record", 1),
     ("tasks", 1),
     ("telemetry", 1),
+    ("text_file", 1),
     ("tls", 1),
     ("auth", 2),
     ("replication", 2),

@@ -6,6 +6,7 @@
 //! for a second one that does not wait for requests.
 
 mod node;
+mod report;
 mod storage;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -14,8 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use pilgrimage::api::v1::{Cluster, ClusterNode};
-use pilgrimage::config::{Config, ConfigError};
+use pilgrimage::config::{Config, ConfigError, NodeConfig};
 use pilgrimage::server::{self, ServerError};
 use tokio::sync::watch;
 
@@ -24,8 +24,9 @@ use storage::{Formed, listed};
 
 use crate::failure::Failure;
 use crate::output;
-use crate::start::{absolute, reserve};
+use crate::start::{absolute, login_field, reachable, reserve};
 
+pub(crate) use report::write_reports;
 pub(crate) use storage::keep_out;
 
 /// Between two looks at nodes that start.
@@ -34,7 +35,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts the nodes and stays with them to the end.
-pub(crate) async fn run(config: &Config) -> Result<(), Failure> {
+pub(crate) async fn run(shared: &NodeConfig) -> Result<(), Failure> {
+    let config = &shared.base;
     let formed = Formed::read(&config.storage)?;
     let configs = each_node(config)?;
     let ids: Vec<_> = configs.iter().map(|node| node.id.clone()).collect();
@@ -49,10 +51,16 @@ pub(crate) async fn run(config: &Config) -> Result<(), Failure> {
     configs[0].bootstrap = formed.is_none();
     let program = std::env::current_exe()
         .map_err(|error| Failure::failed(format!("find this program: {error}")))?;
-    let nodes = configs
-        .into_iter()
-        .map(|config| Node::new(&program, config));
-    let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+    let nodes = configs.into_iter().enumerate().map(|(index, base)| {
+        let mut config = shared.clone();
+        config.base = base;
+        if let Some(auth) = &mut config.auth {
+            // Otherwise each node would generate a password of its own.
+            auth.reset_admin_password &= index == 0;
+        }
+        Node::new(&program, config, &ids)
+    });
+    let nodes: Vec<_> = nodes.collect();
 
     let (orders, _) = watch::channel(Orders::Form);
     let raise = |to: Orders| orders.send_modify(|order| *order = to.max(*order));
@@ -146,7 +154,7 @@ fn cannot_listen(address: SocketAddr, source: std::io::Error) -> Failure {
 /// Returns when every node works and is known to every other, and as many vote as may.
 async fn complete(nodes: &[Node]) {
     let mut since = Instant::now();
-    while let Some(missing) = missing(nodes).await {
+    while let Some(missing) = missing(nodes) {
         if PATIENCE < since.elapsed() {
             since = Instant::now();
             tracing::warn!("the cluster is not complete yet: {missing}");
@@ -155,59 +163,34 @@ async fn complete(nodes: &[Node]) {
     }
 }
 
-async fn missing(nodes: &[Node]) -> Option<String> {
-    for node in nodes {
-        match node.client.cluster().await {
-            Err(error) => return Some(format!("{}: {error}", node.config.id)),
-            Ok(cluster) => {
-                let ids = nodes.iter().map(|node| node.config.id.as_str());
-                if let Some(missing) = missing_in(&cluster, ids) {
-                    return Some(format!("{} says that {missing}", node.config.id));
-                }
-            }
-        }
-    }
-    None
-}
-
-fn missing_in<'a>(cluster: &Cluster, ids: impl Iterator<Item = &'a str>) -> Option<String> {
-    for id in ids {
-        match cluster.nodes.iter().find(|node| node.id == id) {
-            None => return Some(format!("{id} has not joined")),
-            Some(node) if !["active", "draining"].contains(&node.status.as_str()) => {
-                return Some(format!("{id} is {}", node.status));
-            }
-            Some(_) => {}
-        }
-    }
-    let stays = |node: &&ClusterNode| node.status != "draining" && !node.url.is_empty();
-    let wanted = match cluster.nodes.iter().filter(stays).count() {
-        0..=2 => 1,
-        3 | 4 => 3,
-        _ => 5,
-    };
-    let voters = cluster.nodes.iter().filter(|node| node.voter).count();
-    match (&cluster.controller, voters < wanted) {
-        (None, _) => Some("nobody controls the cluster".into()),
-        (_, true) => Some(format!("{voters} of {wanted} vote")),
-        (_, false) => None,
-    }
+fn missing(nodes: &[Node]) -> Option<String> {
+    nodes.iter().find_map(|node| {
+        let missing = node.report().missing?;
+        Some(format!("{} says that {missing}", node.config.base.id))
+    })
 }
 
 fn greeting(config: &Config, nodes: &[Node]) -> String {
-    let ids: Vec<_> = nodes.iter().map(|node| node.config.id.clone()).collect();
-    let first = nodes.first().map_or("", |node| node.client.url());
-    let urls: Vec<_> = nodes.iter().map(|node| node.client.url()).collect();
-    let peers = nodes.iter().filter_map(|node| node.config.peer_listen);
+    let ids: Vec<_> = nodes
+        .iter()
+        .map(|node| node.config.base.id.clone())
+        .collect();
+    let url = |node: &Node| reachable(node.config.scheme(), node.config.base.listen);
+    let urls: Vec<_> = nodes.iter().map(url).collect();
+    let first = urls.first().map_or("", String::as_str);
+    let peers = nodes.iter().filter_map(|node| node.config.base.peer_listen);
     let peers: Vec<_> = peers.map(|peer| peer.to_string()).collect();
-    let lines = output::fields(&[
+    let mut fields = vec![
         ("  Console", format!("{first}/")),
         ("  API", format!("{first}/v1")),
         ("  Docs", format!("{first}/docs")),
         ("  Nodes", urls.join(", ")),
         ("  Data", absolute(&config.storage).display().to_string()),
-        ("  Peers", peers.join(", ")),
-    ]);
+    ];
+    let password_file = nodes.iter().find_map(|node| node.report().password_file);
+    fields.extend(password_file.map(login_field));
+    fields.push(("  Peers", peers.join(", ")));
+    let lines = output::fields(&fields);
     format!("Brokers {} are ready.\n{lines}", listed(&ids))
 }
 

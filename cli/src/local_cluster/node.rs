@@ -4,20 +4,19 @@ use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use pilgrimage::client::{Client, ClientOptions};
-use pilgrimage::config::{Config, LogFormat};
+use pilgrimage::config::{Config, LogFormat, NodeConfig};
 use pilgrimage::types::BrokerId;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::sync::watch;
 
 use super::PAUSE;
+use super::report::{Report, read_reports};
 use crate::failure::Failure;
-use crate::start::{StartArgs, reachable};
+use crate::start::{ADMIN_PASSWORD, StartArgs};
 
 /// First pause before a node is started again; doubles each time that it does not last.
 const AGAIN_FIRST: Duration = Duration::from_millis(100);
@@ -47,27 +46,30 @@ pub(super) enum Orders {
 #[derive(Debug)]
 pub(super) struct Node {
     program: PathBuf,
-    pub(super) config: Config,
-    pub(super) client: Client,
+    pub(super) config: NodeConfig,
+    /// All nodes of the cluster.
+    ids: Vec<BrokerId>,
+    /// The last report of its present process.
+    report: watch::Sender<Report>,
 }
 
 impl Node {
-    pub(super) fn new(program: &Path, config: Config) -> Result<Self, Failure> {
-        let options = ClientOptions {
-            timeout: Duration::from_secs(5),
-            attempts: 1,
-            ..ClientOptions::default()
-        };
-        Ok(Self {
+    pub(super) fn new(program: &Path, config: NodeConfig, ids: &[BrokerId]) -> Self {
+        Self {
             program: program.to_owned(),
-            client: Client::with_options(&reachable(config.listen), options)?,
             config,
-        })
+            ids: ids.to_vec(),
+            report: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn report(&self) -> Report {
+        self.report.borrow().clone()
     }
 
     /// Keeps the node running for as long as the orders are to.
     pub(super) async fn tend(&self, mut orders: watch::Receiver<Orders>) -> Result<(), Failure> {
-        let id = &self.config.id;
+        let id = &self.config.base.id;
         let mut pause = AGAIN_FIRST;
         let mut again = false;
         loop {
@@ -121,21 +123,37 @@ impl Node {
 
     fn spawn(&self, again: bool) -> std::io::Result<Child> {
         let mut config = self.config.clone();
-        config.bootstrap &= !again;
+        config.base.bootstrap &= !again;
         let mut command = Command::new(&self.program);
         // The command line says it all; what is in the environment was for this process.
         let start = StartArgs::augment_args(clap::Command::new("start"));
         for name in start.get_arguments().filter_map(clap::Arg::get_env) {
             command.env_remove(name);
         }
+        command.env_remove(ADMIN_PASSWORD);
+        if let Some(auth) = &mut config.auth {
+            // A restart must not undo a change of the password since the reset.
+            auth.reset_admin_password &= !again;
+            if let Some(password) = &auth.admin_password {
+                command.env(ADMIN_PASSWORD, password.expose());
+            }
+        }
+        // After a restart it waits only for itself: another node may have been stopped.
+        let awaited = self
+            .ids
+            .iter()
+            .filter(|id| !again || **id == config.base.id);
+        let awaited: Vec<_> = awaited.map(BrokerId::as_str).collect();
+        self.report.send_replace(Report::default());
         command
             .arg("start")
             .args(arguments(&config))
             .arg("--attached")
+            .arg(format!("--await-nodes={}", awaited.join(",")))
             // A terminal's Ctrl-C is for this process, which passes it on.
             .process_group(0)
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
     }
@@ -150,15 +168,18 @@ impl Node {
     ) -> std::io::Result<ExitStatus> {
         let mut lifeline = process.stdin.take();
         let words = process.stderr.take();
-        let id = self.config.id.clone();
+        let id = self.config.base.id.clone();
         let passing = tokio::task::spawn_blocking(move || words.map(|words| pass_on(&id, words)));
+        let (stdout, latest) = (process.stdout.take(), self.report.clone());
+        let reading =
+            tokio::task::spawn_blocking(move || stdout.map(|out| read_reports(out, &latest)));
         let pid = Pid::from_child(&process);
         // Leaves it unreaped, so that its number is nobody else's while it may be signalled.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         let mut gone = tokio::task::spawn_blocking(move || {
             rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options))
         });
-        let mut back = pin!(self.back());
+        let mut reports = self.report.subscribe();
         loop {
             let order = *orders.borrow_and_update();
             if Orders::End <= order {
@@ -173,25 +194,17 @@ impl Node {
                 _ = orders.changed() => {}
                 // One signal after the end of the input may be a service manager's: see `start`.
                 () = tokio::time::sleep(PAUSE), if order == Orders::EndNow => {}
-                () = &mut back, if !*ready => {
+                _ = reports.wait_for(|report| report.missing.is_none()), if !*ready => {
                     *ready = true;
                     if again {
-                        tracing::info!("{} is back (process {})", self.config.id, process.id());
+                        tracing::info!("{} is back (process {})", self.config.base.id, process.id());
                     }
                 }
             }
         }
         drop(lifeline);
-        let _ = passing.await;
+        let _ = tokio::join!(passing, reading);
         process.wait()
-    }
-
-    /// Returns when the node takes and gives records.
-    async fn back(&self) {
-        let ready = |health: pilgrimage::api::v1::Health| health.problems.is_empty();
-        while !self.client.readyz().await.is_ok_and(ready) {
-            tokio::time::sleep(PAUSE).await;
-        }
     }
 }
 
@@ -227,8 +240,8 @@ fn marked(id: &BrokerId, line: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The command line of `start` that says all of a configuration.
-fn arguments(config: &Config) -> Vec<OsString> {
+/// The command line of `start` that says all of a configuration, except for the admin password.
+fn arguments(config: &NodeConfig) -> Vec<OsString> {
     // Every field is named: one that is added is either passed on or does not compile.
     let Config {
         listen,
@@ -255,7 +268,7 @@ fn arguments(config: &Config) -> Vec<OsString> {
         allow_anonymous,
         log_format,
         log_level,
-    } = config;
+    } = &config.base;
     let mut arguments = Vec::new();
     let mut say = |name: &str, value: OsString| {
         let mut argument = OsString::from(format!("--{name}="));
@@ -313,19 +326,41 @@ fn arguments(config: &Config) -> Vec<OsString> {
     if let Some(file) = cluster_secret_file {
         say("cluster-secret-file", file.into());
     }
+    if let Some(tls) = &config.tls {
+        say("tls-cert", tls.cert.clone().into());
+        say("tls-key", tls.key.clone().into());
+        if let Some(file) = &tls.client_ca {
+            say("tls-client-ca", file.into());
+        }
+    }
+    if let Some(auth) = &config.auth {
+        for (name, value) in [
+            ("auth", true),
+            // The configuration is valid: without TLS it has allowed this, or listens on loopback.
+            ("allow-plaintext", config.tls.is_none()),
+            ("reset-admin-password", auth.reset_admin_password),
+        ] {
+            say(name, value.to_string().into());
+        }
+        if let Some(ttl) = auth.session_ttl {
+            say("session-ttl", format!("{}ms", ttl.as_millis()).into());
+        }
+        if let Some(oidc) = &auth.oidc {
+            say("oidc-issuer", oidc.issuer.as_str().into());
+            say("oidc-audience", oidc.audience.as_str().into());
+            say("oidc-user-claim", oidc.user_claim.as_str().into());
+            say("oidc-roles-claim", oidc.roles_claim.as_str().into());
+        }
+    }
     arguments
 }
 
 #[cfg(test)]
 mod tests {
     use clap::FromArgMatches;
-    use pilgrimage::config::Options;
+    use pilgrimage::config::{NodeOptions, Options};
 
     use super::*;
-
-    fn config(options: Options) -> Config {
-        Config::load(options, None).unwrap()
-    }
 
     #[test]
     fn a_nodes_configuration_survives_the_way_over_the_command_line() {
@@ -355,7 +390,21 @@ mod tests {
             log_format: Some(LogFormat::Json),
             log_level: some("warn,x=debug"),
         };
-        for config in [config(full), config(Options::default())] {
+        let [mut open, mut proxied, mut secured, plain] = [(); 4].map(|()| NodeOptions::default());
+        open.base = full;
+        proxied.base.listen = some("0.0.0.0:1");
+        proxied.allow_plaintext = Some(true);
+        secured.reset_admin_password = Some(true);
+        secured.session_ttl = Some(Duration::from_millis(1500));
+        secured.tls_cert = Some("l".into());
+        secured.tls_key = Some("m".into());
+        secured.tls_client_ca = Some("n".into());
+        secured.oidc_issuer = some("https://o");
+        secured.oidc_audience = some("p");
+        secured.oidc_user_claim = some("q");
+        secured.oidc_roles_claim = some("r");
+        for options in [open, proxied, secured, plain] {
+            let config = NodeConfig::load(options, None).unwrap();
             let command = StartArgs::augment_args(clap::Command::new("start"));
             let command = command.mut_args(|arg| arg.env(None::<&str>));
             let line = [OsString::from("start")]
@@ -363,7 +412,8 @@ mod tests {
                 .chain(arguments(&config));
             let args = command.try_get_matches_from(line).unwrap();
             let args = StartArgs::from_arg_matches(&args).unwrap();
-            assert_eq!(Config::load(args.options(), None).unwrap(), config);
+            let passed = NodeConfig::load(args.node_options(), None).unwrap();
+            assert_eq!(format!("{passed:?}"), format!("{config:?}"));
         }
     }
 

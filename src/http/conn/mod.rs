@@ -4,3 +4,4 @@ pub(super) mod middleware;
 pub(super) mod response_budget;
 pub(super) mod tcp_acks;
 pub(super) mod timeouts;
+pub(super) mod tls;

@@ -300,11 +300,16 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
         if !self.activity.is_busy() {
             self.at_rest = Some(self.activity.begun());
         }
-        Pin::new(&mut self.io).poll_flush(cx)
+        // TLS holds back the end of a response that the peer does not read, and waits here.
+        match Pin::new(&mut self.io).poll_flush(cx) {
+            Poll::Pending => self.after_write(Poll::Pending, cx),
+            flushed => flushed,
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        let result = Pin::new(&mut self.io).poll_shutdown(cx);
+        self.after_write(result, cx)
     }
 }
 
