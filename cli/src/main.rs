@@ -25,6 +25,7 @@ mod registry;
 mod start;
 mod stored_json;
 mod target;
+mod tls;
 mod topics;
 
 use std::process::ExitCode;
@@ -76,6 +77,7 @@ enum Command {
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
     Context(context::ContextArgs),
+    Tls(tls::TlsArgs),
     Log(log::LogArgs),
     Bench(Box<bench::BenchArgs>),
     Completions(completions::CompletionsArgs),
@@ -101,6 +103,7 @@ impl Cli {
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
             Command::Context(args) => context::run(args, output),
+            Command::Tls(args) => tls::run(args),
             Command::Log(args) => log::run(args, output),
             Command::Bench(args) => bench::run(*args, &target, output).await,
             Command::Completions(args) => completions::run(args, &mut Cli::command()),
