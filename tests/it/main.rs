@@ -37,6 +37,7 @@ mod sharing;
 mod shell;
 mod streams;
 mod support;
+mod tls;
 mod trio;
 mod upgrade;
 mod webdriver;
