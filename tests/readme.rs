@@ -112,17 +112,17 @@ fn every_path_and_link_leads_somewhere() {
 
 #[test]
 fn every_setting_is_documented_and_no_other() {
-    let config = read("src/config.rs");
-    let options = config
-        .split("pub struct Options {")
-        .nth(1)
-        .unwrap()
-        .split("\n}")
-        .next()
-        .unwrap();
+    let fields = |path: &str, head: &str| {
+        let source = read(path);
+        let (_, rest) = source.split_once(head).unwrap();
+        rest.split_once("\n}").unwrap().0.to_owned()
+    };
+    let options = fields("src/config.rs", "pub struct Options {")
+        + &fields("src/config/node_config.rs", "pub struct NodeOptions {");
     let settings: BTreeSet<&str> = options
         .lines()
         .filter_map(|line| line.trim().strip_prefix("pub ")?.split(':').next())
+        .filter(|field| *field != "base")
         .collect();
     let text = read("src/docs/operations.md");
     let table = section(&text, "# Configuration")

@@ -27,5 +27,8 @@ pub mod operations {}
 #[doc = include_str!("security.md")]
 pub mod security {}
 
+#[doc = include_str!("tls.md")]
+pub mod tls {}
+
 #[doc = include_str!("performance.md")]
 pub mod performance {}
