@@ -6,6 +6,9 @@ use crate::api::v1::Problem;
 use crate::record::BatchError;
 use crate::types::{Code, Offset, Outcome};
 
+/// Starts the `why` of a [`ClientError::Connect`] that TLS caused. The released enum cannot gain a variant.
+const TLS: &str = "TLS: ";
+
 /// Why a request did not get the answer it asked for.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -22,7 +25,7 @@ pub enum ClientError {
     Connect {
         /// The node.
         url: String,
-        /// What the operating system said.
+        /// What the operating system said, or why TLS failed.
         why: String,
     },
     /// The node did not answer in time.
@@ -102,6 +105,28 @@ impl ClientError {
         }
     }
 
+    /// The HTTP status of a response that was an error: 401 for missing or invalid credentials, 403 for a missing
+    /// permission. Both have the code `forbidden`.
+    pub fn status(&self) -> Option<u16> {
+        match self {
+            Self::Problem { problem, .. } => Some(problem.status),
+            Self::Unexpected { status, .. } if 300 <= *status => Some(*status),
+            _ => None,
+        }
+    }
+
+    /// Whether a certificate or the TLS settings prevented the connection.
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Connect { why, .. } if why.starts_with(TLS))
+    }
+
+    pub(super) fn tls(url: &str, why: &str) -> Self {
+        Self::Connect {
+            url: url.to_owned(),
+            why: format!("{TLS}{why}"),
+        }
+    }
+
     /// Whether the request had an effect, as far as one can know.
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -125,7 +150,8 @@ impl ClientError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Problem { problem, .. } => problem.retryable,
-            Self::Connect { .. } | Self::Timeout { .. } | Self::Transport { .. } => true,
+            Self::Connect { .. } => !self.is_tls(),
+            Self::Timeout { .. } | Self::Transport { .. } => true,
             Self::Unexpected { status, .. } => passes(*status),
             Self::Address { .. }
             | Self::Console { .. }
@@ -147,7 +173,8 @@ impl ClientError {
     /// Whether repeating is both safe and worth it: the request certainly had no effect, or it is a
     /// read (`safe`), and a later try may succeed.
     pub(super) fn worth_repeating(&self, safe: bool) -> bool {
-        self.retryable() && (safe || self.outcome() == Outcome::Refused)
+        // Another node's certificate may be valid.
+        (self.retryable() || self.is_tls()) && (safe || self.outcome() == Outcome::Refused)
     }
 
     /// The error of the last try, where an earlier one may have had its effect.
@@ -174,6 +201,10 @@ impl ClientError {
         url: &str,
         timeout: Option<Duration>,
     ) -> Self {
+        // TLS 1.3 reports a rejected client certificate after the connection is made; the node has read no request.
+        if let Some(why) = super::security::handshake_failure(error) {
+            return Self::tls(url, &why);
+        }
         if error.is_connect() {
             return Self::Connect {
                 url: url.to_owned(),
@@ -199,7 +230,7 @@ pub(super) fn passes(status: u16) -> bool {
 }
 
 /// The last cause of a chain: the one that says something ("connection refused").
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;

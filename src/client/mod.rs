@@ -21,10 +21,14 @@
 //! and decides. A client that knows several nodes of a cluster turns to the next one when the one it asks does
 //! not answer.
 //!
+//! **Security.** [`Client::secured`] takes credentials, a CA and a client certificate. Credentials go with every
+//! request, to the given URLs only: the client follows no redirects. A 401 or 403 is not retried.
+//!
 //! **Bounds.** Every request has a deadline except those that stream: an upload of lines may take as
 //! long as its source, a follower may wait for ever. Answers, lines and batches beyond the
 //! protocol's bounds are errors, not memory.
 
+mod auth;
 mod batch_body;
 mod brokers;
 mod cluster;
@@ -37,6 +41,7 @@ mod producer;
 mod queues;
 mod read;
 mod records;
+mod security;
 mod stream;
 mod topics;
 mod worker;
@@ -45,9 +50,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 
+pub use crate::auth::Credentials;
 pub use crate::tasks::Verdict;
 pub use crate::types::Acks;
 pub use batch_body::PolledBatches;
@@ -59,6 +66,7 @@ pub use position::{InvalidPosition, Next, Start};
 pub use producer::Producer;
 pub use read::{RawRecord, Read};
 pub use records::{Idempotency, ProduceOptions, Publish};
+pub use security::ClientSecurity;
 pub use stream::{Batches, Follow, ReadBatches};
 pub use topics::{Creation, ListTopics};
 pub use worker::Worker;
@@ -121,10 +129,12 @@ pub struct Client {
     http: reqwest::Client,
     nodes: Arc<Nodes>,
     options: Arc<ClientOptions>,
+    authorization: Option<HeaderValue>,
 }
 
 impl Client {
-    /// A client of the node at `url` (`http://host:port`, or `host:port`). Connects on first use.
+    /// A client of the node at `url` (`http://host:port`, `https://host:port`, or `host:port`). Connects on
+    /// first use.
     ///
     /// With commas it may name several nodes of one cluster. One of them is asked for as long as it
     /// answers, and then the next: so whoever sends and reads goes on when a node is lost.
@@ -140,6 +150,32 @@ impl Client {
     /// # Errors
     /// [`ClientError::Address`] when `url` cannot be a node's address.
     pub fn with_options(url: &str, options: ClientOptions) -> Result<Self, ClientError> {
+        Self::secured(url, options, ClientSecurity::default())
+    }
+
+    /// A client with credentials and TLS settings.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use pilgrimage::client::{Client, ClientOptions, ClientSecurity, Credentials};
+    ///
+    /// let security = ClientSecurity::default()
+    ///     .ca_pem(std::fs::read("ca.pem")?)
+    ///     .credentials(Credentials::token(std::env::var("PILGRIMAGE_TOKEN")?));
+    /// let client = Client::secured("https://localhost:8080", ClientOptions::default(), security)?;
+    /// println!("{}", client.whoami().await?.name);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ClientError::Address`] when `url` cannot be a node's address. [`ClientError::Connect`] when an `https://` URL
+    /// is given and the CA or the client certificate is invalid, or there is no CA to trust.
+    pub fn secured(
+        url: &str,
+        options: ClientOptions,
+        security: ClientSecurity,
+    ) -> Result<Self, ClientError> {
         crate::tls::install_provider();
         let nodes = Arc::new(Nodes::parse(url)?);
         let mut http = reqwest::Client::builder()
@@ -155,16 +191,38 @@ impl Client {
                 .http2_prior_knowledge()
                 .http2_initial_stream_window_size(4 * 1024 * 1024)
                 .http2_initial_connection_window_size(16 * 1024 * 1024);
+        } else {
+            // Otherwise ALPN would choose HTTP/2.
+            http = http.http1_only();
         }
-        let http = http.build().map_err(|error| ClientError::Address {
-            url: url.to_owned(),
-            why: error.to_string(),
-        })?;
+        let http = if nodes.urls().iter().any(|url| url.starts_with("https://")) {
+            let http = security.configure(http);
+            let http = http.map_err(|why| ClientError::tls(url, why))?;
+            http.build()
+                .map_err(|error| ClientError::tls(url, &error::innermost(&error)))?
+        } else {
+            // The system's roots are slow to load, and a bare container has none.
+            let http = http.tls_certs_only([]).build();
+            http.map_err(|error| ClientError::Address {
+                url: url.to_owned(),
+                why: error.to_string(),
+            })?
+        };
         Ok(Self {
             http,
             nodes,
             options: Arc::new(options),
+            authorization: security.credentials.as_ref().map(security::authorization),
         })
+    }
+
+    /// A client that sends these credentials instead. It shares this one's connections.
+    #[must_use]
+    pub fn with_credentials(&self, credentials: Credentials) -> Self {
+        Self {
+            authorization: Some(security::authorization(&credentials)),
+            ..self.clone()
+        }
     }
 
     /// The address of the node that is asked now, without a slash at the end.
@@ -207,6 +265,9 @@ impl Client {
     async fn send(&self, request: RequestBuilder, url: &str) -> reqwest::Result<Response> {
         let mut request = request.build()?;
         self.nodes.direct(&mut request, url);
+        if let Some(value) = &self.authorization {
+            request.headers_mut().insert(AUTHORIZATION, value.clone());
+        }
         let sent = self.http.execute(request).await;
         if sent.is_err() {
             self.nodes.pass_over(url);
@@ -272,6 +333,14 @@ impl Call<'_> {
         let what = self.what.clone();
         let (status, body) = self.answer().await?;
         parse(&what, status, &body)
+    }
+
+    /// As [`json`](Self::json), for a response with a secret, which an error must not quote.
+    async fn secret_json<T: DeserializeOwned>(self) -> Result<T, ClientError> {
+        let what = self.what.clone();
+        let (status, body) = self.answer().await?;
+        serde_json::from_slice(&body)
+            .map_err(|_| unexpected(&what, status, b"the body is not the expected JSON"))
     }
 
     /// Status and whole body of an answer that is not an error.

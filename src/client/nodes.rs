@@ -17,11 +17,18 @@ pub(super) struct Nodes {
 impl Nodes {
     /// The addresses of a list with commas.
     pub(super) fn parse(list: &str) -> Result<Self, ClientError> {
+        let urls = list.split(',').map(|url| {
+            check_address(url).map_err(|why| ClientError::Address {
+                // What precedes an `@` may be a password, with commas in it.
+                url: match list.rsplit_once('@') {
+                    Some((_, host)) => format!("***@{host}"),
+                    None => url.to_owned(),
+                },
+                why,
+            })
+        });
         Ok(Self {
-            urls: list
-                .split(',')
-                .map(check_address)
-                .collect::<Result<_, _>>()?,
+            urls: urls.collect::<Result<_, _>>()?,
             asked: AtomicUsize::new(0),
         })
     }
@@ -54,35 +61,25 @@ impl Nodes {
     }
 }
 
-/// Brings an address into the form `http://host:port[/path]`.
-fn check_address(url: &str) -> Result<String, ClientError> {
-    let refuse = |why: &str| ClientError::Address {
-        url: url.to_owned(),
-        why: why.to_owned(),
-    };
+/// Brings an address into the form `http[s]://host:port[/path]`, or says which rule it breaks.
+fn check_address(url: &str) -> Result<String, String> {
     let with_scheme = if url.contains("://") {
         url.to_owned()
     } else {
         format!("http://{url}")
     };
-    let parsed = Url::parse(&with_scheme).map_err(|error| refuse(&error.to_string()))?;
-    match parsed.scheme() {
-        "http" => {}
-        "https" => {
-            return Err(refuse(
-                "this client does not speak TLS; put a proxy in front or use http://",
-            ));
-        }
-        _ => return Err(refuse("it must begin with http://")),
+    let parsed = Url::parse(&with_scheme).map_err(|error| error.to_string())?;
+    if !matches!(parsed.scheme(), "http" | "https") {
+        return Err("it must begin with http:// or https://".into());
     }
     if parsed.host_str().is_none_or(str::is_empty) {
-        return Err(refuse("it names no host"));
+        return Err("it names no host".into());
     }
     if !parsed.username().is_empty() || parsed.password().is_some() {
-        return Err(refuse("it must not carry a user or password"));
+        return Err("it must not carry a user or password".into());
     }
     if parsed.query().is_some() || parsed.fragment().is_some() {
-        return Err(refuse("it must not have a query or fragment"));
+        return Err("it must not have a query or fragment".into());
     }
     Ok(parsed.as_str().trim_end_matches('/').to_owned())
 }

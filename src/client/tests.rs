@@ -113,7 +113,6 @@ fn an_address_is_taken_with_or_without_its_scheme_and_nothing_else_is() {
     }
     for bad in [
         "",
-        "https://x",
         "ftp://x",
         "http://",
         "http://u:p@x",
