@@ -225,6 +225,14 @@ impl Client {
         }
     }
 
+    /// Validates a list of URLs as [`new`](Self::new) does, and returns each as [`url`](Self::url) would.
+    ///
+    /// # Errors
+    /// [`ClientError::Address`] when one cannot be a node's address.
+    pub fn parse_urls(list: &str) -> Result<Vec<String>, ClientError> {
+        Ok(Nodes::parse(list)?.urls().to_vec())
+    }
+
     /// The address of the node that is asked now, without a slash at the end.
     pub fn url(&self) -> &str {
         self.nodes.url()

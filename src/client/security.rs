@@ -46,20 +46,25 @@ impl ClientSecurity {
     /// Applies the TLS settings for connections to `https://` URLs.
     pub(super) fn configure(&self, mut http: ClientBuilder) -> Result<ClientBuilder, &'static str> {
         if let Some(pem) = &self.ca_pem {
-            let roots = Certificate::from_pem_bundle(pem).unwrap_or_default();
+            let roots = Certificate::from_pem_bundle(&without_bom(pem)).unwrap_or_default();
             if roots.is_empty() {
                 return Err("the CA is not a certificate in PEM format");
             }
             http = http.tls_certs_only(roots);
         }
         if let Some(pem) = &self.identity_pem {
-            let identity = Identity::from_pem(pem.expose().as_bytes()).map_err(|_| {
+            let identity = Identity::from_pem(&without_bom(pem.expose().as_bytes())).map_err(|_| {
                 "the client certificate needs a certificate and an unencrypted private key in PEM format"
             })?;
             http = http.identity(identity);
         }
         Ok(http)
     }
+}
+
+/// Windows editors write a byte order mark, which hides the PEM section that follows it.
+fn without_bom(pem: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(pem).replace('\u{feff}', "").into()
 }
 
 /// The `Authorization` header for these credentials, hidden from `Debug`.

@@ -13,7 +13,8 @@ use crate::api::v1::Problem;
 use crate::record::{Assignment, Batch, BatchBuilder, Codec, Producer, Record, assign};
 use crate::types::{Code, LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicName};
 
-/// Answers each connection with the next of `answers`, closes it, and keeps the request lines.
+/// Answers each connection with the next of `answers`, closes it, and keeps the request lines, each followed
+/// by its credentials.
 async fn peer(answers: Vec<Vec<u8>>) -> (Client, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -30,11 +31,13 @@ async fn peer(answers: Vec<Vec<u8>>) -> (Client, Arc<Mutex<Vec<String>>>) {
                     "closed within a request"
                 );
             }
-            let line = String::from_utf8_lossy(&request)
-                .lines()
-                .next()
-                .unwrap()
-                .to_owned();
+            let request = String::from_utf8_lossy(&request);
+            let mut line = request.lines().next().unwrap().to_owned();
+            line.extend(
+                request
+                    .lines()
+                    .find_map(|line| line.strip_prefix("authorization:")),
+            );
             log.lock().unwrap().push(line);
             socket.write_all(&answer).await.unwrap();
             // What is still on its way in is taken off, or closing would reset the connection
@@ -392,4 +395,72 @@ async fn a_stream_of_lines_that_fails_half_way_says_how_much_was_taken() {
         panic!("{error}")
     };
     assert_eq!(*problem, document);
+}
+
+#[tokio::test]
+async fn credentials_go_to_every_node_but_not_to_a_login_and_are_never_shown() {
+    let (first, at_first) = peer(vec![problem(Code::NotReady)]).await;
+    let (done, broken) = (
+        json("204 No Content", ""),
+        json("200 OK", r#"{"token":"s3cret"}"#),
+    );
+    let (second, at_second) = peer(vec![done.clone(), done, broken]).await;
+    let security = ClientSecurity::default().credentials(Credentials::token(" s3cret\r\n"));
+    let urls = format!("{},{}", first.url(), second.url());
+    let client = Client::secured(&urls, ClientOptions::default(), security.clone()).unwrap();
+    client.logout().await.unwrap();
+    let ada = client.with_credentials(Credentials::password("ada", "pw"));
+    ada.delete_user("../topics/t?").await.unwrap();
+    let login = client.login("ada", "s3cret").await.unwrap_err();
+    let logout = "POST /v1/logout HTTP/1.1 Bearer s3cret";
+    assert_eq!(*at_first.lock().unwrap(), [logout]);
+    assert_eq!(
+        *at_second.lock().unwrap(),
+        [
+            logout,
+            "DELETE /v1/users/..%2Ftopics%2Ft%3F HTTP/1.1 Basic YWRhOnB3",
+            "POST /v1/login HTTP/1.1"
+        ]
+    );
+    let in_url = Client::new("http://ada:s3cret,s3cret@node").unwrap_err();
+    let shown = format!("{client:?} {security:?} {login:?} {in_url:?}");
+    assert!(!shown.contains("s3cret"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_401_ends_a_follower_and_a_batch_reader_at_once() {
+    let mut rejected = Problem::new(Code::Forbidden, "the token is not valid");
+    rejected.status = 401;
+    let rejected = json("401 X", &serde_json::to_string(&rejected).unwrap());
+    let (client, seen) = peer(vec![rejected; 3]).await;
+    let client = client.with_credentials(Credentials::token("two\nlines"));
+    let followed = client.follow(&topic(), None, Read::default()).next().await;
+    assert_eq!(followed.unwrap_err().status(), Some(401));
+    let mut batches = client.batches(&topic(), Partition(0), ReadBatches::follow(Offset(0)));
+    assert_eq!(batches.next().await.unwrap_err().status(), Some(401));
+    let seen = seen.lock().unwrap();
+    assert_eq!(seen.len(), 2);
+    assert!(seen.iter().all(|line| line.ends_with("Bearer malformed")));
+}
+
+#[tokio::test]
+async fn unusable_pem_is_refused_before_any_request() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (cert, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let secured =
+        |security| Client::secured("https://localhost", ClientOptions::default(), security);
+    let trusting = ClientSecurity::default().ca_pem(format!("\u{feff}{cert}"));
+    secured(trusting.clone().identity_pem(format!("{cert}{key}"))).unwrap();
+    for (security, why) in [
+        (
+            ClientSecurity::default().ca_pem(key.clone()),
+            "the CA is not",
+        ),
+        (trusting.clone().identity_pem(cert), "private key"),
+        (trusting.identity_pem(key), "needs a certificate"),
+    ] {
+        let error = secured(security).unwrap_err();
+        assert!(error.is_tls() && !error.retryable(), "{error}");
+        assert!(error.to_string().contains(why), "{error}");
+    }
 }
