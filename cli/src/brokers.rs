@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use pilgrimage::api::v1::{ConsumeMessage, SendMessage};
+use pilgrimage::api::v1::{ConsumeMessage, Health, Node, SendMessage};
 use pilgrimage::client::NO_MESSAGES;
-use pilgrimage::types::{BrokerId, TopicName};
+use pilgrimage::types::{BrokerId, Code, TopicName};
 use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
+use crate::probe;
 use crate::registry::{Entry, Registry};
-use crate::target::Target;
+use crate::target::{self, Target};
 
 /// Stop a broker: it finishes what it has begun, and its data stays.
 #[derive(Debug, Args)]
@@ -43,14 +44,37 @@ pub(crate) struct StatusArgs {
     /// The broker; without it: the node that commands speak to.
     #[arg(long, short)]
     id: Option<BrokerId>,
+    /// Check only the readiness of a node on loopback, as a container's health check does: with or without TLS,
+    /// sending no credentials and verifying no certificate.
+    #[arg(long, conflicts_with = "id")]
+    probe: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct Status<'a> {
-    id: &'a str,
-    url: &'a str,
+struct Status {
+    /// None if the caller may not describe the cluster.
+    id: Option<String>,
+    url: String,
     running: bool,
-    state: &'a str,
+    state: String,
+}
+
+impl Status {
+    fn of_node(url: String, node: Option<Node>, health: Health) -> Self {
+        let running = health.status == "ok" || health.status == "ready";
+        let (id, state) = node.map(|node| (node.id, node.state)).unzip();
+        let state = match (running, health.problems.is_empty()) {
+            (true, _) => state.unwrap_or_else(|| "ready".into()),
+            (false, true) => health.status,
+            (false, false) => health.problems.join("; "),
+        };
+        Self {
+            id,
+            url,
+            running,
+            state,
+        }
+    }
 }
 
 /// How long a node may take to stop. It gives its requests 10 seconds.
@@ -58,16 +82,26 @@ const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs `stop`.
 pub(crate) async fn stop(args: StopArgs, target: &Target, output: Output) -> Result<(), Failure> {
-    let found = target.broker(&args.id).await?;
-    match found.process {
-        Some(process) => stop_process(&process).await?,
-        None => drop(found.client.stop_broker(args.id.as_str()).await?),
-    }
+    // A signal needs neither credentials nor a CA.
+    let url = match target.local_process(&args.id)? {
+        Some(process) => {
+            stop_process(&process).await?;
+            process.url
+        }
+        None => {
+            let found = target.broker(&args.id).await?;
+            match found.process {
+                Some(process) => stop_process(&process).await?,
+                None => drop(found.client.stop_broker(args.id.as_str()).await?),
+            }
+            found.client.url().to_owned()
+        }
+    };
     let status = Status {
-        id: args.id.as_str(),
-        url: found.client.url(),
+        id: Some(args.id.to_string()),
+        url,
         running: false,
-        state: "stopped",
+        state: "stopped".into(),
     };
     output.one(&status, || "Broker stopped".into())
 }
@@ -124,42 +158,49 @@ pub(crate) async fn status(
     target: &Target,
     output: Output,
 ) -> Result<(), Failure> {
-    let (id, client, running, state) = match args.id {
+    let status = match args.id {
         Some(id) => {
             let client = target.broker(&id).await?.client;
             let running = client.broker_status(id.as_str()).await?;
-            (
-                id.to_string(),
-                client,
+            Status {
+                id: Some(id.to_string()),
+                url: client.url().to_owned(),
                 running,
-                if running {
+                state: if running {
                     "ready"
                 } else {
                     "not ready to write"
                 }
-                .to_owned(),
-            )
+                .into(),
+            }
+        }
+        None if args.probe => {
+            let (url, health) = probe::readiness(&target.address()?.url()).await?;
+            Status::of_node(url, None, health)
         }
         None => {
-            let client = target.client()?;
-            let (node, health) = (client.node().await?, client.readyz().await?);
-            let running = health.status == "ok" || health.status == "ready";
-            let state = if running {
-                node.state
-            } else {
-                health.problems.join("; ")
+            let endpoint = target.endpoint()?;
+            let client = endpoint.client(target::options())?;
+            let node = match client.node().await {
+                Ok(node) => Some(node),
+                // A rejected token is an error, but readiness is public.
+                Err(error)
+                    if error.status() == Some(401) && endpoint.security.credentials.is_some() =>
+                {
+                    return Err(error.into());
+                }
+                Err(error) if error.code() == Some(Code::Forbidden) => None,
+                Err(error) => return Err(error.into()),
             };
-            (node.id, client, running, state)
+            let health = client.readyz().await?;
+            Status::of_node(client.url().to_owned(), node, health)
         }
     };
-    let status = Status {
-        id: &id,
-        url: client.url(),
-        running,
-        state: &state,
-    };
-    output.one(&status, || format!("{id} at {}: {state}", client.url()))?;
-    if running {
+    output.one(&status, || {
+        let id = status.id.as_deref().unwrap_or("node");
+        format!("{id} at {}: {}", status.url, status.state)
+    })?;
+    if status.running {
         Ok(())
     } else {
         Err(Failure::new(Exit::Failed, ""))

@@ -1,14 +1,13 @@
 //! Named nodes: `context set|use|list|remove`.
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use pilgrimage::client::Client;
 use serde::{Deserialize, Serialize};
 
+use crate::config_file;
+use crate::credentials::{Profile, Profiles};
+use crate::endpoint::{Tls, TlsOptions, normalize};
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
 
@@ -22,6 +21,9 @@ pub(crate) struct ContextArgs {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Give a node a name, or change where a name leads.
+    ///
+    /// Stores --ca-file, --client-cert and --client-key for the context. A new URL removes what was stored for the
+    /// old ones, including the login.
     Set {
         /// The name.
         name: String,
@@ -34,7 +36,7 @@ enum Action {
         /// The name.
         name: String,
     },
-    /// Forget a name.
+    /// Remove a name with its login and TLS settings.
     Remove {
         /// The name.
         name: String,
@@ -60,61 +62,25 @@ struct Listed<'a> {
     name: &'a str,
     url: &'a str,
     current: bool,
+    /// The user of the stored login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'a str>,
 }
 
-/// `PILGRIMAGE_CONFIG_DIR`, else `$XDG_CONFIG_HOME/pilgrimage`, else `~/.config/pilgrimage`.
-fn file() -> Option<PathBuf> {
-    let var = |name| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    let dir = var("PILGRIMAGE_CONFIG_DIR")
-        .or_else(|| var("XDG_CONFIG_HOME").map(|dir| dir.join("pilgrimage")))
-        .or_else(|| var("HOME").map(|dir| dir.join(".config/pilgrimage")))?;
-    Some(dir.join("contexts.json"))
-}
+const FILE: &str = "contexts.json";
 
 impl Contexts {
     /// The user's contexts; none when there is no file.
     pub(crate) fn load() -> Result<Self, Failure> {
-        let Some(path) = file() else {
+        let Some((path, text)) = config_file::read(FILE)? else {
             return Ok(Self::default());
         };
-        match std::fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text)
-                .map_err(|error| Failure::failed(format!("read {}: {error}", path.display()))),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(Failure::failed(format!("read {}: {error}", path.display()))),
-        }
+        serde_json::from_slice(&text)
+            .map_err(|error| Failure::failed(format!("read {}: {error}", path.display())))
     }
 
-    fn save(&self) -> Result<(), Failure> {
-        let path = file().ok_or_else(|| {
-            Failure::failed("there is no home directory to keep contexts in")
-                .hint("set PILGRIMAGE_CONFIG_DIR")
-        })?;
-        let text = serde_json::to_vec_pretty(self)?;
-        let write = || {
-            let dir = path.parent().unwrap_or(&path);
-            std::fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(dir)?;
-            // Written beside and moved over: a reader sees the old file or the new one, never half.
-            let new = path.with_extension(format!("{}.new", std::process::id()));
-            std::fs::OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&new)?
-                .write_all(&text)?;
-            std::fs::rename(&new, &path)
-        };
-        write().map_err(|error: std::io::Error| {
-            Failure::failed(format!("write {}: {error}", path.display()))
-        })
+    pub(crate) fn save(&self) -> Result<(), Failure> {
+        config_file::write(FILE, &serde_json::to_vec_pretty(self)?)
     }
 
     /// Where a name leads.
@@ -126,12 +92,40 @@ impl Contexts {
     }
 }
 
+/// Updates what is stored for a context that now has these URLs.
+fn set_profile(name: &str, urls: &[String], tls: &TlsOptions) -> Result<(), Failure> {
+    let mut profiles = Profiles::load()?;
+    let old = profiles.remove(name);
+    let kept = old.clone().filter(|old| old.covers(urls));
+    let is_moved = old.is_some() && kept.is_none();
+    let mut profile = kept.unwrap_or_else(|| Profile {
+        context: Some(name.to_owned()),
+        ..Profile::default()
+    });
+    profile.urls = urls.to_vec();
+    profile.tls = tls.over(profile.tls)?;
+    if profile.login.is_some() || profile.tls != Tls::default() {
+        profiles.put(profile);
+    } else if old.is_none() {
+        return Ok(());
+    }
+    profiles.save()?;
+    if is_moved {
+        output::remark(&format!(
+            "{name} has a new URL, so its stored login and TLS settings were removed"
+        ));
+    }
+    Ok(())
+}
+
 /// Runs `context`.
-pub(crate) fn run(args: ContextArgs, output: Output) -> Result<(), Failure> {
+pub(crate) fn run(args: ContextArgs, tls: &TlsOptions, output: Output) -> Result<(), Failure> {
     let mut contexts = Contexts::load()?;
     match args.action {
         Action::Set { name, address } => {
-            let url = Client::new(&address)?.urls();
+            let urls = normalize(&address)?;
+            set_profile(&name, &urls, tls)?;
+            let url = urls.join(",");
             let said = format!("{name} is {url}");
             contexts.contexts.insert(name.clone(), url);
             contexts.current.get_or_insert(name);
@@ -146,6 +140,10 @@ pub(crate) fn run(args: ContextArgs, output: Output) -> Result<(), Failure> {
         }
         Action::Remove { name } => {
             contexts.url(&name)?;
+            let mut profiles = Profiles::load()?;
+            if profiles.remove(&name).is_some() {
+                profiles.save()?;
+            }
             contexts.contexts.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.save()?;
@@ -153,6 +151,11 @@ pub(crate) fn run(args: ContextArgs, output: Output) -> Result<(), Failure> {
         }
         Action::List => {
             let current = contexts.current.as_deref();
+            let profiles = Profiles::load()?;
+            let user = |name: &str, url: &str| {
+                let profile = profiles.find(Some(name), &normalize(url).ok()?)?;
+                Some(profile.login.as_ref()?.user.as_str())
+            };
             let listed: Vec<_> = contexts
                 .contexts
                 .iter()
@@ -160,6 +163,7 @@ pub(crate) fn run(args: ContextArgs, output: Output) -> Result<(), Failure> {
                     name,
                     url,
                     current: Some(name.as_str()) == current,
+                    user: user(name, url),
                 })
                 .collect();
             output.many(&listed, || {
@@ -168,9 +172,13 @@ pub(crate) fn run(args: ContextArgs, output: Output) -> Result<(), Failure> {
                         if l.current { "*" } else { "" }.to_owned(),
                         l.name.to_owned(),
                         l.url.to_owned(),
+                        l.user.unwrap_or("-").to_owned(),
                     ]
                 };
-                output::table(&["", "NAME", "ADDRESS"], listed.iter().map(row).collect())
+                output::table(
+                    &["", "NAME", "ADDRESS", "USER"],
+                    listed.iter().map(row).collect(),
+                )
             })
         }
     }

@@ -15,7 +15,7 @@ pub(crate) enum Exit {
     Failed = 1,
     /// The command line is not valid.
     Usage = 2,
-    /// The topic, partition, record or context does not exist.
+    /// The topic, partition, record, context, user, API key or ACL does not exist.
     NotFound = 3,
     /// The node understood and refused: nothing happened.
     Refused = 4,
@@ -29,7 +29,7 @@ Exit codes:
   0  what was asked for happened
   1  failed, or the outcome is not known; no such broker runs here
   2  the command line is not valid
-  3  the topic, partition, record or context does not exist
+  3  the topic, partition, record, context, user, API key or ACL does not exist
   4  the node understood and refused: nothing happened
   5  the node cannot be reached, is too busy or not ready: try again later";
 
@@ -64,6 +64,18 @@ impl Failure {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// The failure of a request for a user, API key or ACL. A 404 points to `pilgrimage COMMAND list`.
+    pub(crate) fn listed_by(error: ClientError, command: &str) -> Self {
+        match error {
+            // Its code is `route_not_found`, which would mislead.
+            ClientError::Problem { problem, .. } if problem.status == 404 => {
+                Self::new(Exit::NotFound, problem.detail)
+                    .hint(format!("`pilgrimage {command} list` shows all"))
+            }
+            other => other.into(),
+        }
     }
 
     /// Writes the error and its hint to stderr. A closed stderr is nobody's concern.
@@ -117,6 +129,8 @@ impl From<ClientError> for Failure {
         };
         let hint = hint_for(&error);
         let message = match &error {
+            // Its code is `forbidden`, which would mislead.
+            ClientError::Problem { problem, .. } if problem.status == 401 => problem.detail.clone(),
             // The method and path are the program's business; the node's own words say enough.
             ClientError::Problem { problem, .. } => problem.to_string(),
             other => other.to_string(),
@@ -142,6 +156,15 @@ fn exit_of(code: Code) -> Exit {
 
 fn hint_for(error: &ClientError) -> Option<String> {
     let hint = match error {
+        _ if error.is_tls() => {
+            "--ca-file names the CA to trust, --client-cert and --client-key a client certificate; `pilgrimage login` and `pilgrimage context set` store them"
+        }
+        _ if error.status() == Some(401) && crate::endpoint::token_from_env().is_some() => {
+            "PILGRIMAGE_TOKEN is set: replace it, or unset it and run `pilgrimage login`"
+        }
+        _ if error.status() == Some(401) => {
+            "run `pilgrimage login` for this URL or context, or set PILGRIMAGE_TOKEN"
+        }
         ClientError::Connect { .. } => {
             "is a node running there? `pilgrimage start` starts one; --url, PILGRIMAGE_URL or `pilgrimage context` name another"
         }
@@ -169,6 +192,7 @@ fn hint_for(error: &ClientError) -> Option<String> {
             Code::InsufficientStorage => {
                 "free space on the node's disk, or trim or delete topics; reading goes on meanwhile"
             }
+            Code::Forbidden => "`pilgrimage whoami` shows your user and roles",
             Code::HostNotAllowed => {
                 "name the node by an address it knows, or start it with --allowed-hosts"
             }

@@ -1,12 +1,17 @@
 //! The `pilgrimage` command: runs a node, and speaks to nodes over their public API.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod acls;
+mod api_keys;
 mod bench;
 mod brokers;
 mod cluster;
 mod completions;
+mod config_file;
 mod consume;
 mod context;
+mod credentials;
+mod endpoint;
 mod failure;
 mod groups;
 mod input;
@@ -14,11 +19,14 @@ mod json;
 mod json_filter;
 mod local_cluster;
 mod log;
+mod login;
 mod moving;
 mod node;
 mod output;
 mod printer;
+mod probe;
 mod produce;
+mod prompt;
 mod queues;
 mod recover;
 mod registry;
@@ -27,6 +35,7 @@ mod stored_json;
 mod target;
 mod tls;
 mod topics;
+mod users;
 
 use std::process::ExitCode;
 
@@ -77,6 +86,15 @@ enum Command {
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
     Context(context::ContextArgs),
+    Login(login::LoginArgs),
+    /// Revoke the stored session and remove the login from this machine.
+    Logout,
+    /// Show the user and roles that commands run as.
+    Whoami,
+    Passwd(login::PasswdArgs),
+    User(users::UserArgs),
+    ApiKey(api_keys::ApiKeyArgs),
+    Acl(acls::AclArgs),
     Tls(tls::TlsArgs),
     Log(log::LogArgs),
     Bench(Box<bench::BenchArgs>),
@@ -102,7 +120,14 @@ impl Cli {
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
-            Command::Context(args) => context::run(args, output),
+            Command::Context(args) => context::run(args, &target.tls, output),
+            Command::Login(args) => login::login(args, &target, output).await,
+            Command::Logout => login::logout(&target, output).await,
+            Command::Whoami => login::whoami(&target, output).await,
+            Command::Passwd(args) => login::passwd(args, &target, output).await,
+            Command::User(args) => users::run(args, &target, output).await,
+            Command::ApiKey(args) => api_keys::run(args, &target, output).await,
+            Command::Acl(args) => acls::run(args, &target, output).await,
             Command::Tls(args) => tls::run(args),
             Command::Log(args) => log::run(args, output),
             Command::Bench(args) => bench::run(*args, &target, output).await,
@@ -231,6 +256,13 @@ mod tests {
             "context set prod http://x:1",
             "context use prod",
             "context list",
+            "login -u ada --password-stdin --ca-file ca.pem",
+            "login --token-stdin",
+            "user create ada --role producer,consumer --bytes-per-second 1MiB --no-password",
+            "user set ada --no-roles --requests-per-second none --prompt-password",
+            "api-key create ci --user ada --expires-in 90d",
+            "acl add ada --allow read,write --topic orders*",
+            "acl add role:ops --deny all --cluster",
             "completions bash",
             "log verify data",
             "log dump data/x.log --headers -n 5",
@@ -284,6 +316,13 @@ mod tests {
             "node replace",
             "node drain",
             "cluster lead orders three",
+            "login -u ada --password secret",
+            "login -u ada --token-stdin",
+            "user set ada --requests-per-second 0",
+            "acl add ada --topic t",
+            "acl add ada --allow read",
+            "acl add ada --allow read --deny write --topic t",
+            "acl add ada --allow read --topic t --group g",
             "nonsense",
             "start --partitions many",
             "start --log-format xml",

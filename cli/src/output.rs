@@ -129,6 +129,20 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
         .join("\n")
 }
 
+/// Names with commas, or `none`.
+pub(crate) fn list(names: &[String]) -> String {
+    match names {
+        [] => "none".into(),
+        names => names.join(", "),
+    }
+}
+
+/// An enum's variant as the API spells it.
+pub(crate) fn word<T: Serialize>(variant: &T) -> String {
+    let value = serde_json::to_value(variant).unwrap_or_default();
+    value.as_str().unwrap_or_default().to_owned()
+}
+
 /// A number of bytes as people read it.
 pub(crate) fn bytes(n: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];

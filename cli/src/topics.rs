@@ -236,7 +236,11 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         Action::Describe { name } => {
             let topic = client.topic(&name).await?;
             let partitions = client.partitions(&name).await?.partitions;
-            let nodes = client.nodes().await?.nodes;
+            let nodes = match client.nodes().await {
+                // Corrupt ranges are shown only to a caller who may describe the cluster.
+                Err(error) if error.status() == Some(403) => Vec::new(),
+                nodes => nodes?.nodes,
+            };
             let damage = node::damage(&nodes, |range| range.topic == name.as_str());
             output.one(
                 &Described {

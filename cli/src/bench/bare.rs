@@ -12,6 +12,7 @@ use super::reading::Reading;
 use super::report::Baseline;
 use super::rounds::{Rounds, Spread};
 use super::spawn::Spawned;
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 use crate::output;
 
@@ -42,12 +43,13 @@ pub(crate) enum Site {
 }
 
 impl Site {
-    fn url(&self) -> &str {
-        match self {
+    /// All of them are the benchmark's own, and get none of the user's credentials.
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::anonymous(match self {
             Self::Bare(server) => &server.url,
             Self::Node(node) => &node.url,
             Self::There(url) => url,
-        }
+        })
     }
 }
 
@@ -136,10 +138,10 @@ impl Bare {
                 disk.round(1, time)?;
             }
             Machine::Sink(site, load) => {
-                load::write(site.url(), load, Until::Time(time), 0, hasher).await?;
+                load::write(&site.endpoint(), load, Until::Time(time), 0, hasher).await?;
             }
             Machine::Source(site, reading) => {
-                reading.tenth().run(site.url(), hasher).await?;
+                reading.tenth().run(&site.endpoint(), hasher).await?;
             }
         }
         Ok(())
@@ -161,11 +163,11 @@ impl Bare {
                 }
             },
             Machine::Sink(site, load) => {
-                let same = load::write(site.url(), load, share, 0, hasher).await?;
+                let same = load::write(&site.endpoint(), load, share, 0, hasher).await?;
                 (same.rate(), same.latencies)
             }
             Machine::Source(site, reading) => {
-                let same = reading.run(site.url(), hasher).await?;
+                let same = reading.run(&site.endpoint(), hasher).await?;
                 (same.rate(), same.latencies)
             }
         };

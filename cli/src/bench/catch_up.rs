@@ -14,6 +14,7 @@ use super::place;
 use super::reading::{self, Reading};
 use super::report::{HEADINGS, Latencies, Percentiles, Rate, Verified};
 use super::spawn::Spawned;
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Output};
@@ -56,6 +57,7 @@ impl CatchUp {
         let (dir, _temporary) = place(self.storage)?;
         let nodes = Spawned::start(&dir.join("nodes"), 3).await?;
         let client = Client::new(&nodes.url)?;
+        let endpoint = Endpoint::anonymous(&nodes.url);
         let hasher = Hasher::default();
         let bulk = Load {
             topics: vec!["bench-copied".parse()?],
@@ -75,7 +77,8 @@ impl CatchUp {
         client.create_topic(topic, &copies(1)).await?;
         let first = nodes.in_sync(&client, topic, 1).await?.leader;
         let records = self.size.div_ceil(RECORD as u64);
-        let written = load::write(&first.url, &bulk, Until::Records(records), 0, &hasher).await?;
+        let leader = Endpoint::anonymous(&first.url);
+        let written = load::write(&leader, &bulk, Until::Records(records), 0, &hasher).await?;
 
         let live = Load {
             topics: vec!["bench-live".parse()?],
@@ -89,7 +92,7 @@ impl CatchUp {
         };
         nodes.create(&live.topics, live.partitions).await?;
         let produce =
-            async |time| load::write(&nodes.url, &live, Until::Time(time), 0, &hasher).await;
+            async |time| load::write(&endpoint, &live, Until::Time(time), 0, &hasher).await;
         let alone = produce(ALONE).await?.latencies;
 
         client.alter_topic(topic, &copies(3)).await?;
@@ -116,7 +119,8 @@ impl CatchUp {
             .elect(topic, pilgrimage::types::Partition(0), &new, false)
             .await?;
         let reading = Reading::of(&client, &bulk).await?;
-        let got = reading.run(&nodes.entry(&new)?.url, &hasher).await?;
+        let newcomer = Endpoint::anonymous(&nodes.entry(&new)?.url);
+        let got = reading.run(&newcomer, &hasher).await?;
         let report = Report {
             copied: Rate::new(2 * written.records, 2 * written.bytes, took),
             alone: alone.percentiles(),

@@ -17,6 +17,7 @@ use pilgrimage::types::{Clock, GroupName, Offset, Partition, SystemClock, TopicN
 use tokio::task::JoinSet;
 
 use super::spawn::Spawned;
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 use crate::target::Target;
 
@@ -169,12 +170,12 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
         true => Some(Spawned::start(&storage, 1).await?),
         false => None,
     };
-    let url = match &node {
-        Some(node) => node.url.clone(),
-        None => target.url()?,
+    let endpoint = match &node {
+        Some(node) => Endpoint::anonymous(&node.url),
+        None => target.endpoint()?,
     };
     let run = Run {
-        client: Client::new(&url)?,
+        client: endpoint.client(Default::default())?,
         name: format!("bench-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]),
         duration: args.duration,
     };

@@ -12,6 +12,7 @@ use super::load::Load;
 use super::pace::Pacer;
 use super::payload::{Hasher, Sum, Values, number_of};
 use super::report::{Latencies, Rate, Verified};
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 
 /// How long the reader is waited for once everything is written.
@@ -46,14 +47,16 @@ impl Schedule {
 
 /// Publishes `records` records at `rate` per second while a reader follows the partition.
 pub(crate) async fn run(
-    url: &str,
+    endpoint: &Endpoint,
     load: &Load,
     records: u64,
     warmup: u64,
     rate: f64,
     hasher: &Hasher,
 ) -> Result<Outcome, Failure> {
-    let reader = Client::with_options(url, load.options.clone())?;
+    let reader = endpoint.client(load.options.clone())?;
+    let clients = (0..load.connections).map(|_| endpoint.client(load.options.clone()));
+    let clients = clients.collect::<Result<Vec<_>, _>>()?;
     let topic = &load.topics[0];
     let end = Read {
         from: Start::Latest,
@@ -80,8 +83,7 @@ pub(crate) async fn run(
     let pacer = Pacer::start()?;
     let mut writers = JoinSet::new();
     let load = Arc::new(load.clone());
-    for index in 0..load.connections {
-        let client = Client::with_options(url, load.options.clone())?;
+    for (index, client) in clients.into_iter().enumerate() {
         writers.spawn(write(
             Arc::clone(&load),
             client,

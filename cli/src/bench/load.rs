@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::pace::Pacer;
 use super::payload::{Hasher, Sum, Values};
 use super::report::{Latencies, Rate};
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 
 /// How records travel.
@@ -90,14 +91,17 @@ struct Shared {
     pacer: Pacer,
 }
 
-/// Puts the load on the node at `url`. Records are numbered from `first`.
+/// Puts the load on the node at `endpoint`. Records are numbered from `first`.
 pub(crate) async fn write(
-    url: &str,
+    endpoint: &Endpoint,
     load: &Load,
     until: Until,
     first: u64,
     hasher: &Hasher,
 ) -> Result<Written, Failure> {
+    // A client of its own is a connection of its own. Loading CA certificates is not measured.
+    let clients = (0..load.connections).map(|_| endpoint.client(load.options.clone()));
+    let clients = clients.collect::<Result<Vec<_>, _>>()?;
     let pacer = Pacer::start()?;
     let begun = Instant::now();
     let (end, deadline) = match until {
@@ -115,9 +119,7 @@ pub(crate) async fn write(
         pacer,
     });
     let mut connections = JoinSet::new();
-    for index in 0..load.connections {
-        // A client of its own is a connection of its own.
-        let client = Client::with_options(url, load.options.clone())?;
+    for (index, client) in clients.into_iter().enumerate() {
         connections.spawn(connection(Arc::clone(&shared), client, index));
     }
     let mut all = Written {

@@ -25,9 +25,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::Node;
-use pilgrimage::client::{Acks, Client};
+use pilgrimage::client::{Acks, Client, ClientOptions, ClientSecurity};
 use pilgrimage::types::TopicPatch;
 
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::target::Target;
@@ -91,6 +92,7 @@ struct Bench {
     load: Load,
     hasher: Hasher,
     client: Client,
+    security: ClientSecurity,
     dir: PathBuf,
     // Order matters: the node is stopped before its directory is taken away.
     node: Option<Spawned>,
@@ -151,13 +153,14 @@ impl Bench {
         } else {
             None
         };
-        let client = match &node {
+        let (client, security) = match &node {
             Some(node) => {
                 let doors = node.create(&load.topics, load.partitions).await?;
-                Client::new(&doors.leader.url)?
+                (Client::new(&doors.leader.url)?, ClientSecurity::default())
             }
             None => {
-                let client = Client::new(&target.url()?)?;
+                let endpoint = target.endpoint()?;
+                let client = endpoint.client(ClientOptions::default())?;
                 let settings = TopicPatch {
                     partitions: Some(load.partitions),
                     ..TopicPatch::default()
@@ -165,7 +168,7 @@ impl Bench {
                 for topic in &load.topics {
                     client.create_topic(topic, &settings).await?;
                 }
-                client
+                (client, endpoint.security)
             }
         };
         let hasher = Hasher::default();
@@ -174,10 +177,19 @@ impl Bench {
             load,
             hasher,
             client,
+            security,
             dir,
             node,
             _temporary: temporary,
         })
+    }
+
+    /// The one node that is measured, also if the user named several.
+    fn endpoint(&self) -> Endpoint {
+        Endpoint {
+            url: self.client.url().to_owned(),
+            security: self.security.clone(),
+        }
     }
 
     /// Takes the topics away again, whatever came of the run.
@@ -229,13 +241,13 @@ impl Bench {
             connections: 1,
             ..Reading::of(&self.client, &self.load).await?
         };
-        let got = reading.run(self.client.url(), &self.hasher).await?;
+        let got = reading.run(&self.endpoint(), &self.hasher).await?;
         let written: Vec<&Written> = written.iter().collect();
         Ok(reading::compare(&self.load, &written, &got))
     }
 
     async fn write(&self, load: &Load, until: Until, first: u64) -> Result<Written, Failure> {
-        load::write(self.client.url(), load, until, first, &self.hasher).await
+        load::write(&self.endpoint(), load, until, first, &self.hasher).await
     }
 
     async fn produce(&self) -> Result<Report, Failure> {
@@ -355,7 +367,7 @@ impl Bench {
             bare.push(Bare::source(&self.client, &reading).await?);
         }
         if !self.common.warmup.is_zero() {
-            reading.tenth().run(self.client.url(), &self.hasher).await?;
+            reading.tenth().run(&self.endpoint(), &self.hasher).await?;
             for bare in &mut bare {
                 bare.warm_up(self.common.warmup, &self.hasher).await?;
             }
@@ -370,7 +382,7 @@ impl Bench {
                     bare.round(share, took, &self.hasher).await?;
                     continue;
                 }
-                let got = reading.run(self.client.url(), &self.hasher).await?;
+                let got = reading.run(&self.endpoint(), &self.hasher).await?;
                 node.add(got.rate(), &got.latencies);
                 (answers, took) = (answers + got.answers, got.took);
                 // Values are what reading is about; where acknowledgements said they are was checked
@@ -424,8 +436,8 @@ impl Bench {
                     continue;
                 }
                 let warmup = if round == 0 { warmup } else { 0 };
-                let url = self.client.url();
-                let found = end_to_end::run(url, &load, share, warmup, rate, &self.hasher).await?;
+                let at = self.endpoint();
+                let found = end_to_end::run(&at, &load, share, warmup, rate, &self.hasher).await?;
                 node.add(found.rate, &found.read);
                 acknowledged.merge(&found.acknowledged);
                 verified.push(found.verified);

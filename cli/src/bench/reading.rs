@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::load::{Load, Place, Wire, Written};
 use super::payload::{Hasher, Sum};
 use super::report::{Latencies, Rate, Verified};
+use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 
 /// What a reader got.
@@ -91,13 +92,14 @@ impl Reading {
         }
     }
 
-    /// Reads from the node at `url`.
-    pub(crate) async fn run(&self, url: &str, hasher: &Hasher) -> Result<Got, Failure> {
+    /// Reads from the node at `endpoint`.
+    pub(crate) async fn run(&self, endpoint: &Endpoint, hasher: &Hasher) -> Result<Got, Failure> {
+        let clients = (0..self.connections).map(|_| endpoint.client(self.options.clone()));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let begun = Instant::now();
         let this = Arc::new(self.clone());
         let mut connections = JoinSet::new();
-        for index in 0..self.connections {
-            let client = Client::with_options(url, self.options.clone())?;
+        for (index, client) in clients.into_iter().enumerate() {
             connections.spawn(connection(Arc::clone(&this), client, hasher.clone(), index));
         }
         let mut all = Got::empty()?;

@@ -27,7 +27,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::output::Output;
-use crate::target::{Target, say_late};
+use crate::target::{self, Target};
 use csv::Csv;
 use encoding::Decoder;
 use json_array::JsonArray;
@@ -154,9 +154,17 @@ const JSON_BYTES_MAX: usize = 6 * LINE_BYTES_MAX;
 /// Runs `produce`.
 pub(crate) async fn run(args: ProduceArgs, target: &Target, output: Output) -> Result<(), Failure> {
     check_options(&args)?;
-    let client = target.client()?;
+    let patient = ClientOptions {
+        attempts: ATTEMPTS,
+        ..target::options()
+    };
+    let endpoint = target.endpoint()?;
+    let (client, sending) = (
+        endpoint.client(target::options())?,
+        endpoint.client(patient)?,
+    );
     let begun = Instant::now();
-    let summary = values(&args, &client).await?;
+    let summary = values(&args, &client, sending).await?;
     output.one(&summary, || summary.say(&args.topic, begun.elapsed()))
 }
 
@@ -233,7 +241,7 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
     Err(Failure::usage(why))
 }
 
-async fn values(args: &ProduceArgs, client: &Client) -> Result<Summary, Failure> {
+async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<Summary, Failure> {
     let topic = match client.topic(&args.topic).await {
         Err(error) if error.code() == Some(Code::TopicNotFound) => {
             // Whether topics come into being by being written to is for the node to say.
@@ -250,18 +258,7 @@ async fn values(args: &ProduceArgs, client: &Client) -> Result<Summary, Failure>
         Codec::None
     };
     let batch = args.batch as usize;
-    let patient = ClientOptions {
-        attempts: ATTEMPTS,
-        late: Some(say_late),
-        ..ClientOptions::default()
-    };
-    let mut sender = Sender::new(
-        Client::with_options(&client.urls(), patient)?,
-        args.topic.clone(),
-        args.acks.into(),
-        codec,
-        batch,
-    );
+    let mut sender = Sender::new(sending, args.topic.clone(), args.acks.into(), codec, batch);
     let made = Maker {
         partitions: topic.partitions,
         max_record_bytes: topic.max_record_bytes,
