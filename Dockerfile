@@ -9,6 +9,10 @@ RUN cargo build --release --locked --package pilgrimage-cli \
     && strip target/release/pilgrimage
 
 FROM debian:stable-slim
+# The system's CAs verify an OIDC provider, and nodes with public certificates.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 # The directories belong to the user before volumes are mounted over them, so that new volumes do, too.
 RUN useradd --system --uid 10001 --home-dir /data --shell /usr/sbin/nologin pilgrimage \
     && install --directory --owner=pilgrimage --mode=0700 /data /secret
@@ -20,9 +24,9 @@ ENV PILGRIMAGE_STATE_DIR=/tmp/pilgrimage \
 VOLUME /data
 EXPOSE 8080 9080
 STOPSIGNAL SIGTERM
-# A node that joins others looks for them for up to a minute.
+# A node that joins others looks for them for up to a minute. The probe needs no credentials and also works with TLS.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 \
-    CMD ["pilgrimage", "status", "--url", "http://127.0.0.1:8080"]
+    CMD ["pilgrimage", "status", "--probe", "--url", "http://127.0.0.1:8080"]
 ENTRYPOINT ["pilgrimage"]
 # Loopback is the default inside the container, too: to listen for others is a decision that whoever runs it spells
 # out, as docker-compose.yml does.
