@@ -10,6 +10,7 @@
 mod any_node;
 mod bench;
 mod cli;
+mod cli_auth;
 mod cli_exact;
 mod cli_input;
 mod cluster;

@@ -71,7 +71,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    fn new(line: &[&str], output: Output) -> Self {
+    pub fn new(line: &[&str], output: Output) -> Self {
         Self {
             line: line.join(" "),
             code: output.status.code(),
