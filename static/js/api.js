@@ -1,6 +1,7 @@
 // The public API of the node that served this page; nothing else is ever asked.
 
 import { elements, members } from "./json.js";
+import { user } from "./session.js";
 
 /** A request that failed: the node's problem document, or that no node answered. */
 export class ApiError extends Error {
@@ -10,6 +11,8 @@ export class ApiError extends Error {
     this.code = code;
     /** Where reading can go on. */
     this.start_offset = start_offset;
+    /** Whether the logged-in user lacks a permission. */
+    this.denied = false;
   }
 }
 
@@ -22,7 +25,23 @@ async function problemOf(response) {
   }
 }
 
+let unauthorized = () => {};
+
+/** Calls `handler` whenever the node responds with 401. */
+export function onUnauthorized(handler) {
+  unauthorized = handler;
+}
+
+/**
+ * The reads that were denied, by signal and path. The node writes each denial to the audit log, so a
+ * view, which has one signal, gets the first error again instead of polling the route.
+ */
+const denials = new WeakMap();
+
 async function request(method, path, { query, body, signal } = {}) {
+  const denial = method === "GET" && denials.get(signal)?.get(path);
+  if (denial) throw denial;
+  const caller = user();
   const wanted = new URLSearchParams();
   for (const [name, value] of Object.entries(query ?? {})) {
     if (value !== undefined && value !== null && value !== "") wanted.set(name, value);
@@ -37,8 +56,13 @@ async function request(method, path, { query, body, signal } = {}) {
     if (signal?.aborted) throw cause;
     throw new ApiError(`No answer from ${location.host}. Check that the node is running and reachable from here.`);
   }
-  if (!response.ok) throw await problemOf(response);
-  return response;
+  if (response.ok) return response;
+  const error = await problemOf(response);
+  // A late 401 for an earlier session must not end the current one.
+  if (error.status === 401 && caller === user()) unauthorized();
+  error.denied = error.status === 403 && caller !== null;
+  if (error.denied && method === "GET" && signal) denials.set(signal, (denials.get(signal) ?? new Map()).set(path, error));
+  throw error;
 }
 
 async function json(...args) {
@@ -56,6 +80,16 @@ export function recordsPath(topic, partition) {
 /** The node, its load and its storage. */
 export async function node(signal) {
   return (await json("GET", "/v1/node", { signal })).body;
+}
+
+/** Whether the node takes requests. Needs no permission. */
+export async function isReady(signal) {
+  try {
+    return (await json("GET", "/readyz", { signal })).body.status === "ok";
+  } catch (error) {
+    if (error.status === 503) return false;
+    throw error;
+  }
 }
 
 /** A page of topics whose names begin with `prefix`. */
@@ -211,4 +245,73 @@ export async function redrive(name, max) {
 export async function resetOffsets({ group: name, queue }, request, signal) {
   const path = name === undefined ? queuePath(queue) : groupPath(name);
   return (await json("PUT", `${path}/offsets`, { body: JSON.stringify(request), signal })).body.offsets;
+}
+
+/** The caller's name, roles and authentication method. */
+export async function whoami(signal) {
+  return (await json("GET", "/v1/whoami", { signal })).body;
+}
+
+/** Starts a session. The browser keeps its cookie; the token in the response is not read. */
+export async function login(username, password) {
+  await request("POST", "/v1/login", { body: JSON.stringify({ username, password }) });
+}
+
+/** Ends the session. */
+export async function logout() {
+  await request("POST", "/v1/logout");
+}
+
+/** Changes the caller's password, which ends all of the caller's sessions. */
+export async function changePassword(current_password, password) {
+  await request("POST", "/v1/password", { body: JSON.stringify({ current_password, password }) });
+}
+
+// A path may hold "@" and "+" as they are, which keeps names readable in the audit log.
+const userPath = (name) => `/v1/users/${encodeURIComponent(name).replace(/%40|%2B/g, decodeURIComponent)}`;
+
+/** All users. */
+export async function users(signal) {
+  return (await json("GET", "/v1/users", { signal })).body.users;
+}
+
+/** Creates a user, or changes the fields that `patch` has. */
+export async function putUser(name, patch) {
+  await json("PUT", userPath(name), { body: JSON.stringify(patch) });
+}
+
+/** Deletes a user with all API keys and ACLs. */
+export async function deleteUser(name) {
+  await json("DELETE", userPath(name));
+}
+
+/** All API keys, without their secrets. */
+export async function apiKeys(signal) {
+  return (await json("GET", "/v1/api-keys", { signal })).body.api_keys;
+}
+
+/** Creates an API key. Only this response has its secret. */
+export async function createApiKey(key) {
+  return (await json("POST", "/v1/api-keys", { body: JSON.stringify(key) })).body;
+}
+
+/** Revokes an API key. */
+export async function deleteApiKey(id) {
+  await json("DELETE", `/v1/api-keys/${encodeURIComponent(id)}`);
+}
+
+/** All ACLs. */
+export async function acls(signal) {
+  return (await json("GET", "/v1/acls", { signal })).body.acls;
+}
+
+/** Adds an ACL; `created` is false if an equal one exists. */
+export async function createAcl(rule) {
+  const { status } = await json("POST", "/v1/acls", { body: JSON.stringify(rule) });
+  return { created: status === 201 };
+}
+
+/** Deletes an ACL. */
+export async function deleteAcl(id) {
+  await json("DELETE", `/v1/acls/${encodeURIComponent(id)}`);
 }

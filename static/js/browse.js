@@ -2,7 +2,7 @@
 // place they are shown in the order of the log.
 
 import * as api from "./api.js";
-import { announce, button, curlHint, field, h, notice, saveFile, select } from "./dom.js";
+import { announce, button, curlHint, failure, field, h, notice, saveFile, select } from "./dom.js";
 import { compact, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { pages } from "./read.js";
@@ -153,7 +153,7 @@ export function browse(root, signal, topic, partitions) {
       before.remove();
     } catch (error) {
       if (current.aborted) return;
-      state.replaceChildren(notice("error", error.title ?? "The messages could not be read", error.message));
+      state.replaceChildren(failure(error.title ?? "The messages could not be read", error));
     }
   }
 

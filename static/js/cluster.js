@@ -3,7 +3,7 @@
 
 import * as api from "./api.js";
 import { bars } from "./bars.js";
-import { h, notice, painted, poll, setText, stateDot, table, tile } from "./dom.js";
+import { failure, h, painted, poll, setText, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, percent, plural, span } from "./format.js";
 import { movesCard } from "./moves.js";
@@ -122,7 +122,8 @@ export function cluster(root, signal) {
       errors.replaceChildren();
     } catch (error) {
       if (signal.aborted) return;
-      errors.replaceChildren(notice("error", "The cluster could not be read", error.message));
+      errors.replaceChildren(failure("The cluster could not be read", error));
+      if (error.denied) body.hidden = true;
       if (body.hidden) setText(subtitle, "");
     }
   });

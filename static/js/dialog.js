@@ -5,12 +5,13 @@ import { button, field, h, iconButton, notice, toast } from "./dom.js";
 /**
  * Opens a form in a dialog. `submit` does the work; what it throws is shown in the dialog, which
  * stays open. Pressing Escape or Cancel closes it, but not while the work is under way: that would not stop it.
+ * @param {{ title: string, intro?: string, content: unknown, action: string, kind?: string, cancel?: boolean, submit: () => Promise<void> }} options
  */
-export function formDialog({ title, intro, content, action, kind = "primary", submit }) {
+export function formDialog({ title, intro, content, action, kind = "primary", cancel = true, submit }) {
   const errors = h("div", { "aria-live": "assertive" });
   const confirm = h("button", { type: "submit", class: `button ${kind}` }, h("span", {}, action));
   const close = () => dialog.close();
-  const ways = [iconButton("Close", "close", { onclick: close }), button("Cancel", { onclick: close })];
+  const ways = [iconButton("Close", "close", { onclick: close }), button("Cancel", { onclick: close, hidden: !cancel })];
   const form = h("form", { class: "dialog-form", novalidate: true },
     h("div", { class: "dialog-head" }, h("h2", { id: "dialog-title" }, title), ways[0]),
     intro && h("p", { class: "dialog-intro" }, intro),
@@ -27,7 +28,7 @@ export function formDialog({ title, intro, content, action, kind = "primary", su
       await submit();
       close();
     } catch (error) {
-      errors.replaceChildren(notice("error", error.title ?? "That did not work", error.message));
+      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "That did not work", error.message));
       error.control?.focus();
       // Browsers let who insists out all the same.
       if (!dialog.open) toast(error.message);
@@ -45,7 +46,7 @@ export function formDialog({ title, intro, content, action, kind = "primary", su
 }
 
 /**
- * Deletes a `noun` (topic, group, queue) by `remove()` once its name has been typed, and goes to the
+ * Deletes a `noun` (topic, group, queue, user) by `remove()` once its name has been typed, and goes to the
  * list of them.
  */
 export function deletionDialog({ noun, name, intro, remove }) {

@@ -1,8 +1,9 @@
 // Consumer groups and queues: the frame of the list of them, and of the page of one. The node lists
 // names only, and is asked about each that is shown.
 
-import { button, h, notice, painted, poll, setText, stateDot, table } from "./dom.js";
+import { button, failure, h, noneVisible, notice, painted, poll, setText, stateDot, table } from "./dom.js";
 import { count, plural } from "./format.js";
+import { isAdmin } from "./session.js";
 
 const PAGE = 50;
 /** Questions on their way at once. */
@@ -23,6 +24,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
   let names = [];
   let limit = PAGE;
 
+  const empty = isAdmin() ? nothing : noneVisible(noun);
   const none = notice("empty", `No ${noun} has that in its name`, "Names are compared letter by letter, capitals included.");
   const state = ({ found }) => {
     if (found === undefined) return { state: "unknown", text: "…" };
@@ -43,7 +45,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
     const inNeed = shown.filter((row) => ["degraded", "down"].includes(state(row).state)).length;
     const attention = inNeed === 0 ? "" : `, ${count(inNeed)} ${inNeed === 1 ? "needs" : "need"} attention`;
     setText(summary, `${plural(found.length, noun)}${attention}`);
-    const wanted = names.length === 0 ? nothing : found.length === 0 ? none : card;
+    const wanted = names.length === 0 ? empty : found.length === 0 ? none : card;
     if (body.firstChild !== wanted) body.replaceChildren(wanted);
     more.hidden = found.length <= limit;
   }
@@ -110,9 +112,10 @@ export function single(root, signal, { title, noun, name, stateOf, buttons, body
     } catch (error) {
       if (signal.aborted) return;
       const missing = error.code === "group_not_found";
-      if (missing) show(false);
-      errors.replaceChildren(notice(missing ? "empty" : "error", missing ? `There is no such ${noun}` : `The ${noun} could not be read`, error.message,
-        missing && h("a", { class: "button plain", href: `#/${noun}s` }, `Back to the ${noun}s`)));
+      if (missing || error.denied) show(false);
+      errors.replaceChildren(missing
+        ? notice("empty", `There is no such ${noun}`, error.message, h("a", { class: "button plain", href: `#/${noun}s` }, `Back to the ${noun}s`))
+        : failure(`The ${noun} could not be read`, error));
     }
   }
   poll(signal, 2000, refresh);

@@ -2,6 +2,7 @@
 // message holds can be shown but never run.
 
 import { count } from "./format.js";
+import { curl } from "./session.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -56,6 +57,8 @@ const ICONS = {
   look: "M2 12s4-7 10-7 10 7 10 7-4 7-10 7S2 12 2 12zM12 9a3 3 0 1 0 0 6 3 3 0 0 0 0-6",
   seek: "M12 5v14M12 12H3M6 8l-3 4 3 4M12 12h9M18 8l3 4-3 4",
   check: "M5 12.5l4.5 4.5L19 7.5",
+  user: "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4.5 20a7.5 5.5 0 0 1 15 0",
+  key: "M8 11a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9M11.3 12.3 20 4M16.5 7.5l3 3",
 };
 
 /** A small line drawing that says nothing to screen readers: label its button. */
@@ -64,7 +67,11 @@ export function icon(name) {
     svg("path", { d: ICONS[name] }));
 }
 
-/** A button with an icon and a label. */
+/**
+ * A button with an icon and a label.
+ * @param {string} label
+ * @param {{ icon?: string, kind?: string, [attribute: string]: unknown }} [options]
+ */
 export function button(label, { icon: drawing, kind = "plain", ...props } = {}) {
   return h("button", { type: "button", class: `button ${kind}`, ...props }, drawing && icon(drawing), h("span", {}, label));
 }
@@ -131,6 +138,24 @@ export function notice(kind, title, detail, ...actions) {
     actions.length > 0 && h("div", { class: "row" }, actions));
 }
 
+/** A message of the node as a sentence: with a capital and a full stop. */
+export const sentence = (text) => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? "" : "."}`;
+
+/** What to show in place of content that the user may not see. */
+export function denied(reason, ...actions) {
+  return notice("empty denied", "Not allowed", `${sentence(reason)} Ask an administrator for access, then reload this page.`, ...actions);
+}
+
+/** What to show for an empty list that the node has filtered by the user's rights. */
+export function noneVisible(noun) {
+  return notice("empty", `No ${noun}s to show`, "There are none, or none that you may see. An administrator can give you access with a role or an ACL.");
+}
+
+/** The notice for a read that failed or was denied. */
+export function failure(title, error, ...actions) {
+  return error.denied ? denied(error.message, ...actions) : notice("error", title, error.message, ...actions);
+}
+
 /** A command to be typed into a terminal. */
 export function command(text) {
   return h("pre", { class: "code", tabindex: "0", "aria-label": "Command for a terminal" }, text);
@@ -138,7 +163,7 @@ export function command(text) {
 
 /** The command that sends a first message to `topic`. */
 export function curlHint(topic) {
-  return command(`curl -d 'hello' ${location.origin}/v1/topics/${topic}/publish`);
+  return command(`${curl()} -d 'hello' ${location.origin}/v1/topics/${topic}/publish`);
 }
 
 /** A coloured dot with words; `of(thing)` gives the `state` for the colour and the `text`. */
@@ -238,7 +263,7 @@ export function pagedTable(caption, columns, key) {
 
   function update(rows) {
     known = rows;
-    first = Math.max(0, Math.min(first, rows.length - 1));
+    first = Math.max(0, Math.min(first, most * Math.floor((rows.length - 1) / most)));
     const shown = rows.slice(first, first + most);
     list.update(shown);
     pager.hidden = rows.length <= most;
@@ -249,7 +274,7 @@ export function pagedTable(caption, columns, key) {
   return { element: h("div", {}, h("div", { class: "card flush scroll" }, list.element), pager), update };
 }
 
-/** Puts text on the clipboard, also where the page has no secure context. */
+/** Puts text on the clipboard, also where the page has no secure context. Returns whether that worked. */
 export async function copyText(text) {
   let done = true;
   try {
@@ -263,6 +288,7 @@ export async function copyText(text) {
     area.remove();
   }
   toast(done ? "Copied." : "This browser does not let the page copy. Select the text instead.");
+  return done;
 }
 
 /** Saves text or bytes as a file. */

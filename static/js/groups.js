@@ -5,6 +5,7 @@ import { directory } from "./directory.js";
 import { command, notice } from "./dom.js";
 import { compact, count, plural, span } from "./format.js";
 import { pace } from "./pace.js";
+import { curl } from "./session.js";
 
 /** A member that finishes nothing for so long stands still. */
 const STILL_MS = 15_000;
@@ -139,6 +140,6 @@ export function groups(root, signal) {
       { label: "Finished", align: "end", text: text((_, { total }) => (total() === null ? "–" : `${compact(total().finished)}/s`)) },
     ],
     nothing: notice("empty", "No consumer groups yet", "Members of a group share the records of its topics. The first one to read makes the group:",
-      command(`curl --json '{"topics": ["greetings"]}' ${location.origin}/v1/groups/readers/poll`)),
+      command(`${curl()} --json '{"topics": ["greetings"]}' ${location.origin}/v1/groups/readers/poll`)),
   });
 }

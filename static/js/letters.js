@@ -19,6 +19,8 @@ const REASONS = 5;
 const NONE = { letters: [], waiting: [], more: false };
 /** Nobody says how many there are. */
 const UNKNOWN = { ...NONE, unknown: true };
+/** The user may not read the dead-letter topic. */
+const DENIED = { ...UNKNOWN, denied: true };
 
 function letterOf(record, back) {
   const told = (name) => record.headers.find(([header]) => header === `dead-letter-${name}`)?.[1] ?? "";
@@ -87,6 +89,7 @@ export function letterBox() {
       // Whoever deletes the topic deletes the letters.
       if (error.code === "topic_not_found") return NONE;
       if (signal.aborted) throw error;
+      if (error.denied) return DENIED;
       // The queue itself has answered.
       return box;
     }

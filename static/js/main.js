@@ -1,20 +1,33 @@
-// Which page is shown, the theme, and how the node is.
+// Which page is shown and to whom, the theme, and how the node is.
 
+import { accountMenu } from "./account.js";
+import { acls } from "./acls.js";
+import * as api from "./api.js";
 import { cluster } from "./cluster.js";
-import { h, iconButton, icon, notice, setText } from "./dom.js";
+import { h, iconButton, icon, notice, poll, sentence, setText } from "./dom.js";
 import { group } from "./group.js";
 import { groups } from "./groups.js";
+import { apiKeys } from "./keys.js";
+import { loginPage } from "./login.js";
 import * as monitor from "./monitor.js";
 import { node } from "./node.js";
 import { overview } from "./overview.js";
 import { queue } from "./queue.js";
 import { queues } from "./queues.js";
+import { isAdmin, setUser, user } from "./session.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
+import { users } from "./users.js";
+
+/** How often the console checks for an ended session, new roles, or another login in another tab. */
+const IDENTITY_POLL_MS = 5000;
+const IDENTITY_TIMEOUT_MS = 5000;
 
 const main = document.getElementById("main");
 let leave = new AbortController();
 let visited = false;
+/** Stops the polls of the current user; `null` while the console is not shown. */
+let session = null;
 
 function notFound(root) {
   root.append(h("h1", { tabindex: "-1" }, "Not found"),
@@ -44,10 +57,16 @@ function route() {
   if (page === "cluster" && name === "nodes" && names.length === 3) {
     return { title: `Node ${tab}`, page: "cluster", show: (root, signal) => node(root, signal, tab) };
   }
+  if (page === "users" && name === undefined) return { title: "Users", page: "security", show: users };
+  if (page === "api-keys" && name === undefined) return { title: "API keys", page: "security", show: apiKeys };
+  if (page === "acls" && name === undefined) return { title: "ACLs", page: "security", show: acls };
+  // The API documentation links here to log in and come back.
+  if (page === "api" && name === undefined) return { title: "API", page: null, show: () => location.replace("/docs/") };
   return { title: "Not found", page: null, show: notFound };
 }
 
 function show() {
+  if (session === null) return;
   leave.abort();
   leave = new AbortController();
   const { title, page, show: fill } = route();
@@ -69,6 +88,50 @@ function show() {
   }
   visited = true;
 }
+
+/** Stops what runs for the current user, and sets the header up for `identity`. */
+function switchUser(identity) {
+  session?.abort();
+  session = null;
+  leave.abort();
+  setUser(identity);
+  const authenticated = user() !== null;
+  document.body.classList.toggle("logged-in", authenticated);
+  document.getElementById("nav-security").hidden = !(authenticated && isAdmin());
+  document.getElementById("account").replaceChildren(...(authenticated ? accountMenu(identity, showLogin) : []));
+}
+
+function showLogin(reason) {
+  switchUser(null);
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  document.body.classList.add("logged-out");
+  document.title = "Log in · Pilgrimage";
+  main.replaceChildren();
+  visited = true;
+  loginPage(main, reason, showConsole);
+}
+
+/** Shows the page that the address names. `identity` is `null` if the node has not told it yet. */
+function showConsole(identity) {
+  switchUser(identity);
+  document.body.classList.remove("logged-out");
+  session = new AbortController();
+  const { signal } = session;
+  monitor.start(signal);
+  monitor.watch(signal, showHealth);
+  show();
+  if (identity?.method === "anonymous") return;
+  const summary = (who) => JSON.stringify([who?.name, who?.roles, who?.expires_at]);
+  poll(signal, IDENTITY_POLL_MS, async () => {
+    const now = await identify();
+    if (now !== null && !signal.aborted && summary(now) !== summary(identity)) showConsole(now);
+  });
+}
+
+/** The caller's identity, or `null`. A 401 shows the login page, and the monitor reports other failures. */
+const identify = () => api.whoami(AbortSignal.timeout(IDENTITY_TIMEOUT_MS)).catch(() => null);
+
+const isLoggedOut = () => document.body.classList.contains("logged-out");
 
 /** The address names the page: it must not become that of the link's target. */
 function skipLink() {
@@ -103,14 +166,16 @@ function themeButton() {
   document.getElementById("theme").replaceWith(control);
 }
 
-function showHealth({ node, error }) {
+function showHealth({ node, ready, error }) {
   const status = document.getElementById("status");
   const banner = document.getElementById("banner");
-  const ready = node?.state === "ready";
-  const state = error ? "down" : !node ? "unknown" : ready ? "ready" : "degraded";
+  // The node is up when it refuses a user who is over a limit.
+  const limited = error?.status === 429;
+  const state = limited ? "degraded" : error ? "down" : ready === null ? "unknown" : ready ? "ready" : "degraded";
   status.dataset.state = state;
-  setText(document.getElementById("status-text"), { down: "Offline", unknown: "Connecting", ready: "Ready", degraded: "Degraded" }[state]);
-  const text = error ? `${error.message} Trying again every second.` : node && !ready ? `The node is not well: ${node.state}` : "";
+  setText(document.getElementById("status-text"), limited ? "Rate limited" : { down: "Offline", unknown: "Connecting", ready: "Ready", degraded: "Degraded" }[state]);
+  const text = error ? `${sentence(error.message)} Trying again every second.`
+    : ready !== false ? "" : node ? `The node is not well: ${node.state}` : "The node is not ready.";
   setText(banner, text);
   banner.dataset.state = state;
   banner.hidden = text === "";
@@ -118,7 +183,10 @@ function showHealth({ node, error }) {
 
 themeButton();
 skipLink();
-monitor.start();
-monitor.watch(new AbortController().signal, showHealth);
 addEventListener("hashchange", show);
-show();
+api.onUnauthorized(() => {
+  if (!isLoggedOut()) showLogin(user() === null ? undefined : "Your session has ended. Log in again to continue.");
+});
+identify().then((identity) => {
+  if (!isLoggedOut()) showConsole(identity);
+});

@@ -1,7 +1,7 @@
 // Watches the node's counters once a second for as long as the page is open, so that the charts
 // have a past whichever page is shown.
 
-import { node } from "./api.js";
+import { isReady, node } from "./api.js";
 import { poll } from "./dom.js";
 
 /** How far back the charts reach, in milliseconds. */
@@ -9,8 +9,12 @@ export const WINDOW_MS = 120_000;
 
 const COUNTERS = ["records_in", "records_out", "bytes_in", "bytes_out", "fsyncs", "fsync_seconds", "requests", "cpu_seconds"];
 const listeners = new Set();
-/** `now` is the moment of the last attempt, on the clock of the samples' `at`. */
-const state = { node: null, error: null, samples: [], now: 0 };
+/**
+ * `now` is the moment of the last attempt, on the clock of the samples' `at`. `denial` is set for a
+ * user who may not describe the cluster: there is no `node` then, only whether it is `ready`.
+ */
+const initial = () => ({ node: null, ready: null, denial: null, error: null, samples: [], now: 0 });
+let state = initial();
 let previous = null;
 
 /** Calls `listener` with the state now and after each answer, until the signal is aborted. */
@@ -35,16 +39,33 @@ function rates(now, at) {
   return sample;
 }
 
-async function step() {
+/** Whether the node has denied the user a description of the cluster. */
+export const isDenied = () => state.denial !== null;
+
+async function measure(signal) {
+  if (state.denial === null) {
+    try {
+      const now = await node(signal);
+      const at = performance.now();
+      const sample = rates(now, at);
+      if (sample) state.samples.push(sample);
+      previous = { node: now, at };
+      Object.assign(state, { node: now, ready: now.state === "ready" });
+      return;
+    } catch (error) {
+      if (!error.denied) throw error;
+      Object.assign(state, { node: null, denial: error });
+    }
+  }
+  state.ready = await isReady(signal);
+}
+
+async function step(signal) {
   try {
-    const now = await node(AbortSignal.timeout(5000));
-    const at = performance.now();
-    const sample = rates(now, at);
-    if (sample) state.samples.push(sample);
-    previous = { node: now, at };
-    state.node = now;
+    await measure(AbortSignal.any([signal, AbortSignal.timeout(5000)]));
     state.error = null;
   } catch (error) {
+    if (signal.aborted) return;
     state.error = error;
   }
   state.now = performance.now();
@@ -53,7 +74,9 @@ async function step() {
   for (const listener of listeners) listener(state);
 }
 
-/** Begins to watch; called once. */
-export function start() {
-  poll(new AbortController().signal, 1000, step);
+/** Starts watching, with no history, until the signal is aborted. */
+export function start(signal) {
+  state = initial();
+  previous = null;
+  poll(signal, 1000, () => step(signal));
 }

@@ -3,6 +3,7 @@
 import * as api from "./api.js";
 import { button, h, painted, setText, table, toast } from "./dom.js";
 import { bytes, count } from "./format.js";
+import { isAdmin } from "./session.js";
 import { topicHref } from "./topics.js";
 
 /** One row for each copy that comes; a move that only takes copies away has one row as well. */
@@ -56,7 +57,7 @@ export function movesCard() {
     { label: "To", text: (row) => row.copy?.node ?? "–" },
     { label: "From", text: (row) => (row.from === "" ? "–" : row.from) },
     { label: "Copied", paint: painted(progress) },
-    { label: "", align: "end", node: (row) => button("Take back", { kind: "quiet", "aria-label": `Take back the move of ${row.name}`, onclick: () => cancel(row) }) },
+    { label: "", align: "end", node: (row) => isAdmin() && button("Take back", { kind: "quiet", "aria-label": `Take back the move of ${row.name}`, onclick: () => cancel(row) }) },
   ], (row) => row.key);
   const heading = h("h2", {}, "Moving");
   const element = h("section", { class: "section", hidden: true }, heading, h("div", { class: "card flush scroll" }, list.element));

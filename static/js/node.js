@@ -3,13 +3,14 @@
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { damageCard } from "./damage.js";
-import { button, h, notice, poll, stateDot, table, tile } from "./dom.js";
+import { button, failure, h, notice, poll, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, plural, span, time } from "./format.js";
 import { meter } from "./meter.js";
 import { WINDOW_MS } from "./monitor.js";
 import { movesCard } from "./moves.js";
 import { drainDialog, metadataRole, removeDialog, replaceDialog, stateOf, undrain } from "./nodes.js";
+import { isAdmin } from "./session.js";
 import { topicHref } from "./topics.js";
 
 const PAGE = 50;
@@ -18,6 +19,7 @@ const perSecond = (n) => `${bytes(Math.round(n))}/s`;
 
 /** What may be asked of the node as it is. */
 function actions(node, nodes, reload) {
+  if (!isAdmin()) return [];
   const wanted = [];
   const others = nodes.length > 1;
   if (node.draining) wanted.push(button("Keep what it has", { onclick: () => undrain(node, reload) }));
@@ -188,7 +190,8 @@ export function node(root, signal, name) {
       badge.hidden = true;
     } catch (error) {
       if (signal.aborted) return;
-      errors.replaceChildren(notice("error", "The node could not be read", error.message));
+      errors.replaceChildren(failure("The node could not be read", error));
+      if (error.denied) body.hidden = true;
     }
   }
   poll(signal, 2000, load);

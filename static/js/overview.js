@@ -7,8 +7,17 @@ import { findingsList } from "./findings.js";
 import { amount, bytes, compact, count, percent, plural, span, time } from "./format.js";
 import { meter } from "./meter.js";
 import { watch } from "./monitor.js";
+import { isAdmin, user } from "./session.js";
 
 const rate = (value) => `${compact(value)}/s`;
+
+/** The overview for a user who may not describe the cluster. */
+function limitedOverview() {
+  const link = (label, href, kind = "plain") => h("a", { class: `button ${kind}`, href }, label);
+  return notice("empty denied", "You may not see the state of the cluster",
+    "Load, health and nodes need the describe permission on the cluster. These pages list what you have access to:",
+    link("Topics", "#/topics", "primary"), link("Groups", "#/groups"), link("Queues", "#/queues"));
+}
 
 /** Fills the overview page. */
 export function overview(root, signal) {
@@ -54,12 +63,13 @@ export function overview(root, signal) {
     "Create the first one here, or send a message with curl: the topic is made on first use.",
     h("a", { class: "button primary", href: "#/topics" }, "Go to topics"), curlHint("greetings")));
 
-  root.append(
-    h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Overview"), subtitle)),
+  // Hidden until it is known that the user may see it.
+  const body = h("div", { hidden: !isAdmin() },
     health.element, welcome,
     h("dl", { class: "tiles" }, [state, topics, written, read, memory, connections].map((t) => t.element)),
     h("div", { class: "grid-2" }, charts.map((c) => c.element)),
     h("div", { class: "grid-3" }, disk.element, saving.element, about));
+  root.append(h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Overview"), subtitle)), body);
 
   function setFacts(node) {
     const rows = [
@@ -73,12 +83,19 @@ export function overview(root, signal) {
   }
 
   let shownStart = null;
-  watch(signal, ({ node, samples, now, error }) => {
+  watch(signal, ({ node, samples, now, error, denial }) => {
+    if (denial) {
+      setText(subtitle, `Logged in to ${location.host} as ${user().name}`);
+      if (body.isConnected) body.replaceWith(limitedOverview());
+      return;
+    }
     for (const one of charts) one.update(samples, now);
     if (!node) {
       if (error) setText(subtitle, "The node does not answer");
       return;
     }
+    body.hidden = false;
+    if (shownStart === null) poll(signal, 5000, loadFindings);
     setText(subtitle, `${node.id} on ${location.host}, up for ${span(Date.now() - Date.parse(node.started_at))}`);
     welcome.hidden = node.topics !== 0;
     state.element.dataset.state = error ? "down" : node.state === "ready" ? "ready" : "degraded";
@@ -99,11 +116,11 @@ export function overview(root, signal) {
     }
   });
 
-  poll(signal, 5000, async () => {
+  async function loadFindings() {
     try {
       health.update((await api.cluster(signal)).findings);
     } catch {
       // That the node does not answer is shown above.
     }
-  });
+  }
 }

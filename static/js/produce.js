@@ -112,7 +112,7 @@ export function produceForm(topic, close) {
     try {
       await send();
     } catch (error) {
-      errors.replaceChildren(notice("error", error.title ?? "The message was not produced", error.message));
+      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "The message was not produced", error.message));
     } finally {
       submit.disabled = false;
     }

@@ -78,7 +78,7 @@ export function queue(root, signal, name) {
     tiles.Ready.set(amount(now.counts.ready), "to be handed out");
     tiles["In flight"].set(amount(now.counts.in_flight), "with consumers");
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
-    tiles["Dead letters"].set(waitingIn(box), now.counts.dead === 0 ? "none has died" : `${count(now.counts.dead)} died since it began`);
+    tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none has died" : `${count(now.counts.dead)} died since it began`);
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
     sendBack.hidden = box.waiting.length === 0;

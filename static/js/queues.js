@@ -8,6 +8,7 @@ import { count, exactSpan, parseSpan, plural, span } from "./format.js";
 import { placeOf } from "./groups.js";
 import { letterBox, reasonsOf, waitingIn } from "./letters.js";
 import { unchanged } from "./pace.js";
+import { curl } from "./session.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 
 /** A queue of which nobody takes a message for so long waits for consumers. */
@@ -166,6 +167,6 @@ export function queues(root, signal) {
     ],
     actions: [create()],
     nothing: notice("empty", "No queues yet", "A queue hands out the messages of its topics one by one, and again until somebody has finished them. Create one, or take a first message:",
-      create(), command(`curl -X POST ${location.origin}/v1/queues/emails/acquire`)),
+      create(), command(`${curl()} -X POST ${location.origin}/v1/queues/emails/acquire`)),
   });
 }

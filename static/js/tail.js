@@ -2,7 +2,7 @@
 // does not fit into the list is never even decoded.
 
 import { records, recordsPath } from "./api.js";
-import { button, field, h, icon, notice, setText } from "./dom.js";
+import { button, failure, field, h, icon, notice, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { decode, recordHead, recordLine } from "./record.js";
@@ -35,6 +35,7 @@ export function tail(root, signal, topic) {
   let at = "latest";
   let again = 0;
   let left = false;
+  let denied = false;
 
   function setStatus(state, text) {
     status.dataset.state = state;
@@ -82,7 +83,14 @@ export function tail(root, signal, topic) {
     } catch (error) {
       // What was to come next is gone: from now on, then.
       if (error.code === "offset_trimmed" || error.code === "log_truncated") at = "latest";
-      if (!signal.aborted) errors.replaceChildren(notice("error", "The live tail has stopped", error.message));
+      if (!signal.aborted) errors.replaceChildren(failure("The live tail has stopped", error));
+      if (!error.denied) return;
+      // Each retry would be another denial in the audit log.
+      denied = true;
+      source.close();
+      clearTimeout(again);
+      setStatus("stopped", "Stopped");
+      empty.hidden = true;
     }
   }
 
@@ -93,6 +101,7 @@ export function tail(root, signal, topic) {
   }
 
   function connect(from) {
+    if (denied) return;
     source?.close();
     clearTimeout(again);
     at = from;

@@ -4,9 +4,11 @@ import * as api from "./api.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
 import { formDialog } from "./dialog.js";
-import { button, h, iconButton, notice, pagedTable, poll, setText, toast } from "./dom.js";
+import { button, failure, h, iconButton, notice, pagedTable, poll, setText, toast } from "./dom.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
+import { isDenied } from "./monitor.js";
 import { copiesOf, leaderDialog, reassignDialog } from "./placement.js";
+import { isAdmin } from "./session.js";
 import { settingsForm, settingsList } from "./settings.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
 
@@ -38,7 +40,7 @@ function partitionsTab(root, topic, nodes, reload) {
     { label: "Segments", align: "end", text: known(count, "segments") },
     { label: "Size", align: "end", text: known(bytes, "bytes") },
     { label: "Saved", align: "end", text: (p) => percent(Math.max(0, p.unpacked_bytes - p.bytes), p.unpacked_bytes) },
-    ...(1 < nodes().length ? [{ label: "Change", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
+    ...(1 < nodes().length && isAdmin() ? [{ label: "Change", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
   ], (p) => p.partition);
   let rows = [];
   const damage = damageCard();
@@ -71,6 +73,17 @@ function settingsTab(root, topic, reload) {
     settingsList(topic)));
 }
 
+/** The nodes of the cluster, for the tab that needs them; none if the user may not describe it. */
+async function nodesFor(tab, signal) {
+  if (tab !== "partitions" || isDenied()) return [];
+  try {
+    return (await api.cluster(signal)).nodes;
+  } catch (error) {
+    if (error.denied) return [];
+    throw error;
+  }
+}
+
 function figure(label) {
   const value = h("dd", {}, "–");
   return { element: h("div", {}, h("dt", {}, label), value), set: (text) => setText(value, text) };
@@ -87,14 +100,14 @@ export async function topic(root, signal, name, tab) {
   let partitions;
   let nodes = [];
   try {
-    [found, partitions, { nodes }] = await Promise.all([api.topic(name, signal), api.partitions(name, signal),
-      tab === "partitions" ? api.cluster(signal) : { nodes }]);
+    [found, partitions, nodes] = await Promise.all([api.topic(name, signal), api.partitions(name, signal), nodesFor(tab, signal)]);
   } catch (error) {
     if (signal.aborted) return;
     const missing = error.code === "topic_not_found";
-    body.replaceChildren(notice(missing ? "empty" : "error", missing ? "There is no such topic" : "The topic could not be read", error.message,
-      missing && button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }),
-      h("a", { class: "button plain", href: "#/topics" }, "Back to topics")));
+    const back = h("a", { class: "button plain", href: "#/topics" }, "Back to topics");
+    body.replaceChildren(missing
+      ? notice("empty", "There is no such topic", error.message, button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }), back)
+      : failure("The topic could not be read", error, back));
     return;
   }
 
@@ -145,11 +158,11 @@ export async function topic(root, signal, name, tab) {
   }
   async function refresh() {
     try {
-      [partitions, { nodes }] = await Promise.all([api.partitions(name, signal), tab === "partitions" ? api.cluster(signal) : { nodes }]);
+      [partitions, nodes] = await Promise.all([api.partitions(name, signal), nodesFor(tab, signal)]);
       paint();
     } catch (error) {
       if (signal.aborted) return;
-      errors.replaceChildren(notice("error", error.code === "topic_not_found" ? "The topic has been deleted" : "The partitions could not be read", error.message));
+      errors.replaceChildren(failure(error.code === "topic_not_found" ? "The topic has been deleted" : "The partitions could not be read", error));
     }
   }
   paint();

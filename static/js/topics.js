@@ -2,8 +2,9 @@
 
 import * as api from "./api.js";
 import { FormError, deletionDialog, formDialog } from "./dialog.js";
-import { announce, button, curlHint, field, h, notice, poll, setText, table, toast } from "./dom.js";
+import { announce, button, curlHint, field, h, notice, noneVisible, poll, setText, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
+import { isAdmin } from "./session.js";
 import { retention, settingsForm } from "./settings.js";
 
 const PAGE = 100;
@@ -89,7 +90,7 @@ export function topics(root, signal) {
 
   function paint({ topics: rows, next_page_token: rest }) {
     if (rows.length === 0) {
-      const nothing = wanted === ""
+      const nothing = wanted === "" && !isAdmin() ? noneVisible("topic") : wanted === ""
         ? notice("empty", "No topics yet", "Create one, or send a message with curl: the topic is made on first use.",
           button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }), curlHint("greetings"))
         : notice("empty", `No topic begins with “${wanted}”`, "Names are compared letter by letter, capitals included.");

@@ -1,0 +1,61 @@
+// The login page. It leaves the address alone, so the page that was asked for follows.
+
+import * as api from "./api.js";
+import { FormError } from "./dialog.js";
+import { field, h, notice, sentence } from "./dom.js";
+
+/** @typedef {import("./session.js").Identity} Identity */
+
+/**
+ * Logs in, and returns the identity that the node sees afterwards.
+ * @param {HTMLInputElement} username
+ * @param {HTMLInputElement} password
+ * @returns {Promise<Identity>}
+ */
+async function logIn(username, password) {
+  if (username.value.trim() === "") throw new FormError("Enter your username.", username);
+  if (password.value === "") throw new FormError("Enter your password.", password);
+  await api.login(username.value.trim(), password.value).catch((error) => {
+    if (error.status === 401) {
+      password.value = "";
+      throw new Error("The username or password is wrong.");
+    }
+    // 409: the node was restarted without authentication, so the console is open.
+    if (error.status !== 409) throw error;
+  });
+  return api.whoami().catch((error) => {
+    if (error.status !== 401) throw error;
+    throw new Error("The browser did not keep the session cookie. Allow cookies for this site, and use HTTPS unless the node is on this machine.");
+  });
+}
+
+/**
+ * Fills the page with the login form.
+ * @param {HTMLElement} root
+ * @param {string | undefined} reason Why the user has to log in again.
+ * @param {(identity: Identity) => void} done
+ */
+export function loginPage(root, reason, done) {
+  const username = h("input", { type: "text", name: "username", required: true, autocomplete: "username", autocapitalize: "off", spellcheck: "false" });
+  const password = h("input", { type: "password", name: "password", required: true, autocomplete: "current-password" });
+  const errors = h("div", {});
+  const submit = h("button", { type: "submit", class: "button primary" }, h("span", {}, "Log in"));
+  const form = h("form", { class: "card login", method: "post", novalidate: true },
+    h("div", {},
+      h("h1", { tabindex: "-1" }, "Log in"),
+      h("p", { class: "subtitle", role: "status" }, reason ?? `${location.host} requires authentication.`)),
+    field("Username", username), field("Password", password), errors, submit);
+  form.addEventListener("submit", (/** @type {Event} */ event) => {
+    event.preventDefault();
+    if (submit.disabled) return;
+    submit.disabled = true;
+    errors.replaceChildren();
+    logIn(username, password).then(done, (error) => {
+      submit.disabled = false;
+      errors.replaceChildren(notice("error", "Login failed", sentence(error.message)));
+      (error.control ?? password).focus();
+    });
+  });
+  root.append(form);
+  username.focus();
+}

@@ -1,0 +1,29 @@
+// Who uses the console. The session token is an HttpOnly cookie, which no script reads or stores.
+
+/**
+ * The response of `GET /v1/whoami`.
+ * @typedef {{ name: string, roles: string[], method: string, expires_at?: string }} Identity
+ */
+
+/** @type {Identity | null} */
+let current = null;
+
+/** The authenticated user; `null` on a node without authentication, and while that is unknown. */
+export const user = () => current;
+
+/** @param {Identity | null} identity */
+export function setUser(identity) {
+  current = identity?.method === "anonymous" ? null : identity;
+}
+
+/** Whether admin operations are offered. The node decides; this only hides what it would deny. */
+export const isAdmin = () => current === null || current.roles.includes("admin");
+
+/** Whether the user authenticated with a password, and not with a certificate or a token. */
+export const usesPassword = () => current?.method === "session" || current?.method === "password";
+
+/** The start of a `curl` command that authenticates as the user. */
+export function curl() {
+  if (current === null) return "curl";
+  return usesPassword() ? `curl -u ${current.name}` : 'curl -H "Authorization: Bearer $PILGRIMAGE_TOKEN"';
+}
