@@ -15,6 +15,7 @@ mod cli_exact;
 mod cli_input;
 mod cluster;
 mod console;
+mod console_auth;
 mod console_cluster;
 mod console_groups;
 mod consumers;
