@@ -1,7 +1,7 @@
 // The public API of the node that served this page; nothing else is ever asked.
 
 import { elements, members } from "./json.js";
-import { user } from "./session.js";
+import { isAnonymous, user } from "./session.js";
 
 /** A request that failed: the node's problem document, or that no node answered. */
 export class ApiError extends Error {
@@ -60,7 +60,7 @@ async function request(method, path, { query, body, signal } = {}) {
   const error = await problemOf(response);
   // A late 401 for an earlier session must not end the current one.
   if (error.status === 401 && caller === user()) unauthorized();
-  error.denied = error.status === 403 && caller !== null;
+  error.denied = error.status === 403 && !isAnonymous();
   if (error.denied && method === "GET" && signal) denials.set(signal, (denials.get(signal) ?? new Map()).set(path, error));
   throw error;
 }

@@ -7,10 +7,11 @@ import { field, h, notice, sentence } from "./dom.js";
 /** @typedef {import("./session.js").Identity} Identity */
 
 /**
- * Logs in, and returns the identity that the node sees afterwards.
+ * Logs in, and returns the identity that the node sees afterwards; `null` if it does not say, as for a
+ * user who is over a limit.
  * @param {HTMLInputElement} username
  * @param {HTMLInputElement} password
- * @returns {Promise<Identity>}
+ * @returns {Promise<Identity | null>}
  */
 async function logIn(username, password) {
   if (username.value.trim() === "") throw new FormError("Enter your username.", username);
@@ -24,7 +25,7 @@ async function logIn(username, password) {
     if (error.status !== 409) throw error;
   });
   return api.whoami().catch((error) => {
-    if (error.status !== 401) throw error;
+    if (error.status !== 401) return null;
     throw new Error("The browser did not keep the session cookie. Allow cookies for this site, and use HTTPS unless the node is on this machine.");
   });
 }
@@ -33,7 +34,7 @@ async function logIn(username, password) {
  * Fills the page with the login form.
  * @param {HTMLElement} root
  * @param {string | undefined} reason Why the user has to log in again.
- * @param {(identity: Identity) => void} done
+ * @param {(identity: Identity | null) => void} done
  */
 export function loginPage(root, reason, done) {
   const username = h("input", { type: "text", name: "username", required: true, autocomplete: "username", autocapitalize: "off", spellcheck: "false" });

@@ -14,7 +14,7 @@ import { node } from "./node.js";
 import { overview } from "./overview.js";
 import { queue } from "./queue.js";
 import { queues } from "./queues.js";
-import { isAdmin, setUser, user } from "./session.js";
+import { isAdmin, isAnonymous, setUser, user } from "./session.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { users } from "./users.js";
@@ -120,7 +120,7 @@ function showConsole(identity) {
   monitor.start(signal);
   monitor.watch(signal, showHealth);
   show();
-  if (identity?.method === "anonymous") return;
+  if (isAnonymous()) return;
   const summary = (who) => JSON.stringify([who?.name, who?.roles, who?.expires_at]);
   poll(signal, IDENTITY_POLL_MS, async () => {
     const now = await identify();
@@ -129,7 +129,10 @@ function showConsole(identity) {
 }
 
 /** The caller's identity, or `null`. A 401 shows the login page, and the monitor reports other failures. */
-const identify = () => api.whoami(AbortSignal.timeout(IDENTITY_TIMEOUT_MS)).catch(() => null);
+function identify() {
+  // The route needs no permission: a 403 comes from the browser guard, and is no denial of a user.
+  return api.whoami(AbortSignal.timeout(IDENTITY_TIMEOUT_MS)).catch((error) => (error.status === 403 ? { method: "anonymous" } : null));
+}
 
 const isLoggedOut = () => document.body.classList.contains("logged-out");
 

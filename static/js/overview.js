@@ -85,7 +85,7 @@ export function overview(root, signal) {
   let shownStart = null;
   watch(signal, ({ node, samples, now, error, denial }) => {
     if (denial) {
-      setText(subtitle, `Logged in to ${location.host} as ${user().name}`);
+      setText(subtitle, `Logged in to ${location.host}${user() === null ? "" : ` as ${user().name}`}`);
       if (body.isConnected) body.replaceWith(limitedOverview());
       return;
     }

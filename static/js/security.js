@@ -2,7 +2,7 @@
 
 import { button, denied, failure, h, notice, pagedTable, poll, setText } from "./dom.js";
 import { count, plural, time } from "./format.js";
-import { isAdmin, user } from "./session.js";
+import { isAdmin, isAnonymous } from "./session.js";
 
 const POLL_INTERVAL_MS = 5000;
 const TABS = [["users", "Users"], ["api-keys", "API keys"], ["acls", "ACLs"]];
@@ -95,7 +95,7 @@ export function securityPage(root, signal, { title, noun, list, key, columns, cr
     h("nav", { class: "tabs", "aria-label": "Security" }, TABS.map(([path, name]) =>
       h("a", { href: `#/${path}`, "aria-current": name === title ? "page" : undefined }, name))),
     errors, body);
-  if (user() === null) errors.before(notice("warning", "Authentication is off", "Users, API keys and ACLs take effect when the node is started with --auth."));
+  if (isAnonymous()) errors.before(notice("warning", "Authentication is off", "Users, API keys and ACLs take effect when the node is started with --auth."));
   poll(signal, POLL_INTERVAL_MS, load);
   return async () => {
     await load();

@@ -7,14 +7,19 @@
 
 /** @type {Identity | null} */
 let current = null;
+let anonymous = false;
 
 /** The authenticated user; `null` on a node without authentication, and while that is unknown. */
 export const user = () => current;
 
 /** @param {Identity | null} identity */
 export function setUser(identity) {
-  current = identity?.method === "anonymous" ? null : identity;
+  anonymous = identity?.method === "anonymous";
+  current = anonymous ? null : identity;
 }
+
+/** Whether the node is known to require no credentials. */
+export const isAnonymous = () => anonymous;
 
 /** Whether admin operations are offered. The node decides; this only hides what it would deny. */
 export const isAdmin = () => current === null || current.roles.includes("admin");
