@@ -8,6 +8,7 @@
 )]
 
 mod any_node;
+mod auth;
 mod bench;
 mod cli;
 mod cli_auth;

@@ -1,0 +1,321 @@
+//! Every route of the served OpenAPI document, called by every kind of principal.
+//!
+//! The rights in this file are written from the manual, not taken from the server. A route that is missing here
+//! fails the test.
+
+use std::collections::BTreeSet;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::caller::{Caller, Reply};
+use super::server::{NODE_ID, Server};
+
+/// The only operations that need no credentials.
+const PUBLIC: [&str; 4] = [
+    "GET /healthz",
+    "GET /openapi.json",
+    "GET /readyz",
+    "POST /v1/login",
+];
+
+/// Public files, which the document does not list.
+const PAGES: [&str; 4] = ["/", "/js/main.js", "/docs", "/docs/problems"];
+
+/// The status of an allowed request that succeeds, whichever 2xx it is.
+const OK: u16 = 200;
+
+/// Each route, the rights that its request needs, and the status for a caller who has them. Destructive requests
+/// name something that does not exist, so that all callers find the same state.
+#[rustfmt::skip]
+const ROUTES: &[(&str, &[&str], u16)] = &[
+    ("GET /healthz", &[], OK),
+    ("GET /openapi.json", &[], OK),
+    ("GET /readyz", &[], OK),
+    ("POST /v1/login", &[], 400),
+
+    ("POST /v1/logout", &[], OK),
+    ("POST /v1/password", &[], 400),
+    ("GET /v1/whoami", &[], OK),
+    ("GET /metrics", &[], OK),
+    ("GET /v1/groups", &[], OK),
+    ("GET /v1/queues", &[], OK),
+    ("GET /v1/topics", &[], OK),
+    ("POST /v1/producers", &[], OK),
+
+    ("GET /v1/topics/{topic}", &["describe topic"], OK),
+    ("PUT /v1/topics/{topic}", &["create topic"], OK),
+    ("PATCH /v1/topics/{topic}", &["alter topic"], OK),
+    ("DELETE /v1/topics/{topic}", &["delete topic"], 404),
+    ("GET /v1/topics/{topic}/partitions", &["describe topic"], OK),
+    ("POST /v1/topics/{topic}/publish", &["write topic"], OK),
+    ("POST /v1/topics/{topic}/records", &["write topic"], OK),
+    ("GET /v1/topics/{topic}/records", &["read topic"], OK),
+    ("GET /v1/topics/{topic}/partitions/{partition}/records", &["read topic"], OK),
+    ("GET /v1/topics/{topic}/partitions/{partition}/records/{offset}", &["read topic"], OK),
+    ("DELETE /v1/topics/{topic}/partitions/{partition}/records", &["alter topic"], 404),
+    ("POST /v1/transactions", &["write topic"], OK),
+    ("POST /send", &["write topic"], OK),
+    ("POST /consume", &["read topic"], OK),
+
+    ("GET /v1/groups/{group}", &["describe group"], OK),
+    ("DELETE /v1/groups/{group}", &["delete group"], 404),
+    ("POST /v1/groups/{group}/poll", &["read group", "read topic"], OK),
+    ("GET /v1/groups/{group}/events", &["read group", "read topic"], OK),
+    ("POST /v1/groups/{group}/commit", &["read group", "read topic"], OK),
+    ("POST /v1/groups/{group}/leave", &["read group"], OK),
+    ("GET /v1/groups/{group}/offsets", &["describe group"], OK),
+    ("PUT /v1/groups/{group}/offsets", &["alter group"], OK),
+
+    ("GET /v1/queues/{group}", &["describe group"], OK),
+    ("PUT /v1/queues/{group}", &["create group", "read topic"], OK),
+    ("DELETE /v1/queues/{group}", &["delete group"], 404),
+    ("POST /v1/queues/{group}/acquire", &["read group", "read topic"], OK),
+    ("POST /v1/queues/{group}/acknowledge", &["read group"], OK),
+    ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
+    ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
+    ("PUT /v1/queues/{group}/offsets", &["alter group"], OK),
+
+    ("GET /v1/cluster", &["describe cluster"], OK),
+    ("GET /v1/node", &["describe cluster"], OK),
+    ("GET /v1/nodes", &["describe cluster"], OK),
+    ("GET /v1/nodes/{node}", &["describe cluster"], OK),
+    ("GET /v1/nodes/{node}/partitions", &["describe cluster"], OK),
+    ("POST /status", &["describe cluster"], OK),
+
+    ("POST /start", &["admin"], 400),
+    ("POST /stop", &["admin"], 400),
+    ("DELETE /v1/nodes/{node}", &["admin"], 404),
+    ("POST /v1/nodes/{node}/drain", &["admin"], 404),
+    ("DELETE /v1/nodes/{node}/drain", &["admin"], 404),
+    ("PUT /v1/nodes/{node}/replacement", &["admin"], 404),
+    ("PUT /v1/topics/{topic}/partitions/{partition}/leader", &["admin"], 404),
+    ("PUT /v1/topics/{topic}/partitions/{partition}/replicas", &["admin"], 404),
+    ("DELETE /v1/topics/{topic}/partitions/{partition}/replicas", &["admin"], 404),
+    ("POST /v1/topics/{topic}/recover", &["admin"], 404),
+    ("GET /v1/users", &["admin"], OK),
+    ("GET /v1/users/{name}", &["admin"], OK),
+    ("PUT /v1/users/{name}", &["admin"], OK),
+    ("DELETE /v1/users/{name}", &["admin"], 404),
+    ("GET /v1/api-keys", &["admin"], OK),
+    ("POST /v1/api-keys", &["admin"], OK),
+    ("DELETE /v1/api-keys/{id}", &["admin"], 404),
+    ("GET /v1/acls", &["admin"], OK),
+    ("POST /v1/acls", &["admin"], OK),
+    ("DELETE /v1/acls/{id}", &["admin"], 404),
+];
+
+const OPERATIONS: [&str; 6] = ["describe", "read", "write", "create", "alter", "delete"];
+
+/// Whether a built-in role grants a right.
+fn role_grants(role: &str, right: &str) -> bool {
+    let (operation, resource) = right.split_once(' ').unwrap_or((right, ""));
+    match role {
+        "admin" => true,
+        "operator" => operation != "admin",
+        "producer" => resource == "topic" && ["describe", "write"].contains(&operation),
+        "consumer" => resource != "cluster" && ["describe", "read"].contains(&operation),
+        "viewer" => operation == "describe",
+        _ => false,
+    }
+}
+
+enum Rights {
+    Unauthenticated,
+    Role(&'static str),
+    /// One operation on all topics and groups, or `all` on those and on the cluster.
+    Acl(&'static str),
+}
+
+impl Rights {
+    fn include(&self, right: &str) -> bool {
+        let (operation, resource) = right.split_once(' ').unwrap_or((right, ""));
+        match self {
+            Self::Unauthenticated => false,
+            Self::Role(role) => role_grants(role, right),
+            Self::Acl("all") => operation != "admin",
+            Self::Acl(allowed) => {
+                ["topic", "group"].contains(&resource) && [allowed, "describe"].contains(&operation)
+            }
+        }
+    }
+}
+
+async fn principals(admin: &Caller) -> Vec<(String, Caller, Rights)> {
+    let (key_path, revoked) = admin.api_key("admin").await;
+    admin.delete(&key_path).await.expect(204);
+    let mut all = Vec::new();
+    for (name, caller) in [
+        ("no credentials", admin.without_credential()),
+        ("a malformed token", admin.bearer("nonsense")),
+        ("a revoked key", revoked),
+    ] {
+        all.push((name.to_owned(), caller, Rights::Unauthenticated));
+    }
+    let no_role = admin.user("no-role", &[]).await;
+    all.push(("no role".to_owned(), no_role, Rights::Role("")));
+    for role in ["viewer", "consumer", "producer", "operator", "admin"] {
+        let name = format!("role-{role}");
+        let caller = admin.user(&name, &[role]).await;
+        all.push((name, caller, Rights::Role(role)));
+    }
+    // The roles do not tell create, alter and delete apart.
+    for operation in OPERATIONS.into_iter().chain(["all"]) {
+        let name = format!("acl-{operation}");
+        let caller = admin.user(&name, &[]).await;
+        let cluster = (operation == "all").then_some("cluster");
+        for resource in ["topic", "group"].into_iter().chain(cluster) {
+            let rule = format!("{name} allow {operation} {resource} *");
+            admin.acl(&rule).await;
+        }
+        all.push((name, caller, Rights::Acl(operation)));
+    }
+    all
+}
+
+/// The method, path and body of a request to `route`. `user` makes the names unique that the request creates.
+fn request(route: &str, status: u16, user: &str) -> (Method, String, Value) {
+    let (method, template) = route.split_once(' ').unwrap();
+    let unique = format!("new-{}", user.replace(' ', "-"));
+    let name = |existing: &'static str| match route {
+        _ if status == 404 => "missing",
+        "PUT /v1/topics/{topic}" | "PUT /v1/queues/{group}" | "PUT /v1/users/{name}" => &unique,
+        _ => existing,
+    };
+    let group = match template.rsplit('/').next().unwrap() {
+        _ if template.starts_with("/v1/queues") => "jobs",
+        // A group with members refuses commits from outside.
+        "poll" | "events" | "leave" => "members",
+        _ => "billing",
+    };
+    let query = match route {
+        "GET /v1/groups/{group}/events" => "?topics=orders",
+        "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
+        _ => "",
+    };
+    let path = template
+        .replace("{topic}", name("orders"))
+        .replace("{group}", name(group))
+        .replace("{node}", name(NODE_ID))
+        .replace("{name}", name("admin"))
+        .replace("{id}", "0123456789abcdef")
+        .replace("{partition}", "0")
+        .replace("{offset}", "0");
+    (method.parse().unwrap(), path + query, body(route))
+}
+
+/// Null if the request has no body.
+fn body(route: &str) -> Value {
+    let (method, template) = route.split_once(' ').unwrap();
+    let records = json!([{"value": "x"}]);
+    match (method, template.rsplit('/').next().unwrap()) {
+        ("GET" | "DELETE", _) | (_, "logout" | "producers" | "drain") => Value::Null,
+        (_, "records") => json!({"records": records}),
+        (_, "transactions") => json!({"records": {"orders": records}}),
+        (_, "send") => json!({"id": NODE_ID, "topic": "orders", "message": "x"}),
+        (_, "consume") => json!({"id": NODE_ID, "topic": "orders"}),
+        (_, "status") => json!({"id": NODE_ID}),
+        (_, "stop") => json!({"id": "missing"}),
+        (_, "poll") => json!({"topics": ["orders"]}),
+        (_, "commit") => json!({"commit": [{"topic": "orders", "partition": 0, "offset": 1}]}),
+        (_, "leave") => json!({"member": "0123456789abcdef"}),
+        (_, "offsets") => json!({"to": "earliest", "dry_run": true}),
+        (_, "{topic}") => json!({"partitions": 1}),
+        (_, "{group}") => json!({"topics": ["orders"], "dead_letter": ""}),
+        (_, "leader") => json!({"node": NODE_ID}),
+        (_, "replicas") => json!({"nodes": [NODE_ID]}),
+        (_, "recover") => json!({"accept_data_loss": true}),
+        (_, "api-keys") => json!({"user": "no-role", "name": "matrix"}),
+        (_, "acls") => super::caller::acl_rule("other allow read topic other"),
+        _ => json!({}),
+    }
+}
+
+async fn call(caller: &Caller, method: Method, path: &str, body: &Value) -> Reply {
+    let mut request = caller.request(method, path);
+    if !body.is_null() {
+        request = request.json(body);
+    }
+    let response = request.send().await.unwrap();
+    if response.status().is_success() {
+        // The body may be an endless stream.
+        return Reply {
+            status: OK,
+            headers: response.headers().clone(),
+            body: String::new(),
+        };
+    }
+    Reply::of(response).await
+}
+
+/// The operations of the document, after checking how it describes their security.
+fn documented_routes(document: &Value) -> BTreeSet<String> {
+    let schemes = document["components"]["securitySchemes"].as_object();
+    let schemes: Vec<&Value> = schemes.unwrap().values().map(|s| &s["scheme"]).collect();
+    assert!(schemes.contains(&&json!("bearer")) && schemes.contains(&&json!("basic")));
+    let mut routes = BTreeSet::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let route = format!("{} {path}", method.to_uppercase());
+            let public = PUBLIC.contains(&route.as_str());
+            let security = operation.get("security").unwrap_or(&document["security"]);
+            assert_eq!(security.as_array().unwrap().is_empty(), public, "{route}");
+            let resource = operation["x-access"]["resource"].as_str();
+            assert_eq!(resource.unwrap() == "public", public, "{route}");
+            routes.insert(route);
+        }
+    }
+    routes
+}
+
+#[tokio::test]
+async fn every_documented_route_admits_exactly_the_principals_with_its_rights() {
+    let server = Server::start().await;
+    let (admin, anonymous) = (&server.admin, server.anonymous());
+    let document = anonymous.get("/openapi.json").await.expect(200).json();
+    let documented = documented_routes(&document);
+    let listed = ROUTES.iter().map(|(route, ..)| route.to_string()).collect();
+    let unmatched: Vec<_> = documented.symmetric_difference(&listed).collect();
+    assert!(unmatched.is_empty(), "update ROUTES for {unmatched:?}");
+
+    admin.topic("orders", &["first"]).await;
+    let commit = body("POST /v1/groups/{group}/commit");
+    admin
+        .post("/v1/groups/billing/commit", commit)
+        .await
+        .success();
+    let jobs = json!({"topics": ["orders"]});
+    admin.put("/v1/queues/jobs", jobs).await.success();
+
+    let mut mismatches = Vec::new();
+    for (name, caller, rights) in principals(admin).await {
+        for &(route, needs, status) in ROUTES {
+            let (method, path, body) = request(route, status, &name);
+            let reply = call(&caller, method.clone(), &path, &body).await;
+            let unauthenticated = matches!(rights, Rights::Unauthenticated);
+            let (expected, matches) = if unauthenticated && !PUBLIC.contains(&route) {
+                (401, reply.is_unauthorized())
+            } else if needs.iter().all(|right| rights.include(right)) {
+                (status, reply.status == status)
+            } else {
+                (403, reply.is_forbidden())
+            };
+            if !matches {
+                let Reply { status, body, .. } = reply;
+                mismatches.push(format!("{route}, {name}: {status}, not {expected}: {body}"));
+            }
+            // A GET route also serves HEAD, which the document does not list.
+            if method == Method::GET && expected != status {
+                let status = call(&caller, Method::HEAD, &path, &body).await.status;
+                if status != expected {
+                    mismatches.push(format!("HEAD {path}, {name}: {status}, not {expected}"));
+                }
+            }
+        }
+    }
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+
+    for page in PAGES {
+        anonymous.get(page).await.expect(200);
+    }
+}

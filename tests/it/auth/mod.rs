@@ -1,0 +1,15 @@
+//! Authentication, authorisation, audit and quotas, as an HTTP client sees them.
+
+mod accounts;
+mod acls;
+mod audit;
+mod bodies;
+mod caller;
+mod cluster;
+mod idempotency;
+mod limits;
+mod matrix;
+mod oidc;
+mod secrets;
+mod server;
+mod tokens;

@@ -1,0 +1,213 @@
+//! Tokens of an OIDC provider: `oauth2-mock-server`, driven by `provider/provider.mjs`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::caller::Caller;
+use super::secrets::LoggedServer;
+use super::tokens::modified_tokens_are_refused;
+use crate::support::wait_until;
+
+const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/it/auth/provider/run");
+const AUDIENCE: &str = "pilgrimage-tests";
+
+/// The provider's process. Killed when dropped.
+struct Provider {
+    process: Child,
+    output: BufReader<ChildStdout>,
+    issuer: String,
+}
+
+impl Provider {
+    fn start() -> Self {
+        let mut run = Command::new(RUN);
+        let mut process = run
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut provider = Self {
+            output: BufReader::new(process.stdout.take().unwrap()),
+            process,
+            issuer: String::new(),
+        };
+        provider.issuer = provider.result().as_str().unwrap().to_owned();
+        provider
+    }
+
+    fn result(&mut self) -> Value {
+        let mut line = String::new();
+        self.output.read_line(&mut line).unwrap();
+        serde_json::from_str(&line).expect("the provider failed; see its error output")
+    }
+
+    fn call(&mut self, command: &str, argument: Value) -> Value {
+        let input = self.process.stdin.as_mut().unwrap();
+        writeln!(input, "{}", json!([command, argument])).unwrap();
+        self.result()
+    }
+
+    /// A token for ada that is valid unless `changes` to its claims make it invalid.
+    fn token(&mut self, kid: &str, changes: Value) -> String {
+        let token = self.call("sign", json!({"kid": kid, "claims": claims(changes)}));
+        token.as_str().unwrap().to_owned()
+    }
+}
+
+impl Drop for Provider {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn claims(changes: Value) -> Value {
+    let mut claims = json!({"sub": "ada", "aud": AUDIENCE, "roles": ["producer"]});
+    for (name, value) in changes.as_object().unwrap() {
+        claims[name] = value.clone();
+    }
+    claims
+}
+
+#[tokio::test]
+async fn the_node_accepts_exactly_the_valid_tokens_of_its_provider() {
+    let mut provider = Provider::start();
+    for (kid, alg) in [
+        ("rsa", "RS256"),
+        ("ec", "ES256"),
+        ("ed", "EdDSA"),
+        ("next", "ES256"),
+        ("unpublished", "ES256"),
+    ] {
+        provider.call("generate", json!({"kid": kid, "alg": alg}));
+    }
+    provider.call("publish", json!(["rsa", "ec", "ed"]));
+    let arguments = [
+        "--oidc-issuer",
+        &provider.issuer,
+        "--oidc-audience",
+        AUDIENCE,
+    ];
+    let logged = LoggedServer::start(&arguments).await;
+    let admin = &logged.server.admin;
+    admin.topic("orders", &[]).await;
+
+    claims_give_the_name_and_the_roles(&mut provider, admin).await;
+    invalid_tokens(&mut provider, admin).await;
+    key_rotation(&mut provider, admin).await;
+
+    let valid = provider.token("next", json!({}));
+    let invalid = provider.token("next", json!({"aud": "other"}));
+    let responses = [
+        admin.bearer(&valid).get("/v1/users").await.expect(403),
+        admin.bearer(&invalid).whoami().await.unauthorized(),
+    ];
+    let signatures = [&valid, &invalid].map(|token| token.rsplit('.').next().unwrap());
+    logged.assert_no_leak(&signatures, &responses).await;
+}
+
+async fn claims_give_the_name_and_the_roles(provider: &mut Provider, admin: &Caller) {
+    for kid in ["rsa", "ec", "ed"] {
+        let ada = admin.bearer(&provider.token(kid, json!({})));
+        let identity = ada.whoami().await.expect(200).json();
+        assert_eq!(identity["name"], "oidc:ada");
+        assert_eq!(identity["method"], "oidc");
+        assert_eq!(identity["roles"], json!(["producer"]));
+        ada.publish("orders", kid).await.success();
+        ada.read("orders")
+            .await
+            .denied("oidc:ada may not read topic orders");
+    }
+    let mut caller = |changes| admin.bearer(&provider.token("ec", changes));
+    let audiences = caller(json!({"aud": ["other", AUDIENCE]}));
+    audiences.whoami().await.expect(200);
+    let administrator = caller(json!({"roles": ["admin"]}));
+    administrator.get("/v1/users").await.expect(200);
+
+    // A subject is not the local user of the same name.
+    let namesake = caller(json!({"sub": "admin", "roles": null}));
+    namesake.get("/v1/users").await.expect(403);
+    admin.user("bob", &[]).await;
+    admin.acl("bob allow read topic orders").await;
+    let bob = caller(json!({"sub": "bob", "roles": []}));
+    bob.read("orders").await.denied("read topic orders");
+    admin.acl("oidc:bob allow read topic orders").await;
+    assert_eq!(bob.read("orders").await.values(), ["rsa", "ec", "ed"]);
+
+    admin.acl("role:analysts allow read topic orders").await;
+    let analyst = caller(json!({"sub": "cyd", "roles": ["analysts"]}));
+    analyst.read("orders").await.expect(200);
+}
+
+async fn invalid_tokens(provider: &mut Provider, admin: &Caller) {
+    let now = Timestamp::now().as_second();
+    for changes in [
+        json!({"exp": now - 600}),
+        json!({"exp": null}),
+        json!({"exp": "never"}),
+        json!({"nbf": now + 600}),
+        json!({"aud": "other"}),
+        json!({"aud": ["other"]}),
+        json!({"aud": null}),
+        json!({"aud": 7}),
+        json!({"iss": format!("{}/other", provider.issuer)}),
+        json!({"iss": null}),
+        json!({"sub": null}),
+        json!({"sub": ""}),
+    ] {
+        let token = provider.token("ec", changes.clone());
+        let reply = admin.bearer(&token).whoami().await;
+        assert!(reply.is_unauthorized(), "{changes}: {reply:?}");
+    }
+    for kid in ["rsa", "ec"] {
+        modified_tokens_are_refused(&admin.bearer(&provider.token(kid, json!({})))).await;
+    }
+    let claims = claims(json!({}));
+    for (command, token) in [
+        ("signWithPublicKey", json!({"kid": "rsa", "claims": claims})),
+        // Signed with one key, but naming another.
+        (
+            "sign",
+            json!({"kid": "unpublished", "claims": claims, "header": {"kid": "ec"}}),
+        ),
+        (
+            "sign",
+            json!({"kid": "ec", "claims": claims, "header": {"kid": "rsa"}}),
+        ),
+    ] {
+        let token = provider.call(command, token);
+        admin
+            .bearer(token.as_str().unwrap())
+            .whoami()
+            .await
+            .unauthorized();
+    }
+}
+
+async fn key_rotation(provider: &mut Provider, admin: &Caller) {
+    let retired = admin.bearer(&provider.token("ec", json!({})));
+    retired.whoami().await.expect(200);
+    provider.call("publish", json!(["next"]));
+    let next = admin.bearer(&provider.token("next", json!({})));
+    wait_until("the new key", || async { next.whoami().await.is_success() }).await;
+    retired.whoami().await.unauthorized();
+
+    // Unknown key ids do not make the node flood the provider.
+    let fetches = |provider: &mut Provider| provider.call("fetches", Value::Null).as_u64().unwrap();
+    let (before, began) = (fetches(provider), Instant::now());
+    let unknown_key = |kid: u32| {
+        let header = json!({"kid": format!("unknown-{kid}")});
+        let token = json!({"kid": "unpublished", "claims": claims(json!({})), "header": header});
+        admin.bearer(provider.call("sign", token).as_str().unwrap())
+    };
+    let callers: Vec<Caller> = (0..20).map(unknown_key).collect();
+    for reply in join_all(callers.iter().map(Caller::whoami)).await {
+        reply.unauthorized();
+    }
+    assert!(fetches(provider) - before <= 1 + began.elapsed().as_secs());
+}
