@@ -13,6 +13,7 @@ use super::auth::KnowsCatalog;
 use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
 use super::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
+use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
 use super::topics::{Describe, Trim};
@@ -85,6 +86,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Fetch::PATH => on(bytes, |ask, _| broker.serve_fetch(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| broker.serve_resolve(ask)).await,
         Bounds::PATH => plain(bytes, |ask: Bounds| broker.serve_bounds(ask)).await,
+        CountScheduled::PATH => plain(bytes, |ask| broker.serve_count_scheduled(ask)).await,
         Complete::PATH => plain(bytes, |ask: Complete| broker.serve_complete(ask)).await,
         Trim::PATH => plain(bytes, |ask: Trim| broker.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| broker.led(ask.topics)).await,
@@ -159,6 +161,7 @@ carried!(
     queues::CutQueue,
     queues::ResetQueue,
     queues::DescribeQueue,
+    DescribeRetained,
     queues::DeleteQueue,
     queues::Needs,
     stable_offset::Incomplete,

@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use serde::{Deserialize, Serialize};
 
 use super::share::{Share, Stage};
-use super::{Position, Queue, Slot};
+use super::{Position, Queue, Ranges, Slot};
 use crate::types::{Offset, Partition, Timestamp, TopicId};
 
 /// Where a queue stands in one partition.
@@ -41,7 +41,7 @@ pub struct Counts {
     pub dying: u64,
     /// Dead, since the queue began.
     pub dead: u64,
-    /// Lost to retention before they were finished, or no messages at all (a transaction's marks).
+    /// Lost to retention before they were finished.
     pub expired: u64,
 }
 
@@ -68,22 +68,43 @@ impl AddAssign for Counts {
 impl Queue {
     /// Where the queue stands in each partition.
     pub fn describe(&self, now: u64, wall: Timestamp) -> Vec<Standing> {
-        // Stretches that were passed by count as seen.
-        let mut passed: BTreeMap<Slot, u64> = BTreeMap::new();
-        for (_, slot, _, end) in &self.agenda.passed {
-            let last = passed.entry(*slot).or_default();
-            *last = (*last).max(*end);
+        self.describe_retained(&[], now, wall)
+    }
+
+    /// As [`describe`](Self::describe), with the messages below these log starts counted as expired. Only
+    /// a consumer that has one of them can still finish it.
+    pub(crate) fn describe_retained(
+        &self,
+        log_starts: &[Position],
+        now: u64,
+        wall: Timestamp,
+    ) -> Vec<Standing> {
+        let starts = log_starts.iter();
+        let starts: BTreeMap<_, _> = starts
+            .map(|at| ((at.topic, at.partition), at.offset.0))
+            .collect();
+        let mut passed: BTreeMap<Slot, Ranges> = BTreeMap::new();
+        for (due, slot, start, end) in &self.agenda.passed {
+            if wall < *due {
+                passed.entry(*slot).or_default().insert(*start..*end);
+            }
         }
         let shares = self.topics.iter().flat_map(|(number, topic)| {
             let shares = (0..).zip(&topic.shares);
             shares.map(|(partition, share)| (topic.id, Slot(*number, partition), share))
         });
-        let standings = shares.map(|(topic, slot, share)| Standing {
-            topic,
-            partition: Partition(slot.1),
-            done: Offset(share.done()),
-            seen: Offset(share.seen().max(passed.get(&slot).copied().unwrap_or(0))),
-            counts: share.count(now, wall),
+        let standings = shares.map(|(topic, slot, share)| {
+            let partition = Partition(slot.1);
+            let start = starts.get(&(topic, partition)).copied().unwrap_or(0);
+            let passed = passed.remove(&slot).unwrap_or_default();
+            let (done, seen, counts) = share.count(start, &passed, now, wall);
+            Standing {
+                topic,
+                partition,
+                done: Offset(done),
+                seen: Offset(seen),
+                counts,
+            }
         });
         standings.collect()
     }
@@ -111,37 +132,42 @@ impl Queue {
 const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
 
 impl Share {
-    fn seen(&self) -> u64 {
-        self.unseen.last().map_or(0, |rest| rest.start)
-    }
-
-    fn count(&self, now: u64, wall: Timestamp) -> Counts {
-        let seen = self.seen();
-        let skipped: u64 = self
-            .unseen
-            .iter()
-            .rev()
-            .skip(1)
-            .map(|range| range.end - range.start)
-            .sum();
-        let (open, dying) = (self.open.len() as u64, self.dying.len() as u64);
+    /// `done`, `seen` and the counts, in a log that begins at `start`. The unseen messages among `passed`
+    /// were looked at and are due later.
+    fn count(&self, start: u64, passed: &Ranges, now: u64, wall: Timestamp) -> (u64, u64, Counts) {
+        let mut unseen = self.unseen.clone();
         let mut counts = Counts {
-            unseen: skipped + self.live.end.unwrap_or(0).saturating_sub(seen),
-            finished_ahead: (seen - self.done()) - skipped - open - dying,
-            dying,
+            dying: self.dying.len() as u64,
             dead: self.dead,
-            expired: self.expired,
+            expired: self.expired + unseen.remove(0..start),
             ..Counts::default()
         };
-        for entry in self.open.values() {
+        let mut done = unseen.first().map_or(u64::MAX, |first| first.start);
+        done = done.min(self.dying.keys().next().copied().unwrap_or(u64::MAX));
+        for range in passed.iter() {
+            counts.delayed += unseen.remove(range.clone());
+        }
+        for (offset, entry) in &self.open {
             match entry.stage {
                 Stage::Leased { until, .. } if now < until => counts.in_flight += 1,
                 Stage::Held => counts.in_flight += 1,
+                _ if *offset < start => {
+                    counts.expired += 1;
+                    continue;
+                }
                 Stage::Kept { at } if wall < at => counts.delayed += 1,
                 Stage::Paused { until, .. } if now < until => counts.delayed += 1,
                 _ => counts.waiting += 1,
             }
+            done = done.min(*offset);
         }
-        counts
+        let seen = unseen.last().map_or(0, |rest| rest.start);
+        let gaps = unseen.iter().rev().skip(1);
+        let skipped: u64 = gaps.map(|range| range.end - range.start).sum();
+        counts.unseen = skipped + self.live.end.unwrap_or(0).saturating_sub(seen);
+        counts.finished_ahead = seen
+            .saturating_sub(done)
+            .saturating_sub(skipped + counts.known());
+        (done, seen, counts)
     }
 }

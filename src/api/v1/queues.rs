@@ -78,7 +78,7 @@ pub struct QueueSettings {
 /// Numbers of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct QueueCounts {
-    /// Not finished, and not with a consumer: everything that may still be handed out.
+    /// Still in the log, not finished, not with a consumer and not delayed.
     pub ready: u64,
     /// With a consumer.
     pub in_flight: u64,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::broker::coordinators::question;
 use crate::broker::groups::offsets::{AT_ONCE, lag, places};
+use crate::broker::queues::backlog::Backlog;
 use crate::broker::{Broker, Listed, QueuePartition};
 use crate::coordinator::Held;
 use crate::group::{Description, Phase};
@@ -180,19 +181,21 @@ impl Broker {
             standings.iter().map(key)
         });
         let (names, bounds) = self.bounds_of(all.collect()).await;
-        let queues = queues.into_iter().map(|(name, standings)| {
-            let partitions = standings.into_iter().filter_map(|standing| {
-                let bounds = bounds.get(&(standing.topic, standing.partition));
-                Some(QueuePartition {
-                    topic: names.get(&standing.topic)?.clone(),
-                    end: bounds.map(|(_, end)| *end),
-                    standing,
-                })
-            });
-            ListedQueue {
-                name,
-                partitions: partitions.collect(),
+        let mut backlogs = Vec::new();
+        for (name, standings) in queues {
+            let mut backlog = Backlog::new(name);
+            for standing in standings {
+                if let Some(topic) = names.get(&standing.topic) {
+                    let bounds = bounds.get(&(standing.topic, standing.partition));
+                    backlog.push(topic.clone(), standing, bounds.copied());
+                }
             }
+            backlogs.push(backlog);
+        }
+        self.correct_backlogs(&mut backlogs).await;
+        let queues = backlogs.into_iter().map(|backlog| ListedQueue {
+            name: backlog.queue,
+            partitions: backlog.partitions,
         });
         Listed {
             all: queues.collect(),

@@ -12,7 +12,7 @@ use crate::broker::read::any_changed;
 use crate::broker::{Broker, FetchError, From, GroupError};
 use crate::queue::{Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token};
 use crate::record::{Batch, RecordRef, StoredRecord, due, hash_key};
-use crate::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
+use crate::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition};
 
 /// What a consumer asks a queue for.
 #[derive(Debug, Clone)]
@@ -309,17 +309,21 @@ impl Broker {
 
 type Records = BTreeMap<(TopicId, Partition, Offset), StoredRecord>;
 
+/// When a message is due, if its headers say so.
+pub(super) fn deliver_at(record: &RecordRef<'_>) -> Option<Timestamp> {
+    let headers = record.headers();
+    headers
+        .filter_map(|(name, value)| due(name, value, record.timestamp))
+        .max()
+}
+
 fn candidate(record: &RecordRef<'_>) -> Candidate {
-    let mut deliver_at = None;
-    for (name, value) in record.headers() {
-        deliver_at = deliver_at.max(due(name, value, record.timestamp));
-    }
     Candidate {
         offset: record.offset,
         key: record.key.map(|key| {
             let [a, b, c, d, e, f, g, h, ..] = hash_key(key);
             u64::from_le_bytes([a, b, c, d, e, f, g, h])
         }),
-        deliver_at,
+        deliver_at: deliver_at(record),
     }
 }

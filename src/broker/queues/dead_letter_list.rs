@@ -26,7 +26,7 @@ impl Broker {
         queue: &GroupName,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        let Some(topic) = self.describe_queue(queue).await?.settings.dead_letter else {
+        let Some(topic) = self.queue_settings(queue).await?.dead_letter else {
             return Ok(None);
         };
         let mut letters = Vec::new();

@@ -338,7 +338,7 @@ impl Broker {
         may_write: &(dyn Fn(&TopicName) -> bool + Sync),
         sent: &mut usize,
     ) -> Result<(), GroupError> {
-        let settings = self.describe_queue(queue).await?.settings;
+        let settings = self.queue_settings(queue).await?;
         let Some(from) = settings
             .dead_letter
             .filter(|topic| self.node().find_topic(topic).is_some())

@@ -1,6 +1,7 @@
 //! Work queues: the requests to their coordinators, and their configuration.
 
 mod acquire;
+pub(super) mod backlog;
 mod dead_letter_list;
 pub(super) mod dead_letters;
 pub(super) mod retention_floor;
@@ -13,6 +14,7 @@ pub use worker::Worker;
 
 use serde::{Deserialize, Serialize};
 
+use self::backlog::Backlog;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
 use super::{Broker, From, GroupError};
@@ -254,14 +256,14 @@ question!(DeleteQueue, "/queue/delete", (), |asked, desk| {
 pub struct QueuePartition {
     /// The topic.
     pub topic: TopicName,
-    /// What the coordinator knows.
+    /// What the coordinator knows, corrected for deleted and scheduled messages that no consumer has reached.
     pub standing: Standing,
     /// The end of what readers see; none if the leader does not say.
     pub end: Option<Offset>,
 }
 
 impl QueuePartition {
-    /// Messages that no consumer has had yet, nor are scheduled.
+    /// Messages that no consumer has had yet, and that are neither deleted nor scheduled for later.
     pub fn unseen(&self) -> u64 {
         let counts = &self.standing.counts;
         let known = counts.known();
@@ -330,15 +332,28 @@ impl Broker {
         self.consult(queue, configure).await
     }
 
+    /// What the coordinator of a queue knows about it.
+    async fn coordinated_state(
+        &self,
+        queue: &GroupName,
+    ) -> Result<(Settings, Vec<Standing>), GroupError> {
+        if !self.has_groups() {
+            return Err(GroupError::Denied(Denial::NoQueue(queue.clone())));
+        }
+        self.consult(queue, DescribeQueue(queue.clone())).await
+    }
+
+    /// The settings of a queue, without the cost of counting its messages.
+    pub(crate) async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
+        Ok(self.coordinated_state(queue).await?.0)
+    }
+
     /// What a queue does and where it stands.
     ///
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_queue(&self, queue: &GroupName) -> Result<QueueDescription, GroupError> {
-        if !self.has_groups() {
-            return Err(GroupError::Denied(Denial::NoQueue(queue.clone())));
-        }
-        let (settings, standings) = self.consult(queue, DescribeQueue(queue.clone())).await?;
+        let (settings, standings) = self.coordinated_state(queue).await?;
         let names = self
             .node()
             .names(standings.iter().map(|standing| standing.topic));
@@ -346,16 +361,18 @@ impl Broker {
             let topic = names.get(&standing.topic)?.clone();
             Some(async move {
                 let bounds = self.bounds(&topic, standing.partition).await;
-                QueuePartition {
-                    topic,
-                    standing,
-                    end: bounds.ok().map(|(_, end)| end),
-                }
+                (topic, standing, bounds.ok())
             })
         });
+        let mut backlog = Backlog::new(queue.clone());
+        for (topic, standing, bounds) in futures_util::future::join_all(partitions).await {
+            backlog.push(topic, standing, bounds);
+        }
+        self.correct_backlogs(std::slice::from_mut(&mut backlog))
+            .await;
         Ok(QueueDescription {
             settings,
-            partitions: futures_util::future::join_all(partitions).await,
+            partitions: backlog.partitions,
         })
     }
 

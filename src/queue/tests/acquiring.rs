@@ -137,6 +137,9 @@ fn more_scheduled_messages_than_a_queue_can_remember_do_not_hold_up_the_others()
     assert_eq!(take(NOON), None);
     assert_eq!(take(Timestamp(later.0 - 1)), Some(scheduled - 1));
     assert_eq!(take(Timestamp(later.0 - 1)), None);
+    // Those that it has passed by are delayed like those that it remembers.
+    let counts = queue.describe(0, Timestamp(later.0 - 1))[0].counts;
+    assert_eq!((counts.unseen, counts.delayed), (0, scheduled - 1));
 }
 
 #[test]

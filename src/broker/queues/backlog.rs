@@ -1,0 +1,247 @@
+//! Corrects the counts of queues with what only the logs know.
+//!
+//! A coordinator learns that a message was deleted or is scheduled when a consumer reaches it. Without
+//! these corrections, a queue that has no consumer would count both kinds as ready.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::acquire::deliver_at;
+use super::{QueuePartition, find};
+use crate::broker::Broker;
+use crate::broker::coordinators::question;
+use crate::broker::groups::offsets::AT_ONCE;
+use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use crate::partition::PartitionHandle;
+use crate::queue::{Position, Standing};
+use crate::record::Batch;
+use crate::types::{GroupName, Offset, Timestamp, TopicName};
+
+/// Bytes that one description reads to find scheduled messages, divided among its partitions.
+const SCAN_BYTES: usize = 8 * 1024 * 1024;
+/// Least share of one partition.
+const SCAN_BYTES_MIN: usize = 64 * 1024;
+/// Bytes of one read from the log.
+const READ_BYTES: usize = 1024 * 1024;
+/// Time for all corrections, well within the timeout of a metrics scrape.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Describes a queue as if it had found the messages below these offsets to be deleted.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct DescribeRetained {
+    queue: GroupName,
+    log_starts: Vec<Position>,
+}
+
+question!(
+    DescribeRetained,
+    "/queue/describe-retained",
+    Vec<Standing>,
+    |asked, desk| {
+        let (now, wall) = (desk.now, desk.wall);
+        let queue = find(desk, &asked.queue)?;
+        Ok(queue.describe_retained(&asked.log_starts, now, wall))
+    }
+);
+
+/// Counts the records among `offsets` that are not due yet, within the first `max_bytes`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct CountScheduled {
+    key: PartitionKey,
+    offsets: Range<Offset>,
+    max_bytes: usize,
+}
+
+ask!(
+    CountScheduled,
+    "/partition/count-scheduled",
+    Bulk,
+    Result<u64, NotLeader>
+);
+
+/// A queue whose counts are to be corrected.
+pub(in crate::broker) struct Backlog {
+    pub(in crate::broker) queue: GroupName,
+    pub(in crate::broker) partitions: Vec<QueuePartition>,
+    /// The log start of each partition in which that is past the first unfinished message.
+    trimmed: Vec<Position>,
+}
+
+impl Backlog {
+    pub(in crate::broker) fn new(queue: GroupName) -> Self {
+        Self {
+            queue,
+            partitions: Vec::new(),
+            trimmed: Vec::new(),
+        }
+    }
+
+    /// Adds a partition with the start and the end of its log, if its leader has reported them.
+    pub(in crate::broker) fn push(
+        &mut self,
+        topic: TopicName,
+        standing: Standing,
+        bounds: Option<(Offset, Offset)>,
+    ) {
+        if let Some((start, _)) = bounds.filter(|(start, _)| standing.done < *start) {
+            self.trimmed.push(Position {
+                topic: standing.topic,
+                partition: standing.partition,
+                offset: start,
+            });
+        }
+        self.partitions.push(QueuePartition {
+            topic,
+            standing,
+            end: bounds.map(|(_, end)| end),
+        });
+    }
+}
+
+impl Broker {
+    /// Counts deleted messages as expired and scheduled ones as delayed. Where a node does not respond
+    /// in time, or is too old to know the request, the coordinator's counts remain.
+    pub(in crate::broker) async fn correct_backlogs(&self, backlogs: &mut [Backlog]) {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut expiries = Vec::new();
+        for backlog in backlogs.iter_mut() {
+            if !backlog.trimmed.is_empty() {
+                expiries.push(self.count_expired(backlog));
+            }
+        }
+        run_until(deadline, expiries).await;
+
+        let mut unseen = Vec::new();
+        for at in backlogs.iter_mut().flat_map(|it| &mut it.partitions) {
+            if let Some(end) = at.end.filter(|end| at.standing.seen < *end) {
+                unseen.push((at, end));
+            }
+        }
+        let max_bytes = (SCAN_BYTES / unseen.len().max(1)).max(SCAN_BYTES_MIN);
+        let mut scans = Vec::new();
+        for (at, end) in unseen {
+            scans.push(self.count_delayed(at, end, max_bytes));
+        }
+        run_until(deadline, scans).await;
+    }
+
+    async fn count_expired(&self, backlog: &mut Backlog) {
+        let request = DescribeRetained {
+            queue: backlog.queue.clone(),
+            log_starts: std::mem::take(&mut backlog.trimmed),
+        };
+        let Ok(standings) = self.consult(&backlog.queue, request).await else {
+            return;
+        };
+        let key = |standing: &Standing| (standing.topic, standing.partition);
+        let standings = standings.into_iter().map(|it| (key(&it), it));
+        let standings: BTreeMap<_, _> = standings.collect();
+        for at in &mut backlog.partitions {
+            at.standing = *standings.get(&key(&at.standing)).unwrap_or(&at.standing);
+        }
+    }
+
+    async fn count_delayed(&self, at: &mut QueuePartition, end: Offset, max_bytes: usize) {
+        let Some(topic) = self.node().find_topic(&at.topic) else {
+            return;
+        };
+        let from = at.standing.seen;
+        // The leader counts, so that no records cross the network or count as read.
+        let counted = self.node().at_leader(
+            &topic,
+            at.standing.partition,
+            |key| CountScheduled {
+                key,
+                offsets: from..end,
+                max_bytes,
+            },
+            &[],
+            |handle| async move {
+                let count = scheduled(&handle, from..end, max_bytes, self.node().now()).await;
+                Ok((count, Bytes::new()))
+            },
+        );
+        if let Ok((count, _)) = counted.await {
+            let counts = &mut at.standing.counts;
+            counts.delayed += count;
+            counts.unseen = counts.unseen.saturating_sub(count);
+        }
+    }
+
+    /// Serves [`CountScheduled`].
+    pub(in crate::broker) async fn serve_count_scheduled(
+        &self,
+        ask: CountScheduled,
+    ) -> <CountScheduled as Ask>::Answer {
+        let (_, handle) = self.node().led_partition(ask.key)?;
+        let max_bytes = ask.max_bytes.min(SCAN_BYTES);
+        Ok(scheduled(&handle, ask.offsets, max_bytes, self.node().now()).await)
+    }
+}
+
+async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
+    let all = stream::iter(work).buffer_unordered(AT_ONCE).count();
+    let _ = tokio::time::timeout_at(deadline, all).await;
+}
+
+/// The number of records that are due after `now`. It stops at records that cannot be read.
+async fn scheduled(
+    handle: &PartitionHandle,
+    offsets: Range<Offset>,
+    max_bytes: usize,
+    now: Timestamp,
+) -> u64 {
+    let mut scan = Scan {
+        offsets,
+        bytes_left: max_bytes,
+        count: 0,
+    };
+    while !scan.is_over() {
+        let bytes = scan.bytes_left.min(READ_BYTES);
+        let Ok(batches) = handle.read(scan.offsets.start, bytes).await else {
+            break;
+        };
+        let before = scan.clone();
+        match tokio::task::spawn_blocking(move || before.through(batches, now)).await {
+            Ok(Some(after)) if scan.offsets.start < after.offsets.start => scan = after,
+            _ => break,
+        }
+    }
+    scan.count
+}
+
+#[derive(Clone)]
+struct Scan {
+    /// What is still to be read.
+    offsets: Range<Offset>,
+    bytes_left: usize,
+    count: u64,
+}
+
+impl Scan {
+    fn is_over(&self) -> bool {
+        self.offsets.is_empty() || self.bytes_left == 0
+    }
+
+    /// None if a batch is corrupt.
+    fn through(mut self, mut batches: Bytes, now: Timestamp) -> Option<Self> {
+        while !batches.is_empty() && !self.is_over() {
+            let batch = Batch::take(&mut batches).ok()?;
+            for record in batch.unpack().ok()?.records() {
+                let record = record.ok()?;
+                let is_later = deliver_at(&record).is_some_and(|at| now < at);
+                self.count += u64::from(is_later && self.offsets.contains(&record.offset));
+            }
+            let bytes = batch.bytes().len().max(batch.header.unpacked_len as usize);
+            self.bytes_left = self.bytes_left.saturating_sub(bytes);
+            self.offsets.start = batch.header.end_offset();
+        }
+        Some(self)
+    }
+}
