@@ -1,10 +1,11 @@
 //! Records out of lines and values.
 
 use bytes::Bytes;
+use pilgrimage::api::v1::record_of_line;
 use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key};
 
+use super::InputFormat;
 use super::split::{at_line, check_json, utf8};
-use super::{InputFormat, ndjson};
 use crate::failure::Failure;
 use crate::json;
 
@@ -31,7 +32,7 @@ impl Maker {
         let mut value: Bytes = line.into();
         if self.format == InputFormat::Ndjson {
             utf8(&value, number)?;
-            let (partition, record) = ndjson::record(&value).map_err(|why| {
+            let (partition, record) = record_of_line(&value).map_err(|why| {
                 at_line(number, why).hint(
                     "--format ndjson takes records such as {\"value\":1}; for bare values, use --format json or json-array",
                 )

@@ -6,7 +6,6 @@ mod json_array;
 mod lines;
 mod lookalike;
 mod maker;
-mod ndjson;
 mod sender;
 mod split;
 

@@ -37,6 +37,19 @@ pub(crate) struct WireRecord<'a> {
     _offset: Option<IgnoredAny>,
     #[serde(default, rename = "topic")]
     _topic: Option<IgnoredAny>,
+    /// The delivery of a queue's message that is sent on.
+    #[serde(default, rename = "token")]
+    _token: Option<IgnoredAny>,
+    #[serde(default, rename = "attempt")]
+    _attempt: Option<IgnoredAny>,
+    #[serde(default, rename = "lock_ms")]
+    _lock_ms: Option<IgnoredAny>,
+    /// `"json"`: a string or `null` in `value` is a JSON value, not text or a tombstone.
+    #[serde(borrow, default)]
+    format: Option<&'a RawValue>,
+    /// The exact text of a JSON `value`, as a string.
+    #[serde(borrow, default)]
+    value_verbatim: Option<&'a RawValue>,
 }
 
 fn present<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Option<&'a RawValue>, D::Error> {
@@ -204,10 +217,31 @@ pub(crate) fn value_of(body: &Bytes, raw: &RawValue) -> Result<(Option<Bytes>, F
     match raw.as_bytes().first() {
         Some(b'n') => Ok((None, Format::Binary)),
         Some(b'"') => Ok((Some(text_of(body, raw, "value")?), Format::Text)),
-        _ => {
-            check_json(raw).map_err(|why| why.to_string())?;
-            Ok((Some(slice_of(body, raw)), Format::Json))
-        }
+        _ => json_of(body, raw),
+    }
+}
+
+fn json_of(body: &Bytes, raw: &str) -> Result<(Option<Bytes>, Format), Refused> {
+    check_json(raw).map_err(|why| why.to_string())?;
+    Ok((Some(slice_of(body, raw)), Format::Json))
+}
+
+/// The bytes of a valid JSON text, without the white space between its tokens.
+fn tokens(json: &[u8]) -> impl Iterator<Item = u8> {
+    let (mut in_string, mut escaped) = (false, false);
+    json.iter().copied().filter(move |&byte| {
+        in_string ^= byte == b'"' && !escaped;
+        escaped = byte == b'\\' && !escaped;
+        in_string || !byte.is_ascii_whitespace()
+    })
+}
+
+/// The text of `value_verbatim`.
+fn verbatim_of(body: &Bytes, raw: &RawValue) -> Result<Bytes, Refused> {
+    let text = text_of(body, raw.get(), "value_verbatim")?;
+    match serde_json::from_slice::<&RawValue>(&text) {
+        Ok(_) => Ok(text),
+        Err(_) => Err("value_verbatim must be a string that contains JSON".into()),
     }
 }
 
@@ -227,7 +261,13 @@ impl WireRecord<'_> {
             (None, Some(key)) => Some(decode_base64(body, key.get(), "key_base64")?),
             (None, None) => None,
         };
-        let (value, format) = match (self.value, self.value_base64) {
+        if let Some(format) = self.format
+            && !(format.get().eq_ignore_ascii_case("\"json\"") && self.value.is_some())
+        {
+            return Err("format must be \"json\" and needs a value".into());
+        }
+        let (mut value, format) = match (self.value, self.value_base64) {
+            (Some(value), None) if self.format.is_some() => json_of(body, value.get())?,
             (Some(value), None) => value_of(body, value)?,
             (None, Some(value)) => (
                 Some(decode_base64(body, value.get(), "value_base64")?),
@@ -235,6 +275,14 @@ impl WireRecord<'_> {
             ),
             _ => return Err("give exactly one of value and value_base64".into()),
         };
+        if let Some(verbatim) = self.value_verbatim {
+            let verbatim = verbatim_of(body, verbatim)?;
+            // A value that was edited on the way, with jq for example, takes precedence.
+            let is_current = |value: &Bytes| tokens(value).eq(tokens(&verbatim));
+            if format == Format::Json && value.as_ref().is_some_and(is_current) {
+                value = Some(verbatim);
+            }
+        }
         let record = Record {
             key,
             value,

@@ -244,6 +244,33 @@ mod tests {
     }
 
     #[test]
+    fn markers_restore_the_stored_json_unless_the_value_was_edited() {
+        for (fields, value, format) in [
+            (r#""value":"a","format":"json""#, r#""a""#, Format::Json),
+            (r#""value":null,"format":"JSON""#, "null", Format::Json),
+            (
+                r#""value":[ 1],"value_verbatim":"[\n1] ""#,
+                "[\n1] ",
+                Format::Json,
+            ),
+            (
+                r#""value":[2],"value_verbatim":"[\n1]""#,
+                "[2]",
+                Format::Json,
+            ),
+            (
+                r#""value":["\" "],"value_verbatim":"[\"\\\"\"]""#,
+                r#"["\" "]"#,
+                Format::Json,
+            ),
+            (r#""value":"1","value_verbatim":" 1""#, "1", Format::Text),
+        ] {
+            let parsed = records(&format!("[{{{fields}}}]")).unwrap();
+            assert_eq!(parsed, [(None, record(Some(value), format))], "{fields}");
+        }
+    }
+
+    #[test]
     fn what_is_not_a_list_of_records_is_refused_as_such() {
         for (json, why) in [
             ("", "EOF"),
@@ -267,6 +294,11 @@ mod tests {
                 "key must be a string",
             ),
             (r#"{"records":[{"value_base64":"!"}]}"#, "not base64"),
+            (r#"[{"value":1,"format":"xml"}]"#, "format must be"),
+            (r#"[{"value_base64":"","format":"json"}]"#, "needs a value"),
+            (r#"[{"value":"\ud800","format":"json"}]"#, "surrogate"),
+            (r#"[{"value":12,"value_verbatim":"1 2"}]"#, "contains JSON"),
+            (r#"[{"value":1,"value_verbatim":1}]"#, "must be a string"),
             (r#"{"records":[{"value":"\ud800"}]}"#, "not valid text"),
             (r#"{"records":[{"value":["\ud800"]}]}"#, "surrogate"),
             (r#"{"records":[{"value":["\udc00\ud800"]}]}"#, "surrogate"),
