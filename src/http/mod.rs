@@ -18,6 +18,7 @@ mod produce;
 mod redirect;
 mod router;
 mod routes;
+mod schemas;
 pub mod serve;
 
 use std::sync::Arc;

@@ -140,6 +140,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
     let mut document = routes(None).finish().1;
+    super::schemas::remove_defaults(&mut document);
     for (path, item) in &mut document.paths.paths {
         for operation in operations(item) {
             complete_responses(path, operation);

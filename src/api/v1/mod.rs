@@ -63,3 +63,6 @@ pub const HEADER_TIMESTAMP: &str = "pilgrimage-timestamp";
 pub const HEADER_KEY: &str = "pilgrimage-key";
 /// Prefix of request headers that become record headers, and back.
 pub const HEADER_PREFIX: &str = "pilgrimage-header-";
+/// Request header of reads, polls and acquires: with the value `exact`, a JSON response determines every
+/// stored value byte for byte. See [`Record::value_base64`].
+pub const HEADER_VALUES: &str = "pilgrimage-values";

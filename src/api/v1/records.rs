@@ -7,7 +7,8 @@ use std::marker::PhantomData;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
+use utoipa::openapi::{ArrayBuilder, RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 
 use super::ProducerStamp;
 
@@ -56,8 +57,22 @@ pub enum Headers {
     /// `{"name": "value"}`, or `{"name": ["first", "second"]}` where a name repeats.
     Map(BTreeMap<String, HeaderValues>),
     /// `[["name", "value"], ...]` in order.
+    #[schema(value_type = Vec<HeaderPair>)]
     Pairs(Vec<(String, String)>),
 }
+
+/// The schema of `[name, value]`. That of a tuple has `items: false`, which generators reject.
+enum HeaderPair {}
+
+impl PartialSchema for HeaderPair {
+    fn schema() -> RefOr<Schema> {
+        let pair = ArrayBuilder::new().items(String::schema());
+        let pair = pair.description(Some("`[name, value]`"));
+        pair.min_items(Some(2)).max_items(Some(2)).into()
+    }
+}
+
+impl ToSchema for HeaderPair {}
 
 /// One value of a header, or several.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -108,9 +123,25 @@ pub struct Produced {
 pub struct Published {
     /// Its place; absent with `acks=none`.
     #[serde(flatten)]
+    #[schema(value_type = PublishedPosition)]
     pub position: Option<Position>,
     /// What this answer proves.
     pub durability: Ack,
+}
+
+/// The position of a published record. It is absent with `acks=none` and for an empty batch of CloudEvents.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "describes a flattened `Option<Position>`")]
+struct PublishedPosition {
+    /// Partition.
+    #[schema(required = false)]
+    partition: u32,
+    /// Offset within it.
+    #[schema(required = false)]
+    offset: u64,
+    /// Time of the record, in milliseconds since the epoch.
+    #[schema(required = false)]
+    timestamp: i64,
 }
 
 /// The place of one record.
@@ -184,12 +215,14 @@ pub struct Record {
     )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Box<RawValue>>,
-    /// What came in as bytes, as base64.
+    /// What came in as bytes, as base64. With `Pilgrimage-Values: exact`, also the stored text of a JSON
+    /// `value` that is a string or `null`, or has white space around it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
     /// `[name, value]` pairs in order; absent when there are none. A value that is not UTF-8 is
     /// given as `base64:...` under the name with `;base64` appended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<HeaderPair>)]
     pub headers: Vec<(String, String)>,
 }
 

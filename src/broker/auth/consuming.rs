@@ -5,7 +5,7 @@ use crate::auth::{AuthError, Operation, Resource};
 use crate::broker::{Acquire, GroupError, Message, Place, Poll, Polled};
 use crate::group::{MemberId, Subscription};
 use crate::queue::{Action, LockLost, Settings, Token};
-use crate::types::{GroupName, TopicName};
+use crate::types::{Code, GroupName, TopicName};
 
 impl UserBroker {
     pub(crate) async fn authorize_reads(
@@ -55,8 +55,12 @@ impl UserBroker {
         let directory = self.broker().directory();
         let subject = self.subject_in(&directory)?;
         let made = acquire.make.as_ref().map(|(settings, _)| settings);
-        let existing = self.broker().queue_settings(queue).await;
-        match (existing.map_err(AccessError::Broker)?, made) {
+        let existing = match self.broker().queue_settings(queue).await {
+            Ok(settings) => Some(settings),
+            Err(error) if error.code() == Code::GroupNotFound => None,
+            Err(error) => return Err(AccessError::Broker(error)),
+        };
+        match (existing, made) {
             (Some(settings), _) => {
                 self.authorize_reads(Vec::from_iter(settings.topics))
                     .await?

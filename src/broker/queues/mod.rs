@@ -376,18 +376,6 @@ impl Broker {
         })
     }
 
-    /// The settings of a queue; none if it does not exist.
-    pub(crate) async fn queue_settings(
-        &self,
-        queue: &GroupName,
-    ) -> Result<Option<Settings>, GroupError> {
-        match self.consult(queue, DescribeQueue(queue.clone())).await {
-            Ok((settings, _)) => Ok(Some(settings)),
-            Err(GroupError::Denied(Denial::NoQueue(_))) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Forgets a queue. Its topics stay as they are.
     ///
     /// # Errors

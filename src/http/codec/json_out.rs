@@ -1,9 +1,11 @@
 //! Renders records as JSON, straight from their batches into the response.
 
+use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
+use crate::api::v1::HEADER_VALUES;
 use crate::record::{Format, RecordRef, StoredRecord};
 use crate::types::{Offset, Partition, Timestamp};
 
@@ -28,6 +30,18 @@ pub(crate) enum Layout {
     Verbatim,
     /// The same, with line breaks between their parts written as spaces.
     OneLine,
+    /// As `Verbatim`, with `value_base64` beside a JSON value that a parser cannot restore from `value`.
+    Exact,
+}
+
+impl Layout {
+    /// The layout that a request selects for an `application/json` response.
+    pub(crate) fn of_page(headers: &HeaderMap) -> Self {
+        match headers.get(HEADER_VALUES) {
+            Some(value) if value.as_bytes().eq_ignore_ascii_case(b"exact") => Self::Exact,
+            _ => Self::Verbatim,
+        }
+    }
 }
 
 /// Writes a record as `api::v1::Record`.
@@ -60,7 +74,12 @@ pub(crate) fn put_fields(
 }
 
 /// As [`put_fields`], of a record that has left its batch.
-pub(crate) fn put_stored(out: &mut Vec<u8>, partition: Partition, stored: &StoredRecord) {
+pub(crate) fn put_stored(
+    out: &mut Vec<u8>,
+    partition: Partition,
+    stored: &StoredRecord,
+    layout: Layout,
+) {
     let record = &stored.record;
     let shown = Shown {
         partition,
@@ -72,7 +91,7 @@ pub(crate) fn put_stored(out: &mut Vec<u8>, partition: Partition, stored: &Store
     };
     let headers = record.headers.iter();
     let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
-    put_shown(out, &shown, headers, Layout::Verbatim);
+    put_shown(out, &shown, headers, layout);
 }
 
 struct Shown<'a> {
@@ -131,17 +150,27 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
                     }
                 }
             }
+            if layout == Layout::Exact && is_ambiguous(value) {
+                put_value_base64(out, value);
+            }
         }
         (Format::Text, Ok(text)) => {
             out.extend_from_slice(b",\"value\":");
             put(out, text);
         }
-        (Format::Binary, _) | (_, Err(_)) => {
-            out.extend_from_slice(b",\"value_base64\":\"");
-            put_base64(out, value);
-            out.push(b'"');
-        }
+        (Format::Binary, _) | (_, Err(_)) => put_value_base64(out, value),
     }
+}
+
+/// Whether a JSON value looks like text or a tombstone, or has white space that a parser drops.
+fn is_ambiguous(json: &[u8]) -> bool {
+    json.starts_with(b"\"") || json == b"null" || json.trim_ascii().len() != json.len()
+}
+
+fn put_value_base64(out: &mut Vec<u8>, value: &[u8]) {
+    out.extend_from_slice(b",\"value_base64\":\"");
+    put_base64(out, value);
+    out.push(b'"');
 }
 
 fn put_headers<'a>(out: &mut Vec<u8>, headers: impl Iterator<Item = (&'a str, &'a [u8])>) {
@@ -211,6 +240,18 @@ mod tests {
             ),
             (Record::default(), Layout::Verbatim, r#","value":null}"#),
             (json.clone(), Layout::Verbatim, ",\"value\":{\n \"a\" : 1}}"),
+            (json.clone(), Layout::Exact, ",\"value\":{\n \"a\" : 1}}"),
+            (Record::text("a"), Layout::Exact, r#","value":"a"}"#),
+            (
+                Record::json(&"a").unwrap(),
+                Layout::Verbatim,
+                r#","value":"a"}"#,
+            ),
+            (
+                Record::json(&"a").unwrap(),
+                Layout::Exact,
+                r#","value":"a","value_base64":"ImEi"}"#,
+            ),
             (json, Layout::OneLine, r#","value":{  "a" : 1}}"#),
             (
                 Record::default().with_key("k"),

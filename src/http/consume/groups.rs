@@ -30,6 +30,7 @@ use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use crate::http::fetch::position::From;
+use crate::http::schemas::ValuesHeader;
 use crate::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
 
 pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
@@ -142,7 +143,7 @@ fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiErr
 /// `Accept: application/vnd.pilgrimage.batches` gives the records as batches, with the rest of the
 /// answer in the header `pilgrimage-membership`.
 #[utoipa::path(post, path = "/v1/groups/{group}/poll", tag = "Groups",
-    params(("group" = String, Path, description = "Name of the group; made if it does not exist")),
+    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), ValuesHeader),
     request_body(content = PollRequest),
     responses(
         (status = 200, body = v1::Polled),
@@ -166,8 +167,14 @@ pub(crate) async fn poll(
     let as_batches = prefers_to_json(&headers, BATCHES);
     poll.unpacks = !as_batches;
     let answer = |polled: Polled| {
-        let render = if as_batches { batches } else { page };
-        let rendered = render(&membership(&polled), &polled.portions);
+        let rendered = match as_batches {
+            true => batches(&membership(&polled), &polled.portions),
+            false => page(
+                &membership(&polled),
+                &polled.portions,
+                Layout::of_page(&headers),
+            ),
+        };
         rendered.map(|answer| (answer, polled.assignment.into_keys().collect()))
     };
     // Only the response tells the client the id of a new member: without it, nobody can use or end that one.
@@ -265,7 +272,7 @@ fn batches(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiE
 }
 
 /// The records as `api::v1::GroupRecord`, straight from their batches.
-fn page(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiError> {
+fn page(membership: &Membership, portions: &[Portion], layout: Layout) -> Result<Answer, ApiError> {
     let bytes: usize = portions.iter().map(|portion| portion.batches.len()).sum();
     let mut out = Vec::with_capacity(1024 + 2 * bytes);
     put(&mut out, membership);
@@ -281,7 +288,7 @@ fn page(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiErro
                 out.push(b',');
             }
             out.extend_from_slice(&topic);
-            put_fields(&mut out, portion.partition, record, Layout::Verbatim);
+            put_fields(&mut out, portion.partition, record, layout);
         })?;
     }
     out.extend_from_slice(b"]}");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::header::{self, HeaderValue};
+use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -24,11 +24,12 @@ use crate::auth::{Operation, Resource};
 use crate::broker::{Acquire, GroupError, ListedQueue, Message, QueueDescription, TopicError};
 use crate::http::App;
 use crate::http::auth::caller::Caller;
-use crate::http::codec::json_out::{put, put_stored};
+use crate::http::codec::json_out::{Layout, put, put_stored};
 use crate::http::codec::settings;
 use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
+use crate::http::schemas::ValuesHeader;
 use crate::queue::{Action, Settings, Token};
 use crate::types::{Code, GroupName, TopicName, limits};
 
@@ -97,12 +98,12 @@ pub(crate) async fn put_queue(
     settings::Settings(patch): settings::Settings<QueuePatch>,
 ) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
     let patch = patch.unwrap_or_default();
-    let before = match app.broker.describe_queue(&queue).await {
-        Ok(described) => {
+    let before = match app.broker.queue_settings(&queue).await {
+        Ok(settings) => {
             caller
                 .require(Operation::Alter, Resource::Group(queue.clone()))
                 .await?;
-            described.settings
+            settings
         }
         Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,
         Err(error) => return Err(error.into()),
@@ -234,7 +235,7 @@ pub(crate) async fn delete_queue(
 ///
 /// A queue that does not exist is made, with the topic of its own name or the given ones.
 #[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue")),
+    params(("group" = String, Path, description = "Name of the queue"), ValuesHeader),
     request_body(content = AcquireRequest, description = "May be left out"),
     responses(
         (status = 200, description = "Up to `max` messages; none if there are none in time", body = Acquired),
@@ -246,6 +247,7 @@ pub(crate) async fn acquire(
     Group(queue): Group,
     caller: Caller,
     desk: Desk,
+    headers: HeaderMap,
     OptionalJson(request): OptionalJson<AcquireRequest>,
 ) -> Result<Response, ApiError> {
     let mut settings = defaults(&queue)?;
@@ -293,7 +295,7 @@ pub(crate) async fn acquire(
         if index != 0 {
             out.push(b',');
         }
-        put_message(&mut out, message);
+        put_message(&mut out, message, Layout::of_page(&headers));
     }
     out.extend_from_slice(b"]}");
     let out = Bytes::from(out);
@@ -305,7 +307,7 @@ pub(crate) async fn acquire(
 }
 
 /// Writes a message as `api::v1::Message`.
-fn put_message(out: &mut Vec<u8>, message: &Message) {
+fn put_message(out: &mut Vec<u8>, message: &Message, layout: Layout) {
     out.extend_from_slice(b"{\"token\":");
     put(out, &message.token.to_string());
     out.extend_from_slice(b",\"attempt\":");
@@ -315,7 +317,7 @@ fn put_message(out: &mut Vec<u8>, message: &Message) {
     out.extend_from_slice(b",\"topic\":");
     put(out, message.topic.as_str());
     out.push(b',');
-    put_stored(out, message.partition, &message.record);
+    put_stored(out, message.partition, &message.record, layout);
 }
 
 /// Takes in what became of messages: `accept` them, `release` them to others, `reject` them for
@@ -411,7 +413,7 @@ pub(crate) async fn dead_letters(
 ) -> Result<Response, ApiError> {
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
-    let settings = app.broker.describe_queue(&queue).await?.settings;
+    let settings = app.broker.queue_settings(&queue).await?;
     caller
         .require_reads(Vec::from_iter(settings.dead_letter.clone()))
         .await?;
@@ -425,7 +427,7 @@ pub(crate) async fn dead_letters(
     out.extend_from_slice(b",\"records\":[");
     for (index, (partition, letter)) in letters.iter().flatten().enumerate() {
         out.extend_from_slice(if index == 0 { b"{" } else { b",{" });
-        put_stored(&mut out, *partition, letter);
+        put_stored(&mut out, *partition, letter, Layout::Verbatim);
     }
     out.extend_from_slice(b"]}");
     let mut response = Response::new(Body::from(desk.hand_out(room, out.into())?));
@@ -451,7 +453,7 @@ pub(crate) async fn redrive(
 ) -> Result<axum::Json<Redriven>, ApiError> {
     let max = request.max.unwrap_or(REDRIVEN);
     if caller.user().is_some() {
-        let settings = app.broker.describe_queue(&queue).await?.settings;
+        let settings = app.broker.queue_settings(&queue).await?;
         caller
             .require_reads(Vec::from_iter(settings.dead_letter))
             .await?;

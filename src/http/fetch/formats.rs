@@ -11,6 +11,8 @@ use crate::types::Partition;
 pub(crate) struct Renderer {
     pub(crate) out: Vec<u8>,
     pub(crate) shape: Shape,
+    /// Of the records of a page.
+    pub(crate) layout: Layout,
     pub(crate) count: usize,
     pub(crate) every_position: bool,
 }
@@ -79,7 +81,7 @@ impl Sink for Renderer {
                 if self.count != 0 {
                     self.out.push(b',');
                 }
-                put_record(&mut self.out, partition, record, Layout::Verbatim);
+                put_record(&mut self.out, partition, record, self.layout);
             }
             Shape::Events => {
                 if self.every_position {

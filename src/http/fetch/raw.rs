@@ -27,6 +27,7 @@ use crate::http::codec::cloudevents;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
 use crate::http::extract::{PathOffset, PathPartition, Topic};
+use crate::http::schemas::Binary;
 use crate::record::{Format, Header, RecordRef, StoredRecord};
 use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
 
@@ -53,7 +54,7 @@ impl Sink for First {
         ("offset" = u64, Path, description = "Offset of the record"),
     ),
     responses(
-        (status = 200, description = "The value, with the content type it came with", body = Vec<u8>, content_type = "application/octet-stream"),
+        (status = 200, description = "The value, with the content type it came with", body = Binary, content_type = "application/octet-stream"),
         (status = 204, description = "The record is a tombstone"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 410, description = "The record is deleted", body = Problem, content_type = "application/problem+json"),

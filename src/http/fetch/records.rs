@@ -26,11 +26,13 @@ use crate::api::v1::{
 use crate::http::App;
 use crate::http::codec::accept::preference;
 use crate::http::codec::body::flowing;
+use crate::http::codec::json_out::Layout;
 use crate::http::codec::query;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
 use crate::http::extract::{PathPartition, Topic, wait, within};
 use crate::http::redirect::Direct;
+use crate::http::schemas::{Binary, ValuesHeader};
 use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
 
 /// Where to begin, how much to read, how long to wait, what to let through.
@@ -173,11 +175,11 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
 /// (`text/event-stream`; `Last-Event-ID` resumes), or one record raw (`application/octet-stream`
 /// with `limit=1`).
 #[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), ReadParams),
+    params(("topic" = String, Path, description = "Name of the topic"), ReadParams, ValuesHeader),
     responses(
         (status = 200, description = "In the form that Accept names", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
-            (Vec<u8> = "application/octet-stream"),
+            (Binary = "application/octet-stream"),
         )),
         (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -205,11 +207,12 @@ pub(crate) async fn read_topic(
         ("topic" = String, Path, description = "Name of the topic"),
         ("partition" = u32, Path, description = "Index of the partition"),
         ReadParams,
+        ValuesHeader,
     ),
     responses(
         (status = 200, description = "In the form that Accept names", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
-            (Vec<u8> = "application/octet-stream"), (Vec<u8> = "application/vnd.pilgrimage.batches"),
+            (Binary = "application/octet-stream"), (Binary = "application/vnd.pilgrimage.batches"),
         )),
         (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
         (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
@@ -254,7 +257,8 @@ async fn read(
         )),
         (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, desk).await,
         (Shape::Page | Shape::Lines | Shape::Events, _) => {
-            rendered(app, topic, partition, wanted, shape, desk).await
+            let layout = Layout::of_page(headers);
+            rendered(app, topic, partition, wanted, shape, layout, desk).await
         }
     }
 }
@@ -274,6 +278,7 @@ async fn rendered(
     partition: Option<Partition>,
     wanted: Wanted,
     shape: Shape,
+    layout: Layout,
     desk: Desk,
 ) -> Result<Response, ApiError> {
     let follow = wanted.follow || shape == Shape::Events;
@@ -301,6 +306,7 @@ async fn rendered(
         renderer: Renderer {
             out: Vec::new(),
             shape,
+            layout,
             count: 0,
             every_position,
         },

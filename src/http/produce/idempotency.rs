@@ -28,13 +28,13 @@ pub(crate) struct OnceHeaders {
     #[param(rename = "Idempotency-Key")]
     idempotency_key: Option<String>,
     /// The id of an idempotent producer.
-    #[param(rename = "Pilgrimage-Producer-Id")]
+    #[param(rename = "Pilgrimage-Producer-Id", nullable = false)]
     producer_id: Option<u64>,
     /// Its epoch; absent = 0.
-    #[param(rename = "Pilgrimage-Producer-Epoch")]
+    #[param(rename = "Pilgrimage-Producer-Epoch", nullable = false)]
     producer_epoch: Option<u16>,
     /// How many records it sent to the partition before.
-    #[param(rename = "Pilgrimage-Producer-Sequence")]
+    #[param(rename = "Pilgrimage-Producer-Sequence", nullable = false)]
     producer_sequence: Option<u32>,
 }
 

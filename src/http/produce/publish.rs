@@ -26,6 +26,7 @@ use crate::http::codec::{cloudevents, query};
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, Topic, media_type};
 use crate::http::redirect::Direct;
+use crate::http::schemas::{Binary, CloudEvent, CloudEventBatch};
 use crate::record::{Format, Record, says_when};
 use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date};
 
@@ -125,10 +126,10 @@ pub(crate) struct PublishParams {
     params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders),
     request_body(content(
         (String = "text/plain"),
-        (serde_json::Value = "application/json"),
-        (Vec<u8> = "application/octet-stream"),
-        (serde_json::Value = "application/cloudevents+json"),
-        (Vec<serde_json::Value> = "application/cloudevents-batch+json"),
+        ("application/json"),
+        (Binary = "application/octet-stream"),
+        (CloudEvent = "application/cloudevents+json"),
+        (CloudEventBatch = "application/cloudevents-batch+json"),
     )),
     responses(
         (status = 200, body = Published),

@@ -29,6 +29,7 @@ use crate::http::codec::text::as_utf8;
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, Topic, not_taken, records_type};
 use crate::http::redirect::Direct;
+use crate::http::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
 use crate::partition::Appended;
 use crate::record::split_batches;
 use crate::types::{Code, Offset, Partition, TopicName, limits};
@@ -67,15 +68,15 @@ pub(crate) struct ProduceParams {
     request_body(content(
         (ProduceRequest = "application/json"),
         (crate::api::v1::NewRecord = "application/x-ndjson"),
-        (serde_json::Value = "application/cloudevents+json"),
-        (Vec<serde_json::Value> = "application/cloudevents-batch+json"),
-        (Vec<u8> = "application/vnd.pilgrimage.batches"),
+        (CloudEvent = "application/cloudevents+json"),
+        (CloudEventBatch = "application/cloudevents-batch+json"),
+        (Binary = "application/vnd.pilgrimage.batches"),
     )),
     responses(
         (status = 200, description = "By the form of the body", content(
-            (Produced = "application/json"), (StreamAck = "application/x-ndjson"), (ProducedBatches = "application/json"),
+            (ProduceResponse = "application/json"), (StreamAck = "application/x-ndjson"),
         )),
-        (status = 202, description = "With acks=none: accepted, nothing more", body = Produced),
+        (status = 202, description = "With acks=none: accepted, nothing more", body = ProduceResponse),
         (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),

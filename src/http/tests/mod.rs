@@ -9,6 +9,7 @@ mod group_events;
 mod hostile;
 mod input;
 mod once;
+mod openapi;
 mod produce;
 mod read;
 mod standards;
