@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::error::ContextValue;
 use clap::{Args, ValueEnum};
 use futures_util::FutureExt;
-use pilgrimage::api::v1::{self, PollRequest};
+use pilgrimage::api::v1::PollRequest;
 use pilgrimage::client::{Client, Next, Read, Start};
 use pilgrimage::types::{BrokerId, Offset, Partition, ReadReplica, TopicName};
 
 use crate::failure::Failure;
 use crate::input;
-use crate::json_filter::JsonFilter;
+use crate::json_filter::{self, JsonFilter};
 use crate::output::Output;
-use crate::printer::{Entry, Printer};
+use crate::printer::Printer;
 use crate::target::Target;
 
 const AFTER_HELP: &str = "\
@@ -73,7 +73,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short, conflicts_with = "id")]
     partition: Option<u32>,
     /// Which copy is read: the leader's, or that of the node which is asked, if it has one in sync. That spares a hop,
-    /// and may lack the newest records for a moment. The formats ndjson, raw and hex still fetch exact values from the leader.
+    /// and may lack the newest records for a moment.
     #[arg(long, conflicts_with_all = ["id", "group"], ignore_case = true, value_parser = ["leader", "local"])]
     replica: Option<String>,
     /// Goes on with what arrives, until it is interrupted. Begins at the end unless --from says otherwise.
@@ -92,7 +92,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "NAME=VALUE", conflicts_with = "id", value_parser = input::pair)]
     filter_header: Vec<(String, String)>,
     /// Only records whose JSON value has this at a JSON pointer (/customer/id=7); may be repeated.
-    #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = JsonFilter::parse)]
+    #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = json_filter::parse)]
     filter_json: Vec<JsonFilter>,
 }
 
@@ -114,9 +114,13 @@ pub(crate) enum RecordFormat {
 }
 
 impl RecordFormat {
-    /// Whether the stored value can be restored from the output, byte for byte.
-    pub(crate) fn is_exact(self) -> bool {
-        matches!(self, Self::Ndjson | Self::Raw | Self::Hex)
+    /// A client that returns what this format needs: three of them preserve values byte for byte.
+    fn client(self, target: &Target) -> Result<Client, Failure> {
+        let client = target.client()?;
+        Ok(match self {
+            Self::Ndjson | Self::Raw | Self::Hex => client.with_exact_values(),
+            Self::Text | Self::Json | Self::Yaml => client,
+        })
     }
 }
 
@@ -170,15 +174,8 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
         Some(replica) if replica.eq_ignore_ascii_case("local") => ReadReplica::Local,
         _ => ReadReplica::Leader,
     };
-    let (mut node_filters, mut own_filters) = (Vec::new(), Vec::new());
-    for filter in args.filter_json {
-        match filter.for_node() {
-            Some(condition) => node_filters.push(condition),
-            None => own_filters.push(filter),
-        }
-    }
     let reader = Reader {
-        client: target.client()?,
+        client: format.client(target)?,
         topic,
         partition: args.partition.map(Partition),
         read: Read {
@@ -190,9 +187,9 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
             wait: Duration::ZERO,
             key: args.filter_key,
             headers: args.filter_header,
-            json: node_filters,
+            json: Vec::new(),
         },
-        filters: own_filters,
+        filters: args.filter_json,
     };
     let mut printer = Printer::new(format, args.limit);
     if printer.left() != 0 {
@@ -248,7 +245,7 @@ async fn share(
     };
     let printer = Printer::new(format, args.limit);
     crate::groups::share(
-        &target.client()?,
+        &format.client(target)?,
         group,
         args.queue,
         PollRequest {
@@ -269,7 +266,7 @@ struct Reader {
     topic: TopicName,
     partition: Option<Partition>,
     read: Read,
-    /// Conditions that the node cannot be sent exactly.
+    /// Kept out of `read`, which would round their numbers.
     filters: Vec<JsonFilter>,
 }
 
@@ -292,25 +289,13 @@ impl Reader {
         })
     }
 
-    /// Prints records; true when the last one that is wanted was among them.
-    async fn print(&self, records: &[v1::Record], printer: &mut Printer) -> Result<bool, Failure> {
-        let entries = records
-            .iter()
-            .filter(|record| self.filters.iter().all(|filter| filter.matches(record)))
-            .map(|record| Entry {
-                topic: self.topic.as_str(),
-                record,
-                whole: record,
-            });
-        printer.page(&self.client, entries, false).await
-    }
-
     async fn follow(&self, printer: &mut Printer) -> Result<(), Failure> {
         // Following retries a node that goes down, but a wrong address should fail at once.
         self.client.healthz().await?;
         let mut follow = self
             .client
-            .follow(&self.topic, self.partition, self.read.clone());
+            .follow(&self.topic, self.partition, self.read.clone())
+            .matching(&self.filters);
         loop {
             let mut records = vec![follow.next().await?];
             let mut failure = None;
@@ -321,7 +306,7 @@ impl Reader {
                     None => break,
                 }
             }
-            if self.print(&records, printer).await? {
+            if printer.page(records, false)? {
                 return Ok(());
             }
             printer.flush().await?;
@@ -333,17 +318,17 @@ impl Reader {
 
     async fn read_to_end(&self, printer: &mut Printer) -> Result<(), Failure> {
         let mut read = Read {
-            limit: Some(PAGE_RECORDS),
             max_bytes: Some(4 * 1024 * 1024),
             ..self.read.clone()
         };
         loop {
-            if self.filters.is_empty() {
-                let wanted = usize::try_from(printer.left()).unwrap_or(usize::MAX);
-                read.limit = Some(wanted.min(PAGE_RECORDS));
-            }
-            let page = self.client.read(&self.topic, self.partition, &read).await?;
-            if self.print(&page.records, printer).await? {
+            let wanted = usize::try_from(printer.left()).unwrap_or(usize::MAX);
+            read.limit = Some(wanted.min(PAGE_RECORDS));
+            let page = self
+                .client
+                .read_matching(&self.topic, self.partition, &read, &self.filters)
+                .await?;
+            if printer.page(page.records, false)? {
                 return Ok(());
             }
             printer.make_room().await?;

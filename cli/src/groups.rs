@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
-use crate::printer::{Entry, LAST, Printer};
+use crate::printer::{LAST, Printer};
 use crate::target::Target;
 
 /// List, describe, reset and delete consumer groups.
@@ -461,12 +461,7 @@ async fn consume(
             let mut last = false;
             let print = async |records: Vec<GroupRecord>| {
                 signal.prints.set(true);
-                let entries = records.iter().map(|whole| Entry {
-                    topic: &whole.topic,
-                    record: &whole.record,
-                    whole,
-                });
-                last = printer.page(client, entries, several).await?;
+                last = printer.page(records, several)?;
                 printer.flush().await
             };
             let read = consumer.page(if follow { WAIT } else { IDLE }, print).await;
@@ -539,12 +534,7 @@ async fn take(
             signal.prints.set(true);
             taken = messages.len();
             printed = async {
-                let entries = messages.iter().map(|whole| Entry {
-                    topic: &whole.topic,
-                    record: &whole.record,
-                    whole,
-                });
-                let last = printer.page(client, entries, several).await?;
+                let last = printer.page(messages, several)?;
                 printer.flush().await.map(|()| last)
             }
             .await;

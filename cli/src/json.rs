@@ -111,8 +111,3 @@ pub(crate) fn compact(json: &[u8]) -> Vec<u8> {
         .filter(|&byte| strings.step(byte) || !byte.is_ascii_whitespace())
         .collect()
 }
-
-/// Whether two JSON texts differ only in the white space between their tokens.
-pub(crate) fn same_tokens(one: &[u8], other: &[u8]) -> bool {
-    one == other || compact(one) == compact(other)
-}

@@ -31,7 +31,6 @@ mod queues;
 mod recover;
 mod registry;
 mod start;
-mod stored_json;
 mod target;
 mod tls;
 mod topics;

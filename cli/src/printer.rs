@@ -5,22 +5,50 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use base64::Engine;
 use pilgrimage::api::v1;
-use pilgrimage::client::Client;
 use pilgrimage::types::Offset;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
 use crate::consume::RecordFormat;
 use crate::failure::Failure;
-use crate::{json, stored_json};
+use crate::json;
 
-/// A record to print.
-pub(crate) struct Entry<'a, T> {
-    pub(crate) topic: &'a str,
-    pub(crate) record: &'a v1::Record,
-    /// The record with everything that is known about it, for JSON and YAML output.
-    pub(crate) whole: &'a T,
+/// A record with everything that is known about it. JSON and YAML output show all of it.
+pub(crate) trait Entry: Serialize {
+    fn topic(&self) -> &str;
+    fn record(&mut self) -> &mut v1::Record;
+}
+
+impl Entry for v1::Record {
+    fn topic(&self) -> &str {
+        ""
+    }
+
+    fn record(&mut self) -> &mut v1::Record {
+        self
+    }
+}
+
+impl Entry for v1::GroupRecord {
+    fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    fn record(&mut self) -> &mut v1::Record {
+        &mut self.record
+    }
+}
+
+impl Entry for v1::Message {
+    fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    fn record(&mut self) -> &mut v1::Record {
+        &mut self.record
+    }
 }
 
 /// Writes records to stdout.
@@ -96,40 +124,24 @@ impl Printer {
 
     /// Writes records; true when the last one that is wanted was among them. `names_topic` puts the
     /// topic into text output.
-    pub(crate) async fn page<'a, T: Serialize + 'a>(
+    pub(crate) fn page(
         &mut self,
-        client: &Client,
-        entries: impl Iterator<Item = Entry<'a, T>>,
+        entries: Vec<impl Entry>,
         names_topic: bool,
     ) -> Result<bool, Failure> {
-        let is_within = |entry: &Entry<'a, T>| {
-            let end = self.bound.get(&entry.record.partition);
-            end.is_none_or(|end| entry.record.offset < end.0)
-        };
-        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
-        let entries: Vec<_> = entries.filter(is_within).take(left).collect();
-        let stored = if self.format.is_exact() {
-            let records: Vec<_> = entries.iter().map(|e| (e.topic, e.record)).collect();
-            stored_json::look_up(client, &records).await?
-        } else {
-            vec![None; entries.len()]
-        };
-        for (entry, stored) in entries.iter().zip(stored) {
-            self.record(entry, stored.as_deref(), names_topic)?;
-            self.begun = true;
-            self.left -= 1;
+        for mut entry in entries {
+            let record = entry.record();
+            let end = self.bound.get(&record.partition);
+            if self.left != 0 && end.is_none_or(|end| record.offset < end.0) {
+                self.record(&mut entry, names_topic)?;
+                self.begun = true;
+                self.left -= 1;
+            }
         }
         Ok(self.left == 0)
     }
 
-    /// Writes one record. `stored` is the stored text of its value, if that is JSON.
-    fn record<T: Serialize>(
-        &mut self,
-        entry: &Entry<'_, T>,
-        stored: Option<&[u8]>,
-        names_topic: bool,
-    ) -> Result<(), Failure> {
-        let (record, whole) = (entry.record, entry.whole);
+    fn record(&mut self, whole: &mut impl Entry, names_topic: bool) -> Result<(), Failure> {
         match self.format {
             RecordFormat::Json => {
                 self.out
@@ -137,25 +149,24 @@ impl Printer {
                 serde_json::to_writer(&mut self.out, whole)?;
             }
             RecordFormat::Ndjson => {
+                let stored = take_stored_json(whole.record())?;
                 json::put_line(&mut self.out, whole)?;
                 if let Some(stored) = stored {
-                    self.mark_json(stored)?;
+                    self.mark_json(&stored)?;
                 }
                 self.out.push(b'\n');
             }
             RecordFormat::Yaml => {
                 // Lists of one, one after another, are one list.
                 self.out
-                    .write_all(crate::output::yaml(&[whole])?.as_bytes())?;
+                    .write_all(crate::output::yaml(&[&*whole])?.as_bytes())?;
             }
             RecordFormat::Raw | RecordFormat::Hex => {
-                let value = match stored {
-                    Some(stored) => Cow::Borrowed(stored),
-                    None => value_of(record)?.unwrap_or_default(),
-                };
+                let value = value_of(whole.record())?.unwrap_or_default();
                 if self.format == RecordFormat::Hex {
-                    for byte in value.iter() {
-                        write!(self.out, "{byte:02x}")?;
+                    for &byte in value.iter() {
+                        self.out.push(HEX_DIGITS[(byte >> 4) as usize]);
+                        self.out.push(HEX_DIGITS[(byte & 15) as usize]);
                     }
                 } else {
                     self.out.write_all(&value)?;
@@ -163,10 +174,11 @@ impl Printer {
                 self.out.push(b'\n');
             }
             RecordFormat::Text => {
-                let time = crate::output::time(record.timestamp);
                 if names_topic {
-                    write!(self.out, "{}/", entry.topic)?;
+                    write!(self.out, "{}/", whole.topic())?;
                 }
+                let record = &*whole.record();
+                let time = crate::output::time(record.timestamp);
                 write!(self.out, "{}:{}  {time}  ", record.partition, record.offset)?;
                 if let Some(key) = record.key.as_ref().or(record.key_base64.as_ref()) {
                     write!(self.out, "{}  ", shown(key.as_bytes()))?;
@@ -184,7 +196,7 @@ impl Printer {
         if trimmed.starts_with(b"\"") || trimmed == b"null" {
             self.out.write_all(br#","format":"json""#)?;
         }
-        if trimmed.len() != stored.len() || stored.contains(&b'\n') || stored.contains(&b'\r') {
+        if trimmed.len() != stored.len() || has_line_break(stored) {
             self.out.write_all(br#","value_verbatim":"#)?;
             serde_json::to_writer(&mut self.out, &String::from_utf8_lossy(stored))?;
         }
@@ -233,14 +245,33 @@ async fn unless_told(work: impl Future<Output = Result<(), Failure>>) -> Result<
 pub(crate) const LAST: Duration = Duration::from_secs(1);
 /// Bytes that are worth a write of their own.
 const MUCH: usize = 256 * 1024;
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+
+fn decode(base64: &str) -> Result<Vec<u8>, Failure> {
+    let decoded = base64::engine::general_purpose::STANDARD.decode(base64);
+    decoded.map_err(|error| Failure::failed(format!("value: {error}")))
+}
+
+/// The stored text of a JSON value that a line's `value` does not determine. It is removed from the
+/// record if the node has sent it as `value_base64`.
+fn take_stored_json(record: &mut v1::Record) -> Result<Option<Vec<u8>>, Failure> {
+    let Some(value) = record.value.as_ref().map(|raw| raw.get().as_bytes()) else {
+        return Ok(None);
+    };
+    match record.value_base64.take() {
+        Some(base64) => decode(&base64).map(Some),
+        None => Ok(has_line_break(value).then(|| value.to_vec())),
+    }
+}
+
+fn has_line_break(json: &[u8]) -> bool {
+    json.contains(&b'\n') || json.contains(&b'\r')
+}
 
 /// A record's value, byte for byte; none for a tombstone.
 fn value_of(record: &v1::Record) -> Result<Option<Cow<'_, [u8]>>, Failure> {
-    use base64::Engine;
     if let Some(base64) = &record.value_base64 {
-        let decoded = base64::engine::general_purpose::STANDARD.decode(base64);
-        let decoded = decoded.map_err(|error| Failure::failed(format!("value: {error}")))?;
-        return Ok(Some(Cow::Owned(decoded)));
+        return Ok(Some(Cow::Owned(decode(base64)?)));
     }
     let is_tombstone = record.value.as_ref().is_none_or(|raw| raw.get() == "null");
     Ok((!is_tombstone).then(|| text_of(record)))
@@ -249,6 +280,7 @@ fn value_of(record: &v1::Record) -> Result<Option<Cow<'_, [u8]>>, Failure> {
 /// A record's value as people read it.
 fn text_of(record: &v1::Record) -> Cow<'_, [u8]> {
     match (&record.value, &record.value_base64) {
+        (Some(raw), _) if !raw.get().starts_with('"') => Cow::Borrowed(raw.get().as_bytes()),
         (Some(raw), _) => match serde_json::from_str::<String>(raw.get()) {
             Ok(text) => Cow::Owned(text.into_bytes()),
             Err(_) => Cow::Borrowed(raw.get().as_bytes()),

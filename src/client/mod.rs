@@ -130,6 +130,7 @@ pub struct Client {
     nodes: Arc<Nodes>,
     options: Arc<ClientOptions>,
     authorization: Option<HeaderValue>,
+    exact_values: bool,
 }
 
 impl Client {
@@ -213,6 +214,7 @@ impl Client {
             nodes,
             options: Arc::new(options),
             authorization: security.credentials.as_ref().map(security::authorization),
+            exact_values: false,
         })
     }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap};
 use reqwest::{Method, RequestBuilder, StatusCode};
+use serde_json::value::RawValue;
 
 use super::{Client, ClientError, Next, Start};
-use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, RecordPage};
+use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage};
 use crate::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
 
 /// What to read.
@@ -30,11 +31,19 @@ pub struct Read {
     /// Only records with all of these headers.
     pub headers: Vec<(String, String)>,
     /// Only records whose JSON value has these values at these JSON pointers.
+    ///
+    /// A [`Value`](serde_json::Value) holds integers of up to 64 bits exactly and every other number as a
+    /// float. For those, use [`Client::read_matching`] or [`Follow::matching`](super::Follow::matching).
     pub json: Vec<(String, serde_json::Value)>,
 }
 
 impl Read {
-    pub(super) fn apply(&self, request: RequestBuilder, from: &Start) -> RequestBuilder {
+    pub(super) fn apply(
+        &self,
+        request: RequestBuilder,
+        from: &Start,
+        raw_json: &[(String, Box<RawValue>)],
+    ) -> RequestBuilder {
         let mut query = vec![("from", from.to_string())];
         if self.replica == ReadReplica::Local {
             query.push(("replica", "local".to_owned()));
@@ -60,7 +69,12 @@ impl Read {
             .map(|(name, value)| format!("{name}:{value}"))
             .collect();
         let json = self.json.iter();
+        let json = json.map(|(pointer, value)| (pointer, value.to_string()));
+        // A line break would end the condition; in JSON it is only white space.
+        let raw_json = raw_json.iter();
+        let raw_json = raw_json.map(|(pointer, value)| (pointer, value.get().replace('\n', " ")));
         let json: Vec<_> = json
+            .chain(raw_json)
             .map(|(pointer, value)| format!("{pointer}:{value}"))
             .collect();
         for (name, all) in [("header", headers), ("json", json)] {
@@ -93,6 +107,24 @@ pub(super) fn path(topic: &TopicName, partition: Option<Partition>) -> String {
 }
 
 impl Client {
+    /// A client whose reads, polls and acquires return enough to restore every value byte for byte.
+    ///
+    /// By default, the JSON value `"a"` looks like the text `a`, the JSON value `null` looks like a
+    /// tombstone, and white space around a JSON value is lost. With this client, such a record has both
+    /// `value` and the stored text in `value_base64`.
+    #[must_use]
+    pub fn with_exact_values(mut self) -> Self {
+        self.exact_values = true;
+        self
+    }
+
+    pub(super) fn with_values_header(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.exact_values {
+            true => request.header(HEADER_VALUES, "exact"),
+            false => request,
+        }
+    }
+
     /// A page of records of one partition, or of all.
     ///
     /// # Errors
@@ -103,10 +135,25 @@ impl Client {
         partition: Option<Partition>,
         read: &Read,
     ) -> Result<RecordPage, ClientError> {
+        self.read_matching(topic, partition, read, &[]).await
+    }
+
+    /// As [`read`](Self::read), with more conditions like those of [`Read::json`]. Each is a JSON pointer
+    /// and a JSON text, whose numbers keep every digit.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn read_matching(
+        &self,
+        topic: &TopicName,
+        partition: Option<Partition>,
+        read: &Read,
+        json: &[(String, Box<RawValue>)],
+    ) -> Result<RecordPage, ClientError> {
         let call = |read: &Read| {
             self.request(Method::GET, &path(topic, partition))
                 .with(|request| {
-                    read.apply(request, &read.from)
+                    read.apply(self.with_values_header(request), &read.from, json)
                         .header(ACCEPT, "application/json")
                 })
                 .waiting(read.wait)

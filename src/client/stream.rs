@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::{Stream, stream};
 use reqwest::Method;
 use reqwest::header::ACCEPT;
+use serde_json::value::RawValue;
 
 use super::batch_body::BatchBody;
 use super::read::path;
@@ -57,6 +58,7 @@ pub struct Follow {
     topic: TopicName,
     partition: Option<Partition>,
     read: Read,
+    json: Vec<(String, Box<RawValue>)>,
     next: Option<Next>,
     ready: VecDeque<Record>,
     /// Where to go on behind those that are ready: what the filters held back is passed.
@@ -90,6 +92,7 @@ impl Client {
             topic: topic.clone(),
             partition,
             read,
+            json: Vec::new(),
             next: None,
             ready: VecDeque::new(),
             then: None,
@@ -115,6 +118,13 @@ impl Client {
 }
 
 impl Follow {
+    /// Adds conditions to the pages that are read from now on, as in [`Client::read_matching`].
+    #[must_use]
+    pub fn matching(mut self, json: &[(String, Box<RawValue>)]) -> Self {
+        self.json.extend_from_slice(json);
+        self
+    }
+
     /// The next record. Waits for it as long as it takes.
     ///
     /// # Errors
@@ -169,7 +179,8 @@ impl Follow {
             }
             let (client, topic, partition) =
                 (self.client.clone(), self.topic.clone(), self.partition);
-            let page = async move { client.read(&topic, partition, &read).await };
+            let json = self.json.clone();
+            let page = async move { client.read_matching(&topic, partition, &read, &json).await };
             Paging(Box::pin(page))
         });
         let page = paging.0.as_mut().await;
@@ -337,7 +348,7 @@ impl Batches {
         let call = self
             .client
             .request(Method::GET, &path(&self.topic, Some(self.partition)))
-            .with(|request| read.apply(request, &from).header(ACCEPT, BATCHES))
+            .with(|request| read.apply(request, &from, &[]).header(ACCEPT, BATCHES))
             .unbounded()
             .once();
         let (what, url) = (call.what.clone(), self.client.url().to_owned());

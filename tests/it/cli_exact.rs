@@ -45,6 +45,7 @@ async fn values_and_positions_are_exact_in_every_format() {
     produce(&shell, "t", others.as_bytes());
 
     every_reader_copies_every_value(&shell).await;
+    every_format_reads_the_records_once(&shell).await;
     an_edited_value_wins_over_its_verbatim_text(&shell);
     numbers_keep_their_digits(&shell);
     sparse_matches_are_exact(&shell);
@@ -94,7 +95,27 @@ async fn every_reader_copies_every_value(shell: &Shell) {
         produce(shell, copy, lines.ok());
         assert_eq!(stored(shell, copy).await, original, "{copy}");
         assert_eq!(read("raw").ok(), raw.as_bytes(), "{copy}");
+
+        let posted = format!("{copy}-by-http");
+        let body = std::io::Cursor::new(lines.out);
+        let (client, topic) = (shell.node.client(), posted.parse().unwrap());
+        let options = ProduceOptions::default();
+        client.produce_ndjson(&topic, body, &options).await.unwrap();
+        assert_eq!(stored(shell, &posted).await, original, "{posted}");
     }
+}
+
+async fn every_format_reads_the_records_once(shell: &Shell) {
+    let client = shell.node.client();
+    for format in ["text", "ndjson", "raw", "hex"] {
+        let before = client.node().await.unwrap().records_out;
+        consume(shell, &format!("--topic t --format {format}")).ok();
+        let after = client.node().await.unwrap().records_out;
+        // Finding the end of the topic reads one record more.
+        assert!((10..=11).contains(&(after - before)), "{format}");
+    }
+    let hex = consume(shell, "--topic t --format hex -n 3");
+    assert_eq!(hex.text(), "22776f726422\n6e756c6c\n37");
 }
 
 fn an_edited_value_wins_over_its_verbatim_text(shell: &Shell) {
@@ -132,6 +153,12 @@ fn numbers_keep_their_digits(shell: &Shell) {
         );
         assert_eq!(found.text(), expected);
     }
+    let follow = "--topic t --follow --from earliest -n 1 --format raw";
+    let found = consume(
+        shell,
+        &format!("{follow} --filter-json /sum=12345678901234567.89"),
+    );
+    assert_eq!(found.text(), JSON_VALUES[6]);
 }
 
 fn sparse_matches_are_exact(shell: &Shell) {

@@ -131,6 +131,10 @@ async fn a_topic_is_created_written_and_watched_in_the_console() {
             "headers": [["source", "console"]],
         })]
     );
+    browser.click(".record-open button", Some("JSON")).await;
+    for number in ["12345678901234567890", "1.0"] {
+        browser.find(".json-number", Some(number)).await;
+    }
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -538,6 +542,18 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     browser.click("button", Some("Read")).await;
     // However far back those are that match.
     assert_eq!(listed(&browser, 20).await, named((2..60).step_by(3).rev()));
+
+    // As floats, these two numbers are equal.
+    let ids = [9_007_199_254_740_992_u64, 9_007_199_254_740_993];
+    produce(&node, "hours", json!(ids.map(|id| json!({"value": [id]})))).await;
+    let clear = "document.querySelector('input[name=filter-value]').value = ''";
+    browser.run(clear).await;
+    choose("from", "The beginning").await;
+    choose("filter", "JSON value is").await;
+    let filter = format!("/0:{}", ids[1]);
+    browser.type_into("input[name=filter-value]", &filter).await;
+    browser.click("button", Some("Read")).await;
+    assert_eq!(listed(&browser, 1).await, ["[9007199254740993]"]);
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
