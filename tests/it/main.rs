@@ -9,6 +9,7 @@
 
 mod any_node;
 mod auth;
+mod backlog;
 mod bench;
 mod cli;
 mod cli_auth;
@@ -41,6 +42,7 @@ mod shell;
 mod streams;
 mod support;
 mod tls;
+mod third_party;
 mod trio;
 mod upgrade;
 mod webdriver;
