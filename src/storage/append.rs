@@ -235,6 +235,8 @@ impl PartitionLog {
         create_dirs(place.disk.as_ref(), &place.dir)
             .attempt("create", &place.dir)
             .map_err(Failure::Refused)?;
+        self.hold_dir().map_err(Failure::Refused)?;
+        let place = &self.shared.place;
         let base = self.tail.offset;
         let path = place.segment_path(base);
         let header = SegmentHeader {
@@ -298,6 +300,8 @@ impl PartitionLog {
         let Some(active) = self.active.clone() else {
             return Ok(());
         };
+        // Also for rolling the seal back.
+        self.hold_dir().map_err(Failure::Refused)?;
         let path = &active.segment.path;
         let file = match &active.file {
             Some(file) => file.clone(),
@@ -312,7 +316,7 @@ impl PartitionLog {
         self.fsync(path, || file.sync_all())
             .map_err(Failure::Fatal)?;
         if active.new {
-            self.place().sync_dir().map_err(Failure::Fatal)?;
+            self.sync_dir().map_err(Failure::Fatal)?;
         }
         let segment = &active.segment;
         let end = Entry {
@@ -344,7 +348,7 @@ impl PartitionLog {
         if let Some(active) = before.active.as_ref().filter(|_| sealed) {
             // Its index may tell of records that are about to be cut off.
             remove_if_there(disk, &active.segment.index_path())?;
-            place.sync_dir()?;
+            self.sync_dir()?;
         }
         // From the last one on, each gone for good before the next: a crash in between must not
         // leave records behind a gap.
@@ -361,7 +365,7 @@ impl PartitionLog {
             remove_if_there(disk, &segment.index_path())?;
             place.remove_producers(segment.base);
             remove_if_there(disk, &segment.path)?;
-            place.sync_dir()?;
+            self.sync_dir()?;
         }
         let (mut active, mut segments) = (before.active, before.segments);
         if let Some(active) = &mut active {
@@ -390,6 +394,9 @@ impl PartitionLog {
         self.shared.store_segments(segments);
         (self.active, self.tail, self.durable) = (active, before.tail, before.durable);
         self.marks.roll_back(self.tail.offset);
+        if !self.active.as_ref().is_some_and(|active| active.new) {
+            self.held_dir = None;
+        }
         Ok(())
     }
 }

@@ -65,11 +65,28 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// Nothing may then be believed about names changed since the last success.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Opens a directory, so that syncing it later needs no new file descriptor. None, the default,
+    /// has [`Disk::sync_dir`] used instead.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    fn open_dir(&self, _dir: &Path) -> io::Result<Option<Box<dyn DiskDir>>> {
+        Ok(None)
+    }
     /// Free and total bytes of the file system that holds `path`.
     ///
     /// # Errors
     /// When the file system does not tell.
     fn space(&self, path: &Path) -> io::Result<(u64, u64)>;
+}
+
+/// An open directory.
+pub trait DiskDir: Send + Sync {
+    /// Makes its names durable.
+    ///
+    /// # Errors
+    /// As [`Disk::sync_dir`].
+    fn sync(&self) -> io::Result<()>;
 }
 
 /// An open file. Positions are given with every call, so it can be shared.
@@ -267,12 +284,24 @@ impl Disk for StdDisk {
         File::open(dir)?.sync_all()
     }
 
+    fn open_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn DiskDir>>> {
+        Ok(Some(Box::new(StdDir(File::open(dir)?))))
+    }
+
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         let stat = rustix::fs::statvfs(path)?;
         Ok((
             stat.f_bavail.saturating_mul(stat.f_frsize),
             stat.f_blocks.saturating_mul(stat.f_frsize),
         ))
+    }
+}
+
+struct StdDir(File);
+
+impl DiskDir for StdDir {
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_all()
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::checkpoint::{self, Checkpoint};
-use super::disk::{Disk, DiskFile};
+use super::disk::{Disk, DiskDir, DiskFile};
 use super::error::{Attempt, OpenError, StorageError};
 use super::files::FileCache;
 use super::index::{self, Entry};
@@ -117,6 +117,8 @@ pub struct PartitionLog {
     pub(super) marks: Marks,
     /// The time that a caller told last.
     pub(super) now: Timestamp,
+    /// The log's directory, from [`hold_dir`](Self::hold_dir) until the next sync.
+    pub(super) held_dir: Option<Box<dyn DiskDir>>,
     pub(super) poisoned: bool,
     /// Something happened that the checkpoint on disk does not tell.
     pub(super) touched: bool,
@@ -224,7 +226,7 @@ impl PartitionLog {
             let (path, new) = (active.segment.path.clone(), active.new);
             let done = if new {
                 self.fsync(&path, || file.sync_all())
-                    .and_then(|()| self.place().sync_dir())
+                    .and_then(|()| self.sync_dir())
             } else {
                 self.fsync(&path, || file.sync_data())
             };
@@ -236,6 +238,7 @@ impl PartitionLog {
                 (active.file, active.new) = (None, false);
             }
         }
+        self.held_dir = None;
         self.mark_durable();
         // A clock that was set back must not end it.
         let due =
@@ -244,6 +247,26 @@ impl PartitionLog {
             self.checkpoint();
         }
         Ok(self.durable.tail.offset)
+    }
+
+    /// Opens the directory before a change that must be followed by [`sync_dir`](Self::sync_dir). A process
+    /// without free file descriptors is then refused here, while nothing has changed, and does not poison the log.
+    pub(super) fn hold_dir(&mut self) -> Result<(), StorageError> {
+        if self.held_dir.is_none() {
+            let place = &self.shared.place;
+            self.held_dir = place
+                .disk
+                .open_dir(&place.dir)
+                .attempt("open", &place.dir)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn sync_dir(&self) -> Result<(), StorageError> {
+        match &self.held_dir {
+            Some(dir) => dir.sync().attempt("fsync the directory", &self.place().dir),
+            None => self.place().sync_dir(),
+        }
     }
 
     pub(super) fn check_poison(&self) -> Result<(), StorageError> {

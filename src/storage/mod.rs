@@ -33,7 +33,7 @@ mod truncate;
 mod walk;
 
 pub(crate) use disk::create_dirs;
-pub use disk::{Disk, DiskFile, OpenMode, StdDisk};
+pub use disk::{Disk, DiskDir, DiskFile, OpenMode, StdDisk};
 pub use error::{AppendError, OpenError, ReadError, ReplicateError, StorageError};
 pub use files::FileCache;
 pub use keys::KnownKeys;

@@ -178,6 +178,7 @@ pub(super) fn open(
         checkpointed: None,
         epochs: None,
         marks: Marks::found(marked, log_end),
+        held_dir: None,
         poisoned: false,
         touched: false,
     };

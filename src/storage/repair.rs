@@ -483,6 +483,7 @@ impl PartitionLog {
     }
 
     fn replace_mended(&mut self, old: &Arc<Segment>, done: Mended) -> Result<(), StorageError> {
+        self.hold_dir()?;
         let place = &self.shared.place;
         let disk = place.disk.as_ref();
         let grown = old.len().saturating_sub(done.upto);
@@ -512,7 +513,8 @@ impl PartitionLog {
             renamed.attempt("rename", &done.path)
         })?;
         place.files.forget(old.id);
-        let durable = place.sync_dir();
+        let durable = self.sync_dir();
+
         match &mut self.active {
             Some(active) if active.segment.id == old.id => {
                 // Appends to a file that a crash may take away would go with it.

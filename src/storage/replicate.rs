@@ -303,12 +303,13 @@ impl PartitionLog {
                 self.seal()?;
             } else {
                 // Nothing is in it yet, but its header promises the old chain.
+                self.hold_dir().map_err(Failure::Refused)?;
                 let segment = &active.segment;
                 let disk = self.place().disk.as_ref();
                 remove_if_there(disk, &segment.index_path()).map_err(Failure::Refused)?;
                 self.place().remove_producers(segment.base);
                 remove_if_there(disk, &segment.path).map_err(Failure::Fatal)?;
-                self.place().sync_dir().map_err(Failure::Fatal)?;
+                self.sync_dir().map_err(Failure::Fatal)?;
                 self.place().files.forget(segment.id);
                 let mut segments = self.shared.segments.load().to_vec();
                 segments.retain(|kept| kept.id != segment.id);

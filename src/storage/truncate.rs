@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::disk::OpenMode;
+use super::disk::{DiskFile, OpenMode};
 use super::error::{Attempt, StorageError};
 use super::index::{self, Entry};
 use super::log::{Durable, PartitionLog, Standing, remove_if_there};
@@ -66,6 +66,13 @@ impl PartitionLog {
             Some(header) if header.after_gap => self.shared.producers_file(end)?,
             _ => Bytes::new(),
         };
+        // Opened while a lack of file descriptors can still leave the log as it was.
+        self.hold_dir()?;
+        let last = segments.get(cut.segment).map(|last| {
+            let file = self.place().disk.open(&last.path, OpenMode::Write);
+            file.attempt("open", &last.path)
+        });
+        let last = last.transpose()?;
         self.touched = true;
         let kept = std::mem::replace(&mut self.durable, Durable::before_segment(cut.tail.clone()));
         if let Err(error) = self.store_checkpoint(None, Standing::Open, true) {
@@ -76,7 +83,7 @@ impl PartitionLog {
         (self.active, self.tail) = (None, cut.tail.clone());
         self.forget_epochs_from(end);
         self.marks.cut(end);
-        self.or_poison(|log| log.cut_files(&segments, &cut))?;
+        self.or_poison(|log| log.cut_files(&segments, &cut, last))?;
         if let Err(error) = self.begin_behind_gap(&producers) {
             // The next append tries again.
             tracing::warn!(%error, "cannot begin a segment behind the cut");
@@ -240,7 +247,13 @@ impl PartitionLog {
         Ok(None)
     }
 
-    fn cut_files(&mut self, segments: &[Arc<Segment>], cut: &Cut) -> Result<(), StorageError> {
+    /// `file` is that of the segment in which the log is cut.
+    fn cut_files(
+        &mut self,
+        segments: &[Arc<Segment>],
+        cut: &Cut,
+        file: Option<Arc<dyn DiskFile>>,
+    ) -> Result<(), StorageError> {
         let place = &self.shared.place;
         let disk = place.disk.as_ref();
         let mut kept = segments.get(..=cut.segment).unwrap_or_default().to_vec();
@@ -275,17 +288,14 @@ impl PartitionLog {
             remove_if_there(disk, &segment.index_path())?;
             place.remove_producers(segment.base);
             remove_if_there(disk, &segment.path)?;
-            place.sync_dir()?;
+            self.sync_dir()?;
         }
-        let (Some(old), Some(new)) = (shortened, renewed) else {
+        let (Some(old), Some(new), Some(file)) = (shortened, renewed, file) else {
             return Ok(());
         };
         place.files.forget(old.id);
         remove_if_there(disk, &old.index_path())?;
-        place.sync_dir()?;
-        let file = disk
-            .open(&old.path, OpenMode::Write)
-            .attempt("open", &old.path)?;
+        self.sync_dir()?;
         file.set_len(cut.position).attempt("cut", &old.path)?;
         if let Some(header) = new.header.as_ref().filter(|_| new.header != old.header) {
             file.write_all_at(&mut [IoSlice::new(&header.to_bytes())], 0)

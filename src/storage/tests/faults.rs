@@ -246,3 +246,62 @@ fn a_read_error_is_an_error_and_never_wrong_bytes() {
     let (log, recovery) = open(&disk, small_segments(1_000));
     assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(10), 0));
 }
+
+#[test]
+fn running_out_of_file_descriptors_at_any_moment_refuses_and_the_log_recovers() {
+    // Appends that seal and roll, a roll by age, a truncation. False if any of them was refused.
+    let workload = |log: &mut PartitionLog, kept: &mut Vec<String>| {
+        let mut done = true;
+        for i in 0..3 {
+            let values = [value(i), value(i + 7), value(i + 11)];
+            let group = values.iter().map(|value| batch(&[value])).collect();
+            match log.append(group, EPOCH, Timestamp(0)) {
+                Ok(_) => kept.extend(values),
+                Err(AppendError::NotWritten(_)) => done = false,
+                Err(error) => panic!("{error:?}"),
+            }
+            if i != 1 {
+                log.sync().unwrap();
+            }
+        }
+        done &= log.enforce_retention(Timestamp(1 << 50), Offset(0)).is_ok();
+        if 2 < kept.len() {
+            match log.truncate(Offset(2)) {
+                Ok(_) => kept.truncate(2),
+                Err(_) => done = false,
+            }
+        }
+        assert_eq!(log.log_end().0, kept.len() as u64);
+        done
+    };
+    let options = LogOptions {
+        segment_ms: 1_000,
+        ..small_segments(1_000)
+    };
+    for opens in 0.. {
+        let disk = SimDisk::default();
+        let (mut log, _) = open(&disk, options.clone());
+        disk.set_faults(Faults {
+            opens_left: Some(opens),
+            ..Faults::default()
+        });
+        let mut kept = Vec::new();
+        let done = workload(&mut log, &mut kept);
+        assert!(!log.is_poisoned(), "{opens}");
+
+        disk.set_faults(Faults::default());
+        log.append(vec![batch(&["after"])], EPOCH, Timestamp(0))
+            .unwrap();
+        kept.push("after".into());
+        log.sync().unwrap();
+        log.publish(log.log_end());
+        assert_eq!(read_all(&log.reader()), numbered(&kept), "{opens}");
+        let (log, recovery) = open(&disk.crash(Crash::DropAll), options.clone());
+        assert_eq!(recovery.corrupt, [], "{opens}");
+        assert_eq!(read_all(&log.reader()), numbered(&kept), "{opens}");
+        if done {
+            assert!(20 < opens, "the workload opens more than {opens} files");
+            return;
+        }
+    }
+}

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::storage::{Disk, DiskFile, OpenMode};
+use crate::storage::{Disk, DiskDir, DiskFile, OpenMode};
 
 /// Which pending operations survive a crash.
 #[derive(Debug, Clone, Copy)]
@@ -39,8 +39,8 @@ pub(crate) struct Faults {
     pub(crate) fail_read_after: Option<u64>,
     /// These bytes of a file cannot be read.
     pub(crate) unreadable: Option<(PathBuf, std::ops::Range<u64>)>,
-    /// The process may open no more files.
-    pub(crate) opens_nothing: bool,
+    /// So many files and directories can be opened; then the process is out of file descriptors.
+    pub(crate) opens_left: Option<u64>,
     /// Bytes that all files together may have.
     pub(crate) quota: Option<u64>,
 }
@@ -236,6 +236,13 @@ impl State {
         }
     }
 
+    fn descriptor(&mut self) -> io::Result<()> {
+        if let Some(left) = &mut self.faults.opens_left {
+            *left = left.checked_sub(1).ok_or(rustix::io::Errno::MFILE)?;
+        }
+        Ok(())
+    }
+
     fn sync(&mut self) -> io::Result<bool> {
         self.change()?;
         Ok(!due(&mut self.faults.fail_sync_after))
@@ -357,9 +364,7 @@ impl SimDisk {
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock().unwrap();
-        if state.faults.opens_nothing {
-            return Err(io::Error::from_raw_os_error(24));
-        }
+        state.descriptor()?;
         let inode = match (state.names.get(path).copied(), mode) {
             (Some(Node::Dir), _) => return Err(ErrorKind::IsADirectory.into()),
             (Some(_), OpenMode::Create) => return Err(ErrorKind::AlreadyExists.into()),
@@ -385,7 +390,8 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let state = self.state.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
+        state.descriptor()?;
         if state.names.get(dir) != Some(&Node::Dir) {
             return Err(ErrorKind::NotFound.into());
         }
@@ -433,23 +439,37 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.state.lock().unwrap();
-        if !state.sync()? {
-            return Err(eio());
-        }
-        let (here, elsewhere): (Vec<_>, Vec<_>) = std::mem::take(&mut state.pending)
-            .into_iter()
-            .partition(|(_, op)| dir_of(op) == Some(dir));
-        state.pending = elsewhere;
-        let State { durable, .. } = &mut *state;
-        here.iter().for_each(|(_, op)| apply_name(durable, op));
-        Ok(())
+        self.state.lock().unwrap().descriptor()?;
+        SimDir(self.clone(), dir.to_owned()).sync()
+    }
+
+    fn open_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn DiskDir>>> {
+        self.state.lock().unwrap().descriptor()?;
+        Ok(Some(Box::new(SimDir(self.clone(), dir.to_owned()))))
     }
 
     fn space(&self, _: &Path) -> io::Result<(u64, u64)> {
         let state = self.state.lock().unwrap();
         let total = state.faults.quota.unwrap_or(1 << 40);
         Ok((total.saturating_sub(state.used()), total))
+    }
+}
+
+struct SimDir(SimDisk, PathBuf);
+
+impl DiskDir for SimDir {
+    fn sync(&self) -> io::Result<()> {
+        let mut state = self.0.state.lock().unwrap();
+        if !state.sync()? {
+            return Err(eio());
+        }
+        let (here, elsewhere): (Vec<_>, Vec<_>) = std::mem::take(&mut state.pending)
+            .into_iter()
+            .partition(|(_, op)| dir_of(op) == Some(self.1.as_path()));
+        state.pending = elsewhere;
+        let State { durable, .. } = &mut *state;
+        here.iter().for_each(|(_, op)| apply_name(durable, op));
+        Ok(())
     }
 }
 

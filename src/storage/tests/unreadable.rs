@@ -87,7 +87,7 @@ fn who_may_open_no_more_files_is_refused_and_goes_on_later() {
         small_segments(10_000),
     );
     disk.set_faults(Faults {
-        opens_nothing: true,
+        opens_left: Some(0),
         ..Faults::default()
     });
     let refused = log.append(vec![batch(&["a"])], EPOCH, Timestamp(0));
