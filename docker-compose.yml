@@ -11,6 +11,8 @@ x-environment: &environment
   # Among nodes, everything is encrypted, and who does not hold the secret is refused.
   PILGRIMAGE_PEER_LISTEN: 0.0.0.0:9080
   PILGRIMAGE_JOIN: broker1:9080,broker2:9080,broker3:9080
+  # The cluster is founded only when all three confirm that they have none, so a lost volume cannot start a second one.
+  PILGRIMAGE_BOOTSTRAP_EXPECT: "3"
   PILGRIMAGE_CLUSTER_SECRET_FILE: /secret/cluster.key
 
 x-container: &container
@@ -54,8 +56,6 @@ services:
       PILGRIMAGE_PEER_ADVERTISE: broker1:9080
       # What clients are told: programs on this machine.
       PILGRIMAGE_ADVERTISE: http://localhost:8080
-      # Begins the cluster if nobody has one.
-      PILGRIMAGE_BOOTSTRAP: "true"
     ports:
       - "127.0.0.1:8080:8080"
     volumes:

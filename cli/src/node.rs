@@ -48,8 +48,8 @@ enum Action {
     },
     /// Give what a node has to another one, and forget it: for a node that will not come back.
     ///
-    /// Of two nodes of one id, the older is replaced by the newer: start the new one under the old
-    /// one's id, then name that id alone.
+    /// A new node that starts under the old one's id replaces it automatically if each of its
+    /// partitions has an in-sync replica. Name that id alone to wait for that, or to force it.
     Replace {
         /// The node that goes.
         old: BrokerId,
@@ -116,6 +116,8 @@ async fn replace(
     let to = match new {
         Some(new) => format!("node {new}"),
         None => match going.and_then(|node| node.replaced_by.as_deref()) {
+            // The cluster has already replaced it by the new node of its id.
+            None if nodes.iter().any(|node| node.id == old.as_str()) => format!("node {old}"),
             None | Some("any") => OTHERS.into(),
             Some(heir) => format!("node {heir}"),
         },

@@ -18,7 +18,9 @@ change it. Stop every node that is left, then:
   3. pilgrimage cluster recover -s DIR --follow    on each other one; start it with --join and the first one's address
   4. pilgrimage node replace OLD NEW               for each node that is gone
 While most of the voters can still be started (the only one, two of three, three of five), start them instead: nothing
-is lost then. A node that was given up and comes back is refused by the new cluster.";
+is lost then. A node that was given up and comes back is refused by the new cluster.
+--follow takes effect at the node's next start. If the cluster at --join was not recovered from the node's own, that
+start fails, --follow is cancelled, and the node keeps its metadata and its replicas.";
 
 const UNCHANGED: &str = "nothing was changed";
 
@@ -35,7 +37,7 @@ pub(crate) struct RecoverArgs {
         hide_env_values = true
     )]
     storage: PathBuf,
-    /// Give up what this node knows and keep its copies, for the cluster that another one has begun.
+    /// Let this node join the recovered cluster with its replicas, at its next start.
     #[arg(long)]
     follow: bool,
     /// Show what the node knows, and change nothing.
@@ -55,13 +57,16 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
         .map_err(|error| failed(&error))?;
     if args.follow {
         if !args.yes {
-            let question = "Forget its cluster, and keep its copies for another? Type yes: ";
+            let question = "Leave its cluster for the one that was recovered from it? Type yes: ";
             input::confirm(question, "yes", UNCHANGED)?;
         }
-        survivor.follow().await.map_err(|error| failed(&error))?;
+        survivor
+            .prepare_to_follow()
+            .await
+            .map_err(|error| failed(&error))?;
         let done = json!({"follows": true});
         return output.one(&done, || {
-            "The node has forgotten its cluster. Start it with --join and the address of a node of the new one.".into()
+            "Start the node with --join and the address of a node of the recovered cluster. It refuses any other cluster.".into()
         });
     }
     let remains = survivor.remains().await.map_err(|error| failed(&error))?;

@@ -18,7 +18,7 @@ use super::write::forward::Passing;
 use super::{Broker, Parts, coordinator_host, peer_server};
 use crate::cluster::{self, ServeOptions};
 use crate::controller::Controller;
-use crate::membership::{Membership, check_identity};
+use crate::membership::{Membership, check_identity, follow_recovered};
 use crate::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
 use crate::replica::Replicas;
 use crate::telemetry;
@@ -42,6 +42,7 @@ impl Broker {
     /// See [`OpenError`]; nothing is left running.
     pub async fn open_with(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
         crate::tls::install_provider();
+        follow_recovered(&options).await?;
         let opened = Opened::new(options).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
         if is_member {
@@ -79,11 +80,16 @@ impl Broker {
         if let Some(listener) = startup.listener {
             cluster::serve(listener, serve, peer_server::handler(weak.clone()), tasks);
         }
-        if let Err(error) = broker.parts.membership.join(is_member, logs).await {
+        let membership = &broker.parts.membership;
+        if let Err(error) = membership
+            .join(is_member, extra.bootstrap_expect, logs)
+            .await
+        {
             broker.close().await;
             return Err(error);
         }
 
+        broker.parts.controller.look_for_former_self();
         startup.background.start();
         controller_tasks.start();
         for requests in position_requests {

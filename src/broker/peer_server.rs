@@ -7,7 +7,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 
 use super::admin::consumers;
-use super::admin::reassign::End;
+use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
 use super::auth::KnowsCatalog;
 use super::coordinators::stable_offset::{self, Complete};
@@ -93,6 +93,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Report::PATH => plain(bytes, |_: Report| broker.report()).await,
         Progress::PATH => plain(bytes, |ask: Progress| broker.copied(ask.keys)).await,
         End::PATH => plain(bytes, |_: End| async { node.stop_request().cancel() }).await,
+        WasWiped::PATH => plain(bytes, |_: WasWiped| async { parts.controller.was_wiped() }).await,
         Lacking::PATH => on(bytes, |ask, _| replicas.lacking(ask)).await,
         Compare::PATH => plain(bytes, |ask: Compare| replicas.compare(ask)).await,
         AskExtent::PATH => plain(bytes, |ask: AskExtent| replicas.extent(ask)).await,

@@ -12,6 +12,7 @@ mod peer_probe;
 mod rebalance;
 mod takeover;
 mod voters;
+mod wiped;
 
 pub(crate) use auto_replication::spread;
 pub(crate) use heartbeat::Heartbeat;
@@ -19,6 +20,7 @@ pub(crate) use peer_probe::Greet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -41,6 +43,8 @@ pub(crate) struct Controller {
     /// Leaderless partitions whose topics allow an unclean election. Those elections also reset groups
     /// and queues, so the layer above runs them.
     elections: mpsc::Sender<(TopicName, Partition)>,
+    /// Whether the cluster knew a former self of this node when this process registered.
+    was_wiped: AtomicBool,
 }
 
 /// The controller's tasks, which start once the node has joined its cluster.
@@ -62,8 +66,32 @@ impl Controller {
             news: sender,
             clocks: ClusterClocks::default(),
             elections,
+            was_wiped: AtomicBool::new(false),
         });
         (controller.clone(), Startup { controller, news })
+    }
+
+    /// Why this node, which has returned with a new disk, cannot stand in for its former self yet.
+    pub(crate) fn catching_up(&self) -> Option<String> {
+        let node = &self.node;
+        if !self.was_wiped() {
+            return None;
+        }
+        let voters = node.store().status().voters;
+        wiped::catching_up(&node.view(), &voters, node.id(), &node.options().id)
+    }
+
+    /// Notes whether this node has a former self. Called after registration, when the metadata is current.
+    pub(crate) fn look_for_former_self(&self) {
+        let (node, view) = (&self.node, self.node.view());
+        let mut former = wiped::former_selves(&view, node.id(), &node.options().id);
+        self.was_wiped
+            .store(former.next().is_some(), Ordering::Relaxed);
+    }
+
+    /// Whether this process replaces a former self of the node, or has done so.
+    pub(crate) fn was_wiped(&self) -> bool {
+        self.was_wiped.load(Ordering::Relaxed)
     }
 
     /// Milliseconds since each node's last heartbeat; empty unless this node is the controller.

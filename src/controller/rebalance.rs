@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::failure_detector::Millis;
+use super::wiped;
 use crate::metadata::{Command, NodeStatus, Successor, View};
 use crate::placement::{self, Node, Placed, Role};
 use crate::types::{NodeId, Partition, TopicId};
@@ -71,6 +72,11 @@ impl Balance {
             .collect();
         if nodes.len() < 2 {
             return Vec::new();
+        }
+        // First, or placement would fill a wiped node with the replicas of other nodes.
+        let replaced = wiped::replacements(view);
+        if !replaced.is_empty() {
+            return replaced;
         }
         let mut commands = self.moves(view, &nodes, now);
         // A node that has just come back first catches up; leadership follows it gradually.

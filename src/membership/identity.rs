@@ -1,4 +1,4 @@
-//! Refuses to start a node that runs already, was restored from an older disk, or belongs to another cluster.
+//! Refuses to start a node that runs already, was restored from an older disk, or cannot stay in its cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,8 +6,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Membership;
+use super::{Membership, strangers};
 use crate::cluster::Probe;
+use crate::metadata::{KEEP_STORAGE, is_recovered_from};
 use crate::node::rpc::{ask, ask_at};
 use crate::node::{Fatal, OpenError, Opened, Past};
 use crate::types::{Incarnation, NodeId};
@@ -23,8 +24,8 @@ ask!(Latest, "/node/latest", Control, Option<(Uuid, Incarnation)>);
 /// How long a node looks whether somebody is where it was, or is of another cluster.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Makes sure, before anybody hears of this process, that no other one is this node, and that who it
-/// is told to join is of its cluster.
+/// Makes sure, before anybody hears of this process, that no other one is this node, and that its cluster
+/// has not been recovered without it. Other clusters stop only a node that has no cluster besides itself (N10).
 pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
     let (store, peers, join) = (&opened.store, &opened.peers, &opened.options.cluster.join);
     let (here, past) = (
@@ -39,7 +40,7 @@ pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
     let known = others.iter().map(|(_, address)| address);
     let mut addresses: BTreeSet<&String> = before.iter().chain(join).chain(known).collect();
     addresses.retain(|address| !address.is_empty() && *address != here);
-    let others = &others;
+    let (others, view) = (&others, &view);
     let looks = addresses.into_iter().map(|address| async move {
         let found = match peers.probe(node, address, LOOK).await {
             Probe::Alive(hello) | Probe::Other(hello) => hello,
@@ -58,30 +59,37 @@ pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
         {
             return Some(format!(
                 "this storage is an older copy: node {} has seen the node run since, on another one. Its cluster \
-                 cannot take it back as it is: start with an empty directory and the same id, and `pilgrimage \
-                 node replace` gives it what it had",
+                 cannot take it back as it is. {KEEP_STORAGE}",
                 found.name
             ));
         }
         if found.node == node {
             return Some(format!(
                 "node {} runs already, at {address}: this storage is a copy of its. To add a node, \
-                 start with an empty directory",
+                 give it a new --storage and another --id",
                 found.name
             ));
         }
         // Where it was itself, anybody may be by now.
         let was_with_us = others.contains(&(found.node, address.clone()));
-        let stranger = found.cluster.is_some_and(|other| other != cluster)
-            && (join.contains(address) || was_with_us);
-        stranger.then(|| {
-            format!(
-                "the storage belongs to another cluster than node {} at {address}. To join that one, \
-                 start with an empty directory. If one of the two was recovered without the other, \
-                 `pilgrimage cluster recover --follow` lets this one bring its copies along",
-                found.name
-            )
-        })
+        let other = found.cluster.filter(|other| *other != cluster)?;
+        if !join.contains(address) && !was_with_us {
+            return None;
+        }
+        let advice = if is_recovered_from(other, cluster) {
+            "That cluster was recovered from this one: `pilgrimage cluster recover --follow` lets this node join \
+             it with its replicas"
+                .to_owned()
+        } else if others.is_empty() {
+            format!("Without --join the node runs alone, as before. Or let it join that cluster. {KEEP_STORAGE}")
+        } else {
+            tracing::warn!("{}", strangers::describe(view, cluster, &found, address)?);
+            return None;
+        };
+        Some(format!(
+            "the storage belongs to another cluster than node {} at {address}. {advice}",
+            found.name
+        ))
     });
     let looked = futures_util::future::join_all(looks).await;
     match looked.into_iter().flatten().next() {

@@ -3,6 +3,8 @@
 //! A node with an empty directory founds a cluster, or asks one of its seed nodes to admit it. The
 //! metadata leader adds it as a learner; the controller makes it a voter when one is needed.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -10,10 +12,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Membership;
+use super::founding::{Round, Step};
 use crate::cluster::{Peers, Probe};
-use crate::metadata::{NodeEntry, Store};
-use crate::node::rpc::{AskError, Peering, ask, ask_at};
-use crate::node::{ClusterOptions, OpenError};
+use crate::metadata::{KEEP_STORAGE, NodeEntry, NodeStatus, is_recovered_from};
+use crate::node::OpenError;
+use crate::node::rpc::{AskError, ask, ask_at};
 use crate::partition;
 use crate::types::{BrokerId, NodeId};
 
@@ -27,6 +30,9 @@ pub(crate) struct Join {
     pub(crate) peer: String,
     /// It has forgotten the cluster that it was in, and brings copies to the one that goes on.
     pub(crate) follows: bool,
+    /// The cluster that it was in, if it `follows` and still knows.
+    #[serde(default)]
+    pub(crate) origin: Option<Uuid>,
 }
 
 ask!(Join, "/cluster/join", Control, Joined);
@@ -41,6 +47,8 @@ pub(crate) enum Joined {
     },
     /// The node that was asked has no cluster yet.
     NoCluster,
+    /// It has none, and is about to found one.
+    Founding,
     /// It may not join, and why.
     Refused(String),
     /// Not now: nobody leads the metadata.
@@ -53,6 +61,9 @@ pub(super) const SEARCH: Duration = Duration::from_secs(60);
 pub(super) const AGAIN: Duration = Duration::from_millis(200);
 /// How long one answer may take.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How long a probe for the holder of a name may take; the joining node waits for it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Who waits says so now and then, but not while it is about to get what it waits for.
 pub(super) struct Silence(Instant);
@@ -75,16 +86,27 @@ impl Silence {
 /// Finds the cluster that a node with an empty directory shall be part of: that of the nodes it
 /// was told to join, or, if none of them has one and it may, a new one.
 pub(super) async fn enter(
-    store: &Store,
-    peering: &Peering,
-    options: &ClusterOptions,
+    membership: &Membership,
     join: Join,
+    bootstrap_expect: Option<u32>,
 ) -> Result<(), OpenError> {
+    let local = &membership.node;
+    let (store, peering, options) = (local.store(), local.peering(), &local.options().cluster);
     let failed = |reason: String| OpenError::Join { reason };
     let begin = async || {
         let begun = store.bootstrap().await;
         begun.map_err(|error| failed(partition::chain(&error)))
     };
+    let bootstrap_expect = bootstrap_expect.filter(|_| !join.follows);
+    // `bootstrap` needs no confirmation but this node's own.
+    let expected = bootstrap_expect.or((options.bootstrap && !join.follows).then_some(1));
+    let expected = expected.map(|expected| expected as usize);
+    if let Some(expected) = expected.filter(|expected| options.join.len() + 1 < *expected) {
+        return Err(failed(format!(
+            "bootstrap_expect is {expected}, but join lists only {} addresses",
+            options.join.len()
+        )));
+    }
     if options.join.is_empty() {
         return match join.follows {
             true => Err(failed(
@@ -99,31 +121,41 @@ pub(super) async fn enter(
     let mut silence = Silence::default();
     let mut convinced = Instant::now() + DOUBT;
     loop {
-        // Nodes that have no cluster, for certain: they say so, or are not there.
-        let mut without_cluster = 0;
+        let mut round = Round::default();
+        round.confirmed.insert(join.id);
         let mut strangers = Vec::new();
         for address in &options.join {
             match ask_to_join(&peering.peers, address, &join).await {
-                Ok(Joined::Welcome { cluster, members }) => {
+                Ok((_, Joined::Welcome { cluster, members })) => {
                     peering.hear(members.iter().map(|node| (node.id, node.peer.clone())));
                     // What it brings can be opened only by who knows what it is.
                     if join.follows
                         && let Err(error) = store.read_barrier().await
                     {
                         last = format!("{address}: {}", partition::chain(&error));
+                        round.uncertain += 1;
                         continue;
                     }
                     let joined = store.join(cluster).await;
                     return joined.map_err(|error| failed(partition::chain(&error)));
                 }
-                Ok(Joined::NoCluster) => without_cluster += 1,
-                Ok(Joined::Refused(reason)) => return Err(failed(reason)),
-                Ok(Joined::Later(reason)) => last = format!("{address}: {reason}"),
+                Ok((node, Joined::NoCluster)) => {
+                    round.confirmed.insert(node);
+                }
+                Ok((node, Joined::Founding)) => {
+                    round.confirmed.insert(node);
+                    round.rivals.insert(node);
+                }
+                Ok((_, Joined::Refused(reason))) => return Err(failed(reason)),
+                Ok((_, Joined::Later(reason))) => {
+                    round.uncertain += 1;
+                    last = format!("{address}: {reason}");
+                }
                 Err(reason) if reason == CLIENTS => {
                     return Err(failed(format!("{address}: {reason}")));
                 }
                 Err(reason) => {
-                    without_cluster += usize::from(reason == NOBODY);
+                    round.uncertain += usize::from(reason != NOBODY);
                     if reason == STRANGER {
                         strangers.push(address.as_str());
                     }
@@ -132,17 +164,33 @@ pub(super) async fn enter(
             }
         }
         // One that is just ending closes the connection as well, but not for long.
-        if strangers.is_empty() || strangers.len() + without_cluster < options.join.len() {
+        if strangers.is_empty() || strangers.len() < round.uncertain {
             convinced = Instant::now() + DOUBT;
         } else if convinced <= Instant::now() {
             return Err(failed(format!("{}: {STRANGER}", strangers.join(", "))));
         }
-        // One that is silent, or has a cluster without a leader, may be part of the one to join.
-        if options.bootstrap && !join.follows && without_cluster == options.join.len() {
-            return begin().await;
+        if let Some(expected) = expected {
+            let announced = membership.founding.load(Ordering::SeqCst);
+            let step = round.step(join.id, expected, announced);
+            membership
+                .founding
+                .store(step != Step::Wait, Ordering::SeqCst);
+            match step {
+                Step::Found => return begin().await,
+                Step::Announce if !announced => continue,
+                Step::Announce | Step::Wait => {}
+            }
         }
         let nodes = options.join.join(", ");
-        if deadline <= Instant::now() {
+        if let Some(expected) = bootstrap_expect {
+            // The other machines may come up much later.
+            local.options().waits.send_replace(format!(
+                "it waits for a cluster at {nodes}, or for {expected} nodes to confirm that they have none; {} did, \
+                 and {} may have one",
+                round.confirmed.len(),
+                round.uncertain
+            ));
+        } else if deadline <= Instant::now() {
             return Err(failed(format!("no cluster was found at {nodes}: {last}")));
         }
         silence
@@ -163,7 +211,7 @@ pub(super) async fn ask_to_join(
     peers: &Peers,
     address: &str,
     join: &Join,
-) -> Result<Joined, String> {
+) -> Result<(NodeId, Joined), String> {
     // Nobody has that id: whoever answers says who it is.
     let found = match peers.probe(NodeId::default(), address, PATIENCE).await {
         Probe::Alive(hello) | Probe::Other(hello) => hello,
@@ -173,21 +221,40 @@ pub(super) async fn ask_to_join(
         Probe::Silent => return Err("it does not answer".into()),
     };
     if found.node == join.id {
-        return Ok(Joined::NoCluster);
+        return Ok((found.node, Joined::NoCluster));
     }
     let peer = peers.peer(found.node, address);
     match ask_at(&peer, join, &[], PATIENCE).await {
-        Ok((joined, _)) => Ok(joined),
+        Ok((joined, _)) => Ok((found.node, joined)),
         Err(AskError::NotSent(reason) | AskError::Lost(reason)) => Err(reason),
     }
 }
 
 impl Membership {
+    /// Whether the process of a member is running, for certain.
+    async fn responds(&self, id: NodeId) -> bool {
+        let peering = self.node.peering();
+        let address = peering.address(id).unwrap_or_default();
+        id == self.node.id()
+            || matches!(
+                peering.peers.probe(id, &address, PROBE_TIMEOUT).await,
+                Probe::Alive(_)
+            )
+    }
+
     /// A node wants to be one of the cluster.
     pub(crate) async fn admit(&self, join: Join) -> Joined {
         let local = &self.node;
         if !local.store().is_member().await {
-            return Joined::NoCluster;
+            if local.store().identity().follows() {
+                return Joined::Later(
+                    "it has replicas of a cluster that is being recovered".into(),
+                );
+            }
+            return match self.founding.load(Ordering::SeqCst) {
+                true => Joined::Founding,
+                false => Joined::NoCluster,
+            };
         }
         if !local.store().is_leader() {
             let leader = *local.store().leader().borrow();
@@ -201,17 +268,33 @@ impl Membership {
         }
         let view = local.view();
         let namesake = view.node_by_name(&join.name);
-        if let Some(holder) = namesake.filter(|node| node.id != join.id && node.status.is_live()) {
+        let holds_name =
+            |node: &&Arc<NodeEntry>| node.id != join.id && node.status != NodeStatus::Fenced;
+        if let Some(holder) = namesake.filter(holds_name) {
+            // A wiped node may be back before the failure detector has fenced its former self.
+            if !self.responds(holder.id).await {
+                return Joined::Later(format!("the previous node {} is not fenced yet", join.name));
+            }
             return Joined::Refused(format!(
                 "node {} already goes by the name {}; stop it first, or start under another id",
                 holder.id, join.name
             ));
         }
+        let cluster = local.store().identity().cluster_id;
+        let is_related = match join.origin {
+            Some(origin) => is_recovered_from(cluster, origin),
+            None => view.node(join.id).is_some(),
+        };
+        if join.follows && !is_related {
+            return Joined::Refused(format!(
+                "cluster {cluster} was not recovered from the cluster of node {}, whose replicas are untouched",
+                join.name
+            ));
+        }
         // Who has forgotten its vote could give it twice (PROTOCOL M3, N8).
         if join.follows && local.store().status().voters.contains(&join.id) {
             return Joined::Refused(format!(
-                "node {} votes on this cluster's metadata, and its storage has forgotten how: start it with an \
-                 empty directory, and let it replace what it was",
+                "node {} votes on this cluster's metadata, and its storage has forgotten how. {KEEP_STORAGE}",
                 join.name
             ));
         }
@@ -227,7 +310,7 @@ impl Membership {
         local.peering().hear([(join.id, join.peer.clone())]);
         match local.store().add_learner(join.id, &join.peer).await {
             Ok(()) => Joined::Welcome {
-                cluster: local.store().identity().cluster_id,
+                cluster,
                 members: view.nodes().map(|node| (**node).clone()).collect(),
             },
             Err(error) => Joined::Later(partition::chain(&error)),

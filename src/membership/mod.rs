@@ -1,17 +1,24 @@
 //! This node's membership in its cluster (layer 7): joining, registering each process, and leaving.
 
 mod addresses;
+mod follow;
+mod founding;
 mod identity;
 mod join;
 mod quorum_loss;
 mod registration;
+mod strangers;
 
+pub(crate) use follow::follow_recovered;
 pub(crate) use identity::{Latest, check_identity};
 pub(crate) use join::Join;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::join::enter;
@@ -24,11 +31,16 @@ pub(crate) struct Membership {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
     endpoint: Endpoint,
+    /// Set while this node announces that it is about to found a cluster.
+    founding: AtomicBool,
+    /// Descriptions of the nodes of other clusters among ours, by address.
+    strangers: watch::Receiver<BTreeMap<String, String>>,
 }
 
 impl Membership {
     /// Starts to track the other nodes' addresses, which may all have changed since the last run.
     pub(crate) fn start(node: &Arc<Node>, replicas: &Arc<Replicas>, endpoint: Endpoint) -> Self {
+        let (published, strangers) = watch::channel(BTreeMap::new());
         if let Some(gossip) = node.gossip() {
             let (peering, tasks) = (node.peering(), node.tasks());
             tasks.spawn(
@@ -39,11 +51,14 @@ impl Membership {
                 "unheard",
                 addresses::seek(gossip.clone(), peering.clone(), tasks.stopping()),
             );
+            tasks.spawn("strangers", strangers::run(node.clone(), published));
         }
         Self {
             node: node.clone(),
             replicas: replicas.clone(),
             endpoint,
+            founding: AtomicBool::new(false),
+            strangers,
         }
     }
 
@@ -52,6 +67,7 @@ impl Membership {
     pub(crate) async fn join(
         &self,
         is_member: bool,
+        bootstrap_expect: Option<u32>,
         mut logs: replica::Startup,
     ) -> Result<(), OpenError> {
         let (options, store) = (self.node.options(), self.node.store());
@@ -61,8 +77,11 @@ impl Membership {
             if has_copies(&topics_dir(&options.storage)) && !identity.follows() {
                 return Err(OpenError::Orphaned(options.storage.clone()));
             }
-            let request = self.join_request(identity.disk_id, identity.follows());
-            enter(store, self.node.peering(), &options.cluster, request).await?;
+            let origin = follow::origin(&options.storage).await;
+            let request = self.join_request(identity.disk_id, identity.follows(), origin);
+            enter(self, request, bootstrap_expect).await?;
+            options.waits.send_replace(String::new());
+            follow::clear(&options.storage).await;
         }
         // The logs are open before the cluster hears of this process.
         let lossy = logs.open_logs().await;
@@ -77,14 +96,20 @@ impl Membership {
         Ok(())
     }
 
-    fn join_request(&self, disk: Uuid, follows: bool) -> Join {
+    fn join_request(&self, disk: Uuid, follows: bool, origin: Option<Uuid>) -> Join {
         Join {
             id: self.node.id(),
             name: self.node.options().id.clone(),
             disk,
             peer: self.endpoint.address.clone(),
             follows,
+            origin,
         }
+    }
+
+    /// Descriptions of the nodes of other clusters that were found among the nodes of this one.
+    pub(crate) fn strangers(&self) -> Vec<String> {
+        self.strangers.borrow().values().cloned().collect()
     }
 
     /// Where other nodes reach this one, `HOST:PORT`; empty if they cannot.

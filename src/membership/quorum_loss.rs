@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::join::{AGAIN, DOUBT, SEARCH, STRANGER, Silence};
+use super::strangers::describe;
 use crate::cluster::Probe;
-use crate::metadata::{Command, Registration};
+use crate::metadata::{Command, KEEP_STORAGE, Registration};
 use crate::node::Node;
 use crate::partition;
 use crate::types::{Incarnation, NodeId};
@@ -119,11 +120,23 @@ impl Vigil {
         let view = local.view();
         let mut there = usize::from(voters.contains(&local.id()));
         let (mut missing, mut strangers) = (Vec::new(), Vec::new());
+        let (cluster, mut foreign) = (local.store().identity().cluster_id, String::new());
         for (id, address, found) in looked {
             match found {
-                Probe::Alive(_) | Probe::Other(_) => there += 1,
+                Probe::Alive(_) => there += 1,
+                // Voters may have swapped addresses. Any other node there does not count towards a quorum.
+                Probe::Other(hello)
+                    if hello.cluster == Some(cluster) && voters.contains(&hello.node) =>
+                {
+                    there += 1;
+                }
                 Probe::Unproven => strangers.push(address),
-                Probe::Http | Probe::Refused | Probe::Silent => {
+                Probe::Other(_) | Probe::Http | Probe::Refused | Probe::Silent => {
+                    if let Probe::Other(hello) = &found
+                        && let Some(text) = describe(&view, cluster, hello, &address)
+                    {
+                        foreign = format!("{foreign}; {text}");
+                    }
                     let node = view.node(id);
                     missing.push(node.map_or_else(|| id.to_string(), |node| node.name.to_string()));
                 }
@@ -132,7 +145,7 @@ impl Vigil {
         let missing = missing.join(", ");
         local.options().waits.send_replace(match missing.as_str() {
             "" => String::new(),
-            missing => format!("it waits for other nodes of its cluster: {missing}"),
+            missing => format!("it waits for other nodes of its cluster: {missing}{foreign}"),
         });
         self.silence
             .told(|| match missing.is_empty() && strangers.is_empty() {
@@ -141,7 +154,8 @@ impl Vigil {
                     reason,
                     missing,
                     with_another_secret = strangers.join(", "),
-                    "waits for its cluster: most of the nodes that vote must run"
+                    "waits for its cluster: a quorum of the voters must run. If they are lost for good, see \
+                     `pilgrimage cluster recover --help`{foreign}"
                 ),
             });
         let are_too_few = 2 * there <= voters.len();
@@ -163,7 +177,7 @@ impl Vigil {
         match self.deadline <= Instant::now() {
             true => Err(format!(
                 "{reason}. If its storage was put back from an older copy, the cluster cannot take it back as \
-                 it is: start with an empty directory"
+                 it is. {KEEP_STORAGE}"
             )),
             false => Ok(()),
         }

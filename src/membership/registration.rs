@@ -103,7 +103,7 @@ impl Membership {
     /// Tells the others where this node is. Who leads them may call it where it was before, or not at all if it was
     /// removed: then it hears of nobody.
     async fn show_up(&self, disk: Uuid) {
-        let join = self.join_request(disk, false);
+        let join = self.join_request(disk, false, None);
         let view = self.node.view();
         let others = view.nodes().filter(|node| node.id != self.node.id());
         let others = others.map(|node| node.peer.clone());
@@ -113,7 +113,7 @@ impl Membership {
             .iter()
             .map(|address| ask_to_join(&self.node.peering().peers, address, &join));
         for answer in futures_util::future::join_all(asked).await {
-            if let Ok(Joined::Welcome { members, .. }) = answer {
+            if let Ok((_, Joined::Welcome { members, .. })) = answer {
                 let members = members.iter().map(|node| (node.id, node.peer.clone()));
                 self.node.peering().hear(members);
             }

@@ -418,7 +418,7 @@ pub enum Rejected {
         holder: NodeId,
     },
     /// Another disk has the same node id, by chance: one in four thousand million.
-    #[error("the node id {id} belongs to another disk; start again with an empty directory")]
+    #[error("the node id {id} belongs to another disk. {}", super::KEEP_STORAGE)]
     NodeIdInUse {
         /// The id.
         id: NodeId,

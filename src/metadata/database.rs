@@ -59,8 +59,9 @@ pub enum OpenError {
     /// It is gone, and what belongs to it is there.
     #[error(
         "{} is missing, and the Raft log of this node is there. Put it back from a backup of the whole \
-         directory; if other nodes have copies of everything, start with an empty directory instead",
-        path.display()
+         directory, or let the node join its cluster again. {}",
+        path.display(),
+        super::KEEP_STORAGE
     )]
     Missing {
         /// The database.
@@ -111,7 +112,8 @@ pub enum OpenError {
     },
     /// The Raft log is not what was written, or does not belong to the database.
     #[error(
-        "{why}; let this node join its cluster again with an empty directory. If it was alone, put a backup back, or read its records with `pilgrimage log dump`"
+        "{why}. {}. If it was alone, restore a backup to a new directory, or read its records with `pilgrimage log dump`",
+        super::KEEP_STORAGE
     )]
     RaftLog {
         /// What is wrong.

@@ -242,9 +242,9 @@ impl Store {
         if progress.is_some() && !dir.join(raft::GUARD).exists() {
             return Err(OpenError::Amnesia {
                 why: format!(
-                    "{} is gone; this node must not vote any more. Remove it from the cluster and let it \
-                     join again with an empty directory",
-                    dir.display()
+                    "{} is gone; this node must not vote any more. {}",
+                    dir.display(),
+                    super::KEEP_STORAGE
                 ),
             });
         }

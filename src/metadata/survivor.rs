@@ -15,11 +15,19 @@ use uuid::Uuid;
 
 use super::command::Command;
 use super::database::{self, Database, Identity, OpenError};
+use super::lineage::recovered_id;
 use super::raft::{self, Proposal, RaftLog};
 use super::rows;
 use super::store::open_log;
 use crate::storage::StdDisk;
 use crate::types::{BrokerId, NodeId, Partition, TopicName};
+
+/// The file beside the database that [`Survivor::prepare_to_follow`] writes. It holds the id of the node's cluster.
+pub(crate) const FOLLOW_MARKER: &str = "follow";
+
+/// The advice of every error that refuses a storage directory. The node cannot know whether other replicas exist.
+pub(crate) const KEEP_STORAGE: &str = "Keep this directory, which may hold the last replica of some records, and start \
+    the node with --join and a new --storage";
 
 /// Why nothing was changed, or why it is to be tried again.
 #[derive(Debug, thiserror::Error)]
@@ -154,7 +162,7 @@ impl Survivor {
         let node = self.database.identity.node();
         let entry = self.database.state.view.node(node);
         let address = entry.map_or_else(String::new, |entry| entry.peer.clone());
-        let cluster = Uuid::new_v4();
+        let cluster = recovered_id(self.database.identity.cluster_id);
         let failed = |error: &dyn std::fmt::Display| SurvivorError::Write(error.to_string());
         // First of all, so that it never decides anything under the old one.
         let written = rows::write_cluster(&mut self.database.conn, cluster).await;
@@ -178,6 +186,26 @@ impl Survivor {
         reduced.map_err(|error| failed(&error))?;
         self.close().await;
         Ok(cluster)
+    }
+
+    /// Has the node [`follow`](Self::follow) at its next start, if it then finds a cluster that was recovered
+    /// from its own. Until then it keeps its metadata.
+    ///
+    /// # Errors
+    /// See [`SurvivorError`].
+    pub async fn prepare_to_follow(self) -> Result<(), SurvivorError> {
+        let (identity, marker) = (self.identity(), self.dir.with_file_name(FOLLOW_MARKER));
+        let written = match identity.follows() {
+            true => Ok(()),
+            // Not synced: a node that loses the marker is refused by the recovered cluster, with this advice.
+            false => tokio::fs::write(marker, identity.cluster_id.to_string()).await,
+        };
+        self.close().await;
+        written.map_err(|error| SurvivorError::Write(error.to_string()))
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.database.identity
     }
 
     /// Has the node forget its cluster and keep its copies: it joins, as the node that it is, the one that
@@ -207,7 +235,7 @@ impl Survivor {
         Ok(())
     }
 
-    async fn close(self) {
+    pub(crate) async fn close(self) {
         // Everything is committed: what is left in the write-ahead log is read at the next start.
         self.database.conn.close().await.ok();
     }

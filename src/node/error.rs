@@ -36,8 +36,9 @@ pub enum OpenError {
     /// There are records, and nothing says which node they belong to.
     #[error(
         "{} has records, but not the metadata that says which node it is: put metadata.db and raft back, or \
-         start in an empty directory. `pilgrimage log dump` reads the records",
-        .0.display()
+         let the node join its cluster again. {}. `pilgrimage log dump` reads the records",
+        .0.display(),
+        metadata::KEEP_STORAGE
     )]
     Orphaned(PathBuf),
     /// Another broker holds the directory.

@@ -23,8 +23,8 @@ pub enum Fatal {
     /// The storage is an older copy of itself: of what it had acknowledged something is gone (PROTOCOL M3).
     #[error(
         "this storage is an older copy: it lacks metadata that the node had acknowledged. Its cluster cannot take it \
-         back as it is: start with an empty directory and the same id, and `pilgrimage node replace` gives it what \
-         it had"
+         back as it is. {}",
+        crate::metadata::KEEP_STORAGE
     )]
     Older,
 }

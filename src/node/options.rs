@@ -58,6 +58,7 @@ impl Options {
 #[non_exhaustive]
 pub struct ExtraOptions {
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
+    /// The broker waits for them without a deadline.
     pub bootstrap_expect: Option<u32>,
 }
 

@@ -168,7 +168,7 @@ impl Host {
                 .and_then(|name| name.parse().ok());
             let Some(id) = id.map(TopicId) else { continue };
             if view.topic_by_id(id).is_none() && view.deleted().all(|deleted| deleted.id != id) {
-                tracing::warn!(path = %topic.path().display(), "the cluster does not know this topic; if it was deleted while this node was away, delete the directory");
+                tracing::warn!(path = %topic.path().display(), "the cluster does not know this topic, and its files are kept: either it was deleted while this node was offline, or they are its last replica. `pilgrimage log dump` reads them");
             }
             for partition in entries(&topic.path())? {
                 let number = partition

@@ -30,6 +30,7 @@ mod local_cluster;
 mod long_bodies;
 mod long_lists;
 mod lost_files;
+mod lost_volumes;
 mod moves;
 mod nodes;
 mod operations;

@@ -177,6 +177,14 @@ async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accept
         })
         .await;
         assert_eq!(told("publish", &["--data", "c"]), lost);
+        if comes_back_empty {
+            // The old disk may be the last replica, so it is not replaced without an operator.
+            let health = cluster.nodes[2].client().readyz().await.unwrap();
+            assert_eq!(health.status, "not ready");
+            assert!(health.problems[0].contains("is not refilled"), "{health:?}");
+            let nodes = client.nodes().await.unwrap().nodes;
+            assert!(nodes.iter().all(|node| node.replaced_by.is_none()));
+        }
         assert_eq!(
             told("recover", &["--request", "POST"])[1],
             "invalid_request"
@@ -198,5 +206,10 @@ async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accept
         assert_eq!(leader().await.unclean_epochs.len(), 1);
         let goes_on = format!("records?from={}", read.next);
         assert_eq!(told(&goes_on, &[])[1], "log_truncated");
+        wait_until("the last node to be ready", || async {
+            let health = cluster.nodes.last().unwrap().client().readyz().await;
+            health.is_ok_and(|health| health.status == "ok")
+        })
+        .await;
     }
 }

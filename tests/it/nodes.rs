@@ -21,7 +21,7 @@ fn names(table: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lost_its_disk_is_replaced_by_one_command_under_its_old_name() {
+async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
     let mut cluster = Nodes::start().await;
     cluster.topic("orders", 3).await;
     let list = cluster.told(&["node", "list"]);

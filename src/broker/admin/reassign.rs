@@ -1,6 +1,7 @@
 //! Operator changes to nodes and partitions: drain, remove, replace, reassign and elect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -21,6 +22,14 @@ use crate::types::{
 pub(in crate::broker) struct End {}
 
 ask!(End, "/node/end", Control, ());
+
+/// Request: whether the node's process has returned with a new disk, to replace its former self.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct WasWiped {}
+
+ask!(WasWiped, "/node/was-wiped", Control, bool);
+
+const WAS_WIPED_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Broker {
     /// Makes a node give everything away, or keep what it has.
@@ -54,7 +63,7 @@ impl Broker {
     /// Gives what a node has to another one, or to whichever nodes placement chooses, and forgets
     /// it once it holds nothing and is not at work (PROTOCOL N8). A node whose name another one
     /// has taken is addressed by its number; without a `by`, the older of two of that name is
-    /// replaced by the newer one.
+    /// replaced by the newer one; that succeeds also if the controller has done it already.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -78,6 +87,8 @@ impl Broker {
         if let Some(older) = older.filter(|_| by.is_none_or(|by| by == id)) {
             by = Some(id);
             id = older;
+        } else if by.is_none_or(|by| by == id) && is_live && self.was_wiped(id).await {
+            return Ok(());
         } else if by.is_none() && is_live {
             // The same again, after the old one of that name has gone, would empty the new one.
             let text = format!(
@@ -87,6 +98,16 @@ impl Broker {
         }
         self.order(Command::ReplaceNode { id, by }).await?;
         Ok(())
+    }
+
+    /// False if the node does not respond: it may have just died.
+    async fn was_wiped(&self, id: NodeId) -> bool {
+        if id == self.node().id() {
+            return self.parts.controller.was_wiped();
+        }
+        let request = self.node().peering().ask(id, &WasWiped {}, &[]);
+        let response = tokio::time::timeout(WAS_WIPED_TIMEOUT, request).await;
+        matches!(response, Ok(Ok((true, _))))
     }
 
     /// Moves a partition's replicas to these nodes, the first of them preferred as leader. There must be as

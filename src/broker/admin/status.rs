@@ -74,6 +74,8 @@ impl Broker {
                 "the disk is nearly full ({free} bytes free): records are refused"
             ));
         }
+        status.problems.extend(self.parts.controller.catching_up());
+        status.problems.extend(self.parts.membership.strangers());
         for topic in topics.values() {
             for (index, place) in topic.partitions.iter().enumerate() {
                 if let Some(reason) = &place.failed {
@@ -136,6 +138,11 @@ impl Broker {
     /// Whether it takes records.
     pub fn can_write(&self) -> bool {
         !self.node().is_closing() && !self.node().space().is_short()
+    }
+
+    /// Whether it takes records and, if it has returned with a new disk, has caught up.
+    pub fn is_ready(&self) -> bool {
+        self.can_write() && self.parts.controller.catching_up().is_none()
     }
 
     /// Records of this node's replicas that are, or were, corrupt.

@@ -91,7 +91,7 @@ pub(crate) fn alive() -> Vec<u8> {
     [head.into_bytes(), body].concat()
 }
 
-/// Whether the node takes requests: not while it starts, shuts down or has a full disk.
+/// Whether the node takes requests: not while it starts, shuts down, has a full disk or catches up after losing its storage.
 #[utoipa::path(get, path = "/readyz", tag = "Node", responses(
     (status = 200, body = Health),
     (status = 503, description = "It does not", body = Health),
@@ -106,7 +106,7 @@ pub(crate) async fn readyz(
         true => problems(&app),
         false => Vec::new(),
     };
-    if app.broker.can_write() && !app.stop.is_cancelled() {
+    if app.broker.is_ready() && !app.stop.is_cancelled() {
         return (
             StatusCode::OK,
             axum::Json(Health {

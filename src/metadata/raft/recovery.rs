@@ -21,9 +21,9 @@ pub(in crate::metadata) enum OpenError {
     /// It ends before the place to which it was once known to reach.
     #[error(
         "the Raft log in {} has lost its end: it held entries up to {had} in term {term}, and ends \
-         after {has}; this node must not vote any more. Remove it from the cluster and let it join \
-         again with an empty directory",
-        dir.display()
+         after {has}; this node must not vote any more. {}",
+        dir.display(),
+        crate::metadata::KEEP_STORAGE
     )]
     Amnesia {
         dir: PathBuf,

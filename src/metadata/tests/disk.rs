@@ -457,8 +457,8 @@ async fn m3_a_node_whose_raft_log_is_gone_does_not_start() {
     assert_eq!(
         refused.to_string(),
         format!(
-            "{} is gone; this node must not vote any more. Remove it from the cluster and let it \
-             join again with an empty directory",
+            "{} is gone; this node must not vote any more. Keep this directory, which may hold the \
+             last replica of some records, and start the node with --join and a new --storage",
             dir.display()
         )
     );

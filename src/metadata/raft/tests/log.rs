@@ -334,8 +334,8 @@ async fn m3_a_log_that_has_lost_its_end_is_refused() {
     assert_eq!(
         error.to_string(),
         "the Raft log in /raft has lost its end: it held entries up to 0 in term 5, and ends after \
-         nothing; this node must not vote any more. Remove it from the cluster and let it join \
-         again with an empty directory"
+         nothing; this node must not vote any more. Keep this directory, which may hold the last \
+         replica of some records, and start the node with --join and a new --storage"
     );
 
     for (gone, refusal) in [

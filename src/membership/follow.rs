@@ -1,0 +1,117 @@
+//! Completes `pilgrimage cluster recover --follow` when the node starts. The node discards its metadata
+//! only after it has found a cluster that was recovered from its own.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::join::{AGAIN, SEARCH};
+use crate::cluster::{ClusterSecret, Hello, Peers, Probe, SECRET_FILE_NAME};
+use crate::metadata::{FOLLOW_MARKER, Survivor, SurvivorError, is_recovered_from};
+use crate::node::{OpenError, Options, blocking};
+use crate::partition;
+use crate::tasks::Tasks;
+use crate::types::{Incarnation, NodeId};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster whose recovered successor this storage was told to follow.
+pub(super) async fn origin(storage: &Path) -> Option<Uuid> {
+    let text = tokio::fs::read_to_string(storage.join(FOLLOW_MARKER)).await;
+    text.ok()?.trim().parse().ok()
+}
+
+/// Removes the request to follow. A marker that stays is checked again at the next start.
+pub(super) async fn clear(storage: &Path) {
+    let _ = tokio::fs::remove_file(storage.join(FOLLOW_MARKER)).await;
+}
+
+/// If the storage was told to follow a recovered cluster, finds that cluster and discards the old metadata.
+pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError> {
+    let Some(origin) = origin(&options.storage).await else {
+        return Ok(());
+    };
+    let path = options.storage.join("metadata.db");
+    let failed = |error: SurvivorError| OpenError::Metadata {
+        path: path.clone(),
+        reason: partition::chain(&error),
+    };
+    let survivor = Survivor::open(&path).await.map_err(failed)?;
+    let identity = survivor.identity();
+    if identity.cluster_id != origin {
+        // An earlier start has discarded the metadata, or the node itself was recovered since.
+        survivor.close().await;
+        if !identity.follows() {
+            clear(&options.storage).await;
+        }
+        return Ok(());
+    }
+    if let Err(error) = find_recovered(options, identity.node(), origin).await {
+        survivor.close().await;
+        return Err(error);
+    }
+    survivor.follow().await.map_err(failed)
+}
+
+/// Waits until a node of `join` belongs to a cluster that was recovered from `origin`.
+async fn find_recovered(options: &Options, node: NodeId, origin: Uuid) -> Result<(), OpenError> {
+    let (join, storage) = (&options.cluster.join, &options.storage);
+    let not_found = |what: String| OpenError::Join {
+        reason: format!(
+            "its storage follows a cluster that was recovered: {what}. To stay in the old cluster instead, \
+             remove the marker file {}",
+            storage.join(FOLLOW_MARKER).display()
+        ),
+    };
+    if join.is_empty() {
+        return Err(not_found("say with --join where that is".into()));
+    }
+    let key = storage.join(SECRET_FILE_NAME);
+    let secret = match options.cluster.secret.clone() {
+        Some(secret) => secret,
+        None => blocking(move || Ok(ClusterSecret::read(&key)?)).await?,
+    };
+    let hello = watch::Sender::new(Hello {
+        cluster: Some(origin),
+        node,
+        incarnation: Incarnation::default(),
+        name: options.id.clone(),
+    });
+    let peers = &Peers::new(&secret, hello.subscribe(), Tasks::new());
+    let waiting = format!("it waits for the recovered cluster at {}", join.join(", "));
+    options.waits.send_replace(waiting);
+    let deadline = Instant::now() + SEARCH;
+    while Instant::now() < deadline {
+        let probes = join.iter().map(|address| async move {
+            match peers.probe(NodeId::default(), address, PROBE_TIMEOUT).await {
+                Probe::Alive(hello) | Probe::Other(hello) => Some((hello.cluster?, hello, address)),
+                Probe::Refused | Probe::Unproven | Probe::Http | Probe::Silent => None,
+            }
+        });
+        let found = futures_util::future::join_all(probes).await;
+        let mut found = found.iter().flatten();
+        let mut clusters = found.clone().map(|(cluster, ..)| *cluster);
+        if clusters.any(|cluster| is_recovered_from(cluster, origin)) {
+            options.waits.send_replace(String::new());
+            return Ok(());
+        }
+        // A node of the old cluster that still waits for a quorum proves nothing.
+        if let Some((cluster, hello, address)) = found.find(|(cluster, hello, _)| {
+            *cluster != origin || hello.incarnation != Incarnation::default()
+        }) {
+            clear(storage).await;
+            let reason = format!(
+                "node {} at {address} belongs to cluster {cluster}, which was not recovered from this node's \
+                 cluster {origin}. `cluster recover --follow` is cancelled, and the node keeps its metadata and \
+                 its replicas",
+                hello.name
+            );
+            return Err(OpenError::Join { reason });
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+    Err(not_found(format!("none was found at {}", join.join(", "))))
+}
