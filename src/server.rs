@@ -110,7 +110,7 @@ impl Running {
     /// See [`ServerError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let no_auth = |_| std::future::ready(Ok(None));
-        Self::launch(config, ExtraOptions::default(), None, no_auth).await
+        Self::launch(config, ExtraOptions::default(), None, false, no_auth).await
     }
 
     /// As [`start`](Self::start), with authentication, TLS and the other settings that [`Config`] does not have.
@@ -134,13 +134,21 @@ impl Running {
                 "TLS is off: passwords and tokens reach this address unencrypted"
             );
         }
+        let is_secured = auth.is_some();
         let enable_auth = |broker: Broker| async move {
             match auth {
                 Some(auth) => broker.enable_auth(auth).await.map_err(StartError::Auth),
                 None => Ok(None),
             }
         };
-        Self::launch(base, ExtraOptions { bootstrap_expect }, tls, enable_auth).await
+        Self::launch(
+            base,
+            ExtraOptions { bootstrap_expect },
+            tls,
+            is_secured,
+            enable_auth,
+        )
+        .await
     }
 
     /// `enable_auth` runs before the first request is served. It is a parameter so that [`start`](Self::start) has
@@ -149,6 +157,7 @@ impl Running {
         config: Config,
         extra: ExtraOptions,
         tls: Option<Tls>,
+        is_secured: bool,
         enable_auth: impl FnOnce(Broker) -> F,
     ) -> Result<Self, E>
     where
@@ -183,7 +192,11 @@ impl Running {
         options.cluster = cluster_options(&config, address, tls.is_some()).await?;
         // Before the broker opens, or the counters that it registers would be lost.
         let prometheus = prometheus();
-        let waits = options.waits.subscribe();
+        // The reasons name nodes, and nobody can be authenticated yet. The log has them too.
+        let waits = match is_secured {
+            true => tokio::sync::watch::channel(String::new()).1,
+            false => options.waits.subscribe(),
+        };
         let open = async {
             let opened = Broker::open_with(options, extra).await;
             let broker = opened.map_err(ServerError::from)?;
