@@ -49,9 +49,8 @@ fn every_promise_names_tests_that_exist() {
         .iter()
         .map(|path| fs::read_to_string(path).unwrap())
         .collect();
-    let readme = read("README.md");
-    let promises = section(&readme, "## What it promises");
-    let named: Vec<&str> = quoted(promises)
+    let promises = read("src/docs/guarantees.md");
+    let named: Vec<&str> = quoted(&promises)
         .into_iter()
         .filter(|name| 3 < name.matches('_').count())
         .collect();
@@ -207,7 +206,6 @@ fn no_manifest_names_a_repository() {
 fn the_three_node_examples_reuse_no_running_id_port_or_data_directory() {
     let readme = read("README.md");
     let (examples, _) = readme.split_once("\n## The crate\n").unwrap();
-    let examples = examples.replace(section(&readme, "## The command line"), "");
     // The reader is told in prose to press Ctrl-C, which stops every node of `start --nodes`.
     let examples = examples.replace("with Ctrl-C", "```^C```");
     let mut running: Vec<(String, u16)> = Vec::new();

@@ -1,5 +1,11 @@
 //! Long documents: how Pilgrimage is built and what it promises.
 
+#[doc = include_str!("tour.md")]
+pub mod tour {}
+
+#[doc = include_str!("guarantees.md")]
+pub mod guarantees {}
+
 #[doc = include_str!("log_format.md")]
 pub mod log_format {}
 
