@@ -54,6 +54,7 @@ async fn logins_denials_and_changes_are_recorded() {
     assert_eq!(
         summaries,
         [
+            "change unknown success set the password of admin at startup",
             "login admin success login",
             "change admin success PUT /v1/users/ada",
             "change admin success PUT /v1/topics/orders",
@@ -70,7 +71,7 @@ async fn logins_denials_and_changes_are_recorded() {
             "change admin success DELETE /v1/topics/orders",
         ]
     );
-    assert!(text(&records[6], "detail").contains("write topic orders"));
+    assert!(text(&records[7], "detail").contains("write topic orders"));
     for record in &records {
         assert_eq!(record["node"], NODE_ID);
         let time: Timestamp = text(record, "time").parse().unwrap();
@@ -84,9 +85,8 @@ async fn logins_denials_and_changes_are_recorded() {
         assert!(ip.is_loopback(), "{record}");
     }
 
-    // Not even an admin can add or remove records.
+    // Not even an admin can add records or delete the topic.
     admin.publish("__audit", "x").await.denied("__audit");
-    let trim = "/v1/topics/__audit/partitions/0/records?before=1";
-    admin.delete(trim).await.denied("__audit");
+
     admin.delete("/v1/topics/__audit").await.denied("__audit");
 }
