@@ -191,13 +191,16 @@ pub(super) async fn json_body(request: Request<Body>) -> Result<Option<Bytes>, A
 
 /// The object that a body is. A list would do for serde, its elements taken for the fields in their order.
 pub(super) fn parse<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<T, ApiError> {
-    if bytes.trim_ascii_start().starts_with(b"[") {
-        return Err(ApiError::new(
-            Code::InvalidBody,
-            "the body is a list, and should be an object",
-        ));
-    }
-    serde_json::from_slice(bytes).map_err(|error| not_json(&error))
+    let kind = match bytes.trim_ascii_start().first() {
+        Some(b'[') => "a list",
+        // Serde would quote it, and a login that was encoded twice contains a password.
+        Some(b'"') => "a string",
+        _ => return serde_json::from_slice(bytes).map_err(|error| not_json(&error)),
+    };
+    Err(ApiError::new(
+        Code::InvalidBody,
+        format!("the body is {kind}, and should be an object"),
+    ))
 }
 
 /// The media type of the body without its parameters, in lower case.
