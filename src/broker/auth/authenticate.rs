@@ -8,6 +8,7 @@ use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+use super::oidc::Provider;
 use super::{AuditEvent, UserBroker};
 use crate::api::v1::{PasswordChange, Session};
 use crate::auth::directory::{KEY_PREFIX, UserChange};
@@ -81,12 +82,26 @@ impl Broker {
     ) -> Result<UserBroker, AuthError> {
         let cache = &self.parts.auth.proofs;
         let key = cache.key(&[token.as_bytes()]);
-        if let Some(user) = self.cached(&key, from) {
+        if let Some(user) = self.cached(&key, from)
+            && !self.has_stale_key(user.proof(), token)
+        {
             return Ok(user);
         }
         let user = Box::pin(self.verify_token(token, from)).await?;
         cache.proofs.insert(key, user.proof().clone());
         Ok(user)
+    }
+
+    fn oidc_provider(&self) -> Option<&Provider> {
+        self.parts.auth.enabled.get()?.oidc.as_deref()
+    }
+
+    /// Whether the key that signed a cached OIDC token was withdrawn, or is due to be fetched again.
+    fn has_stale_key(&self, proof: &Proof, token: &str) -> bool {
+        let (Proof::Oidc { .. }, Some(provider)) = (proof, self.oidc_provider()) else {
+            return false;
+        };
+        !token::header(token).is_ok_and(|header| provider.has_fresh_key(&header))
     }
 
     async fn verify_token(
@@ -98,13 +113,7 @@ impl Broker {
             true => None,
             false => Some(token::header(token)?),
         };
-        let provider = self
-            .parts
-            .auth
-            .enabled
-            .get()
-            .and_then(|enabled| enabled.oidc.as_ref());
-        if let Some((header, provider)) = header.as_ref().zip(provider)
+        if let Some((header, provider)) = header.as_ref().zip(self.oidc_provider())
             && !token::is_session(header)
         {
             let proof = provider.verify(header, token, self.node().now()).await?;

@@ -80,13 +80,18 @@ impl Provider {
         })
     }
 
+    /// Whether a recent fetch returned the key that `header` names.
+    pub(super) fn has_fresh_key(&self, header: &Header) -> bool {
+        !self.fetched.borrow().needs_fetch(header)
+    }
+
     pub(super) async fn verify(
         &self,
         header: &Header,
         token: &str,
         now: Timestamp,
     ) -> Result<Proof, AuthError> {
-        if self.fetched.borrow().needs_fetch(header) {
+        if !self.has_fresh_key(header) {
             let mut fetched = self.fetched.subscribe();
             self.wanted.notify_one();
             let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
