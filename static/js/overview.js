@@ -83,7 +83,9 @@ export function overview(root, signal) {
   }
 
   let shownStart = null;
-  watch(signal, ({ node, samples, now, error, denial }) => {
+  watch(signal, ({ node, samples, now, error: failure, denial }) => {
+    // The node is up when it refuses a user who is over a limit; the banner says so.
+    const error = failure?.status === 429 ? null : failure;
     if (denial) {
       setText(subtitle, `Logged in to ${location.host}${user() === null ? "" : ` as ${user().name}`}`);
       if (body.isConnected) body.replaceWith(limitedOverview());

@@ -126,7 +126,10 @@ function deleteDialog(name, done) {
     noun: "user",
     name,
     intro: `This deletes ${name === currentUser()?.name ? "your own user" : "the user"} with all sessions, API keys and ACLs. It cannot be undone.`,
-    remove: () => api.deleteUser(name).then(done),
+    async remove() {
+      await api.deleteUser(name);
+      done();
+    },
   });
 }
 
