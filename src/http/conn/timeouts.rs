@@ -392,4 +392,17 @@ mod tests {
         let error = io.write_all(&[0; 1024]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
+
+    #[tokio::test]
+    async fn an_unread_response_times_out_behind_a_buffer_such_as_that_of_tls() {
+        let (_peer, io) = duplex(16);
+        let patience = Patience {
+            unread: SHORT,
+            ..Patience::default()
+        };
+        let mut io = PatientIo::new(tokio::io::BufWriter::new(io), patience, Arc::default());
+        io.write_all(&[0; 1024]).await.unwrap();
+        let error = io.flush().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
 }
