@@ -218,7 +218,7 @@ async fn a_database_of_a_newer_version_is_refused() {
          VALUES (7, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 3;
+    let known = 4;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
@@ -260,6 +260,7 @@ async fn a_first_start_that_was_cut_short_is_finished() {
         "deleted_holders",
         "deleted_topics",
         "raft",
+        "catalog",
     ] {
         sqlx::query(sqlx::AssertSqlSafe(format!("DROP TABLE {table}")))
             .execute(&mut conn)
@@ -494,7 +495,12 @@ fn a_migration_never_changes_once_it_is_there() {
         .collect();
     assert_eq!(
         found,
-        [(1, 3_888_106_962), (2, 3_202_157_428), (3, 3_763_544_646)]
+        [
+            (1, 3_888_106_962),
+            (2, 3_202_157_428),
+            (3, 3_763_544_646),
+            (4, 4_072_907_902)
+        ]
     );
 }
 
