@@ -7,3 +7,12 @@ pub(crate) fn install_provider() {
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
 }
+
+/// Whether requests to `url` stay on this machine.
+pub(crate) fn is_loopback(url: &reqwest::Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost"
+        || host
+            .parse()
+            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}

@@ -186,9 +186,9 @@ impl Rights {
         )))
     }
 
-    /// Whether an ACL denies `subject` to write a topic.
-    pub(crate) fn denies_write(&self, subject: &Subject, topic: &str) -> bool {
-        self.grant(subject, AclResource::Topic, topic).deny & WRITE != 0
+    /// Whether an ACL denies `subject` to create or to write a topic.
+    pub(crate) fn denies_new_topic(&self, subject: &Subject, topic: &str) -> bool {
+        self.grant(subject, AclResource::Topic, topic).deny & (WRITE | bit(Operation::Create)) != 0
     }
 
     /// The topics that `subject` may read, as patterns: those that are allowed, and the exceptions.

@@ -187,6 +187,14 @@ impl Client {
             // hear nothing for hours.
             .tcp_keepalive(Duration::from_secs(20))
             .redirect(reqwest::redirect::Policy::none());
+        // A proxy would reach its own machine instead, and see the credentials.
+        if nodes
+            .urls()
+            .iter()
+            .all(|url| url.parse().is_ok_and(|url| crate::tls::is_loopback(&url)))
+        {
+            http = http.no_proxy();
+        }
         if options.http2 {
             http = http
                 .http2_prior_knowledge()

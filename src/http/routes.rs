@@ -43,7 +43,7 @@ use crate::broker::Broker;
         (name = "Cluster", description = "The nodes together: who leads what, and what is moved"),
         (name = "Node", description = "The node, its health and its load"),
         (name = "Authentication", description = "Logging in and out"),
-        (name = "Users and ACLs", description = "Users, API keys and access rules; for admins"),
+        (name = "Users and ACLs", description = "Users, API keys and access rules; for admins. A node without authentication refuses changes with 409"),
         (name = "Console routes", description = "The first release's routes, kept as they were"),
     )
 )]

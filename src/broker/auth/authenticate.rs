@@ -211,7 +211,10 @@ impl Broker {
         from: Option<SocketAddr>,
     ) -> Result<Session, AuthError> {
         let user = self.authenticate_password(username, password, from).await;
-        let session = user.and_then(|user| self.issue_session(user.proof()));
+        let session = user.and_then(|user| {
+            self.parts.auth.quotas.admit_login(user.name())?;
+            self.issue_session(user.proof())
+        });
         self.audit(AuditEvent {
             event: "login",
             principal: self.known_user(username),
@@ -259,6 +262,9 @@ impl UserBroker {
     /// # Errors
     /// If the metadata cannot be written.
     pub async fn logout(&self) -> Result<(), AuthError> {
+        if !matches!(**self.proof(), Proof::Session { .. }) {
+            return Ok(());
+        }
         let broker = self.broker();
         let edit = broker.edit_directory(|directory| {
             let write = directory.end_session(self.proof(), broker.node().now(), Uuid::new_v4());

@@ -66,12 +66,13 @@ impl UserBroker {
                     .await?
             }
             (None, Some(settings)) => {
-                // Consumers may create a queue by using it, so its own dead-letter topic needs no grant.
+                // Consumers may create a queue by using it, and with it a new dead-letter topic of its own name.
                 let mut settings = settings.clone();
                 let own = Settings::of(queue).dead_letter;
                 settings.dead_letter.take_if(|topic| {
                     own.as_ref() == Some(topic)
-                        && !directory.rights.denies_write(subject, topic.as_str())
+                        && self.broker().node().find_topic(topic).is_none()
+                        && !directory.rights.denies_new_topic(subject, topic.as_str())
                 });
                 self.authorize_queue(&settings).await?;
             }
@@ -89,6 +90,22 @@ impl UserBroker {
                 .collect(),
         )
         .await
+    }
+
+    /// Checks the queue and its topics. Tokens can be guessed, and a rejected message is copied to another topic.
+    pub(crate) async fn authorize_acknowledge(
+        &self,
+        queue: &GroupName,
+    ) -> Result<(), AccessError<GroupError>> {
+        self.authorize_group(queue).await?;
+        let settings = self
+            .broker()
+            .queue_settings(queue)
+            .await
+            .map_err(AccessError::Broker)?;
+        Ok(self
+            .authorize_reads(Vec::from_iter(settings.topics))
+            .await?)
     }
 
     /// Checks the topics that a queue with these settings reads, writes and creates.
@@ -171,7 +188,7 @@ impl UserBroker {
         Ok(messages)
     }
 
-    /// As [`Broker::acknowledge`](crate::Broker::acknowledge); needs `read` on the queue.
+    /// As [`Broker::acknowledge`](crate::Broker::acknowledge); needs `read` on the queue and on its topics.
     ///
     /// # Errors
     /// See [`AccessError`].
@@ -180,7 +197,7 @@ impl UserBroker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, AccessError<GroupError>> {
-        self.authorize_group(queue).await?;
+        self.authorize_acknowledge(queue).await?;
         self.broker()
             .acknowledge(queue, actions)
             .await

@@ -62,7 +62,14 @@ impl<K: Eq + Hash> Limiter<K> {
 pub(super) struct Quotas {
     requests: Limiter<(String, u64)>,
     bytes: Limiter<(String, u64)>,
+    logins: Limiter<String>,
 }
+
+/// Logins of one user. Each is an audit record, and a known password costs no hash.
+const LOGINS: Rate = Rate {
+    per_second: 2,
+    burst: Duration::from_secs(50),
+};
 
 fn quota(subject: &Subject, per_second: u64) -> ((String, u64), Rate) {
     let burst = Duration::from_secs(1);
@@ -95,6 +102,16 @@ impl Quotas {
             }
             limiter.charge(&key, rate, amount);
         }
+        Ok(())
+    }
+
+    /// Counts a successful login, unless the user has had too many.
+    pub(super) fn admit_login(&self, user: &str) -> Result<(), AuthError> {
+        if let Some(wait) = self.logins.wait(user, LOGINS) {
+            let detail = "too many logins; use a session token for many requests, or an API key";
+            return Err(AuthError::Throttled(detail.into(), wait));
+        }
+        self.logins.charge(user, LOGINS, 1);
         Ok(())
     }
 

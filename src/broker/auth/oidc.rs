@@ -47,14 +47,9 @@ impl Fetched {
 /// Keys that come over plain HTTP could be anyone's, unless they never leave this machine.
 fn trusted(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
     match url.scheme() {
         "https" => Ok(url),
-        "http" if is_loopback => Ok(url),
+        "http" if crate::tls::is_loopback(&url) => Ok(url),
         _ => Err(format!(
             "{text} must be an https URL, unless it is on loopback"
         )),

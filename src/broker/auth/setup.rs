@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,7 +39,8 @@ pub struct AuthOptions {
 }
 
 impl Broker {
-    /// Makes this broker's HTTP API require credentials, and starts the audit log. The first call in a cluster
+    /// Makes this broker's HTTP API require credentials, starts the audit log, and closes the storage
+    /// directory to other local users. The first call in a cluster
     /// creates the user `admin`. Returns the path of the password file if this call generated one.
     ///
     /// The methods of `Broker` stay unrestricted; [`authenticate`](Self::authenticate) gives a limited handle.
@@ -64,6 +65,10 @@ impl Broker {
                 Code::Conflict,
                 "authentication is enabled already".into(),
             ));
+        }
+        let storage = &self.options().storage;
+        if let Err(error) = make_private(storage).await {
+            tracing::warn!(%error, storage = %storage.display(), "other local users may read the key that signs sessions: restrict the storage directory");
         }
         let tasks = self.node().tasks();
         let writing = audit::run(self.downgrade(), messages);
@@ -164,6 +169,12 @@ async fn generate_password(path: PathBuf, replace: bool) -> Result<Secret, AuthE
         .map_err(|error| {
             AuthError::Failed(Code::StorageFailed, format!("writing {shown}: {error}"))
         })
+}
+
+/// Closes a directory to everyone but its owner. Whoever reads the metadata can make an admin's session.
+async fn make_private(directory: &Path) -> io::Result<()> {
+    let mode = tokio::fs::metadata(directory).await?.permissions().mode();
+    tokio::fs::set_permissions(directory, fs::Permissions::from_mode(mode & !0o077)).await
 }
 
 fn write_private(path: &Path, line: &str) -> io::Result<()> {

@@ -311,18 +311,24 @@ impl UserBroker {
             return Ok(());
         };
         let granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
+        let node = self.broker.node();
         granted.iter().try_for_each(|(operation, resource)| {
-            directory.rights.check(subject, *operation, resource)
+            directory.rights.check(subject, *operation, resource)?;
+            match (operation, resource) {
+                // The rest of an upload would create a deleted topic again.
+                (Operation::Write, Resource::Topic(topic))
+                    if node.options().auto_create_topics && node.find_topic(topic).is_none() =>
+                {
+                    directory.rights.check(subject, Operation::Create, resource)
+                }
+                _ => Ok(()),
+            }
         })
     }
 
     /// Counts a request against the caller's quota.
     pub(crate) fn admit(&self) -> Result<(), AuthError> {
         self.broker.parts.auth.quotas.admit(&self.subject)
-    }
-
-    pub(crate) fn has_byte_quota(&self) -> bool {
-        self.subject.limits.bytes_per_second.is_some()
     }
 
     /// Counts bytes against the caller's quota, and says how long a stream should pause after them.

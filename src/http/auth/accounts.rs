@@ -9,9 +9,11 @@ use axum::response::IntoResponse;
 use serde_json::Value;
 
 use super::gate::AuditDetail;
+use super::session::no_authentication;
 use crate::api::v1::{
     Acl, AclList, AclRule, ApiKey, ApiKeyList, NewApiKey, Problem, User, UserList, UserPatch,
 };
+use crate::broker::Broker;
 use crate::http::App;
 use crate::http::codec::settings::{Patch, Settings};
 use crate::http::error::ApiError;
@@ -46,6 +48,14 @@ impl Patch for AclRule {
         };
         Ok((name, value))
     }
+}
+
+/// The broker, if it knows who changes its users. What an anonymous caller added would be trusted later.
+fn secured(app: &App) -> Result<&Broker, ApiError> {
+    app.broker
+        .requires_auth()
+        .then_some(&app.broker)
+        .ok_or_else(no_authentication)
 }
 
 fn status(is_new: bool) -> StatusCode {
@@ -93,7 +103,7 @@ pub(crate) async fn put_user(
     Settings(patch): Settings<UserPatch>,
 ) -> Result<impl IntoResponse, ApiError> {
     let patch = patch.unwrap_or_default();
-    let (is_new, user) = app.broker.put_user(&name, &patch).await?;
+    let (is_new, user) = secured(&app)?.put_user(&name, &patch).await?;
     let password = if patch.password.is_some() {
         "set"
     } else {
@@ -118,7 +128,7 @@ pub(crate) async fn delete_user(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    app.broker.delete_user(&name).await?;
+    secured(&app)?.delete_user(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -139,7 +149,7 @@ pub(crate) async fn create_api_key(
     State(app): State<Arc<App>>,
     Json(new): Json<NewApiKey>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let key = app.broker.create_api_key(&new).await?;
+    let key = secured(&app)?.create_api_key(&new).await?;
     let detail = AuditDetail(format!("key {} for {}", key.id, key.user));
     Ok((StatusCode::CREATED, Extension(detail), axum::Json(key)))
 }
@@ -155,7 +165,7 @@ pub(crate) async fn delete_api_key(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    app.broker.delete_api_key(&id).await?;
+    secured(&app)?.delete_api_key(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -177,7 +187,7 @@ pub(crate) async fn create_acl(
     Settings(rule): Settings<AclRule>,
 ) -> Result<impl IntoResponse, ApiError> {
     let rule = rule.ok_or_else(|| ApiError::invalid("the body must be an ACL rule"))?;
-    let (is_new, acl) = app.broker.create_acl(rule).await?;
+    let (is_new, acl) = secured(&app)?.create_acl(rule).await?;
     let detail = AuditDetail(acl.rule.to_string());
     Ok((status(is_new), Extension(detail), axum::Json(acl)))
 }
@@ -193,7 +203,7 @@ pub(crate) async fn delete_acl(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let rule = app.broker.delete_acl(&id).await?;
+    let rule = secured(&app)?.delete_acl(&id).await?;
     Ok((
         StatusCode::NO_CONTENT,
         Extension(AuditDetail(rule.to_string())),

@@ -110,15 +110,9 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may do this, for filtering.
-    pub(crate) fn may(&self, operation: Operation, resource: &Resource) -> bool {
-        self.user
-            .as_ref()
-            .is_none_or(|user| user.may(operation, resource))
-    }
-
     /// Whether a list may show `resource`.
     pub(crate) fn sees(&self, resource: Resource) -> bool {
-        self.may(Operation::Describe, &resource)
+        self.user()
+            .is_none_or(|user| user.may(Operation::Describe, &resource))
     }
 }

@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::Route;
-use tower::Service;
 
 use super::caller::{PRINCIPAL, check_anonymous};
 use super::credentials::{Presented, offers_basic};
@@ -92,10 +91,7 @@ pub(in crate::http) async fn serve(
     route: Route,
 ) -> Response<Body> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let is_watched = watched::may_last(access.operation, request.body());
-    if is_watched {
-        user.remember_grants();
-    }
+    user.remember_grants();
     let user = Arc::new(user);
     let event = |event, result| user.event(event, action(&method, uri.path()), result);
     let is_change = match access.operation {
@@ -108,7 +104,7 @@ pub(in crate::http) async fn serve(
     let response = match authorize(&user, access, &resource).await {
         Ok(()) => {
             change.1 = is_change.then(|| event("change", "unknown"));
-            run(&user, access, is_watched, request, route).await
+            run(&user, access, request, route).await
         }
         Err(error) => ApiError::from(error).into_response(),
     };
@@ -171,9 +167,9 @@ async fn authorize(
 async fn run(
     user: &Arc<UserBroker>,
     access: Access,
-    is_watched: bool,
+
     mut request: Request<Body>,
-    mut route: Route,
+    route: Route,
 ) -> Response<Body> {
     request.extensions_mut().insert(user.clone());
     if access.operation == Operation::Write {
@@ -182,9 +178,5 @@ async fn run(
         };
         request.headers_mut().insert(PRINCIPAL, name);
     }
-    if is_watched || user.has_byte_quota() {
-        return Box::pin(watched::call(user, request, route)).await;
-    }
-    let Ok(response) = route.call(request).await;
-    response
+    watched::call(user, access.operation, request, route).await
 }

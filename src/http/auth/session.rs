@@ -16,10 +16,10 @@ use crate::http::error::ApiError;
 use crate::http::extract::Json;
 use crate::types::Code;
 
-fn no_authentication() -> ApiError {
+pub(super) fn no_authentication() -> ApiError {
     ApiError::new(
         Code::Conflict,
-        "this node does not use authentication, so no login is needed; `pilgrimage start --auth` turns it on",
+        "this node does not use authentication, so it has no logins and users cannot be changed through it; `pilgrimage start --auth` turns it on",
     )
 }
 

@@ -1,9 +1,10 @@
-//! Requests that last or that count against a byte quota: long polls and streams end when their caller's
-//! credentials or rights do.
+//! Watches a request while it runs: it counts against the byte quota, and ends when its caller's credentials or
+//! rights do.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -22,23 +23,11 @@ use crate::types::Outcome;
 
 /// How often a request is checked again while no data flows. Data is checked piece by piece.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A body up to this size is not a stream: the timeouts for request bodies end it soon.
-const SMALL_BODY: u64 = 16 * 1024;
 
-/// Whether a request may wait for records, or be a stream.
-pub(super) fn may_last(operation: Operation, body: &Body) -> bool {
-    match operation {
-        Operation::Read => true,
-        Operation::Write => body
-            .size_hint()
-            .exact()
-            .is_none_or(|bytes| SMALL_BODY < bytes),
-        _ => false,
-    }
-}
-
+/// Calls the route. A request body is checked piece by piece, so opening a request early gains nothing.
 pub(super) async fn call(
     user: &Arc<UserBroker>,
+    operation: Operation,
     request: Request<Body>,
     mut route: Route,
 ) -> Response<Body> {
@@ -47,35 +36,47 @@ pub(super) async fn call(
         // Not paced: the node would take that for a slow client.
         false => Watched::wrap(body, user, false),
     });
+    let Ok(response) = match operation {
+        Operation::Read => Ok(Box::pin(while_allowed(user, route.call(request))).await),
+        _ => route.call(request).await,
+    };
+    response.map(|body| match body.size_hint().exact() {
+        Some(bytes) => {
+            user.count_bytes(bytes);
+            body
+        }
+        None => Watched::wrap(body, user, true),
+    })
+}
+
+/// The response to a read, which may wait long for records.
+async fn while_allowed(
+    user: &UserBroker,
+    response: impl Future<Output = Result<Response<Body>, Infallible>>,
+) -> Response<Body> {
     let revoked = async {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            if let Err(error) = user.recheck() {
+            if let Err(error) = recheck(user) {
                 return error;
             }
         }
     };
     let checked = tokio::select! {
         biased;
-        Ok(response) = route.call(request) => match response.status().is_success() {
-            true => user.recheck().map(|()| response),
+        Ok(response) = response => match response.status().is_success() {
+            true => recheck(user).map(|()| response),
             false => Ok(response),
         },
         error = revoked => Err(error),
     };
-    match checked {
-        Ok(response) => response.map(|body| match body.size_hint().exact() {
-            Some(bytes) => {
-                user.count_bytes(bytes);
-                body
-            }
-            None => Watched::wrap(body, user, true),
-        }),
-        // It may have appended or committed before that.
-        Err(error) => ApiError::from(error)
-            .with_outcome(Outcome::Unknown)
-            .into_response(),
-    }
+    checked.into_response()
+}
+
+fn recheck(user: &UserBroker) -> Result<(), ApiError> {
+    // The request may have appended or committed before.
+    user.recheck()
+        .map_err(|error| ApiError::from(error).with_outcome(Outcome::Unknown))
 }
 
 /// A body that is counted, and that fails once its caller is no longer allowed what it was.
@@ -85,7 +86,8 @@ struct Watched {
     is_paced: bool,
     /// When the byte quota allows the next piece.
     resume_at: Option<Instant>,
-    timer: Pin<Box<Sleep>>,
+    /// Made when the body first waits; most never do.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Watched {
@@ -95,23 +97,24 @@ impl Watched {
             user: user.clone(),
             is_paced,
             resume_at: None,
-            timer: Box::pin(tokio::time::sleep(RECHECK_INTERVAL)),
+            timer: None,
         })
     }
 
-    fn recheck(&self) -> Result<(), axum::Error> {
-        let ended = |error| ApiError::from(error).with_outcome(Outcome::Unknown);
-        self.user
-            .recheck()
-            .map_err(|error| axum::Error::new(ended(error)))
-    }
-
-    fn reset_timer(&mut self) {
-        let recheck_at = Instant::now() + RECHECK_INTERVAL;
-        let at = self
-            .resume_at
-            .map_or(recheck_at, |resume_at| resume_at.min(recheck_at));
-        self.timer.as_mut().reset(at);
+    /// Waits until the next check is due, and makes it.
+    fn poll_recheck(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), axum::Error>> {
+        let timer = self.timer.get_or_insert_with(|| {
+            let recheck_at = Instant::now() + RECHECK_INTERVAL;
+            let at = self
+                .resume_at
+                .map_or(recheck_at, |resume_at| resume_at.min(recheck_at));
+            Box::pin(tokio::time::sleep_until(at))
+        });
+        timer.as_mut().poll(cx).map(|()| {
+            self.timer = None;
+            self.resume_at.take_if(|at| *at <= Instant::now());
+            recheck(&self.user).map_err(axum::Error::new)
+        })
     }
 }
 
@@ -123,28 +126,24 @@ impl hyper::body::Body for Watched {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        while self.timer.as_mut().poll(cx).is_ready() {
-            self.recheck()?;
-            self.resume_at.take_if(|at| *at <= Instant::now());
-            self.reset_timer();
-        }
-        if self.resume_at.is_some() {
-            return Poll::Pending;
-        }
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if let Some(data) = frame
-            .as_ref()
-            .and_then(|frame| frame.as_ref().ok()?.data_ref())
-        {
-            self.recheck()?;
-            if let Some(pause) = self
-                .user
-                .count_bytes(data.len() as u64)
-                .filter(|_| self.is_paced)
+        let frame = loop {
+            if self.resume_at.is_none()
+                && let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx)
             {
-                self.resume_at = Instant::now().checked_add(pause);
-                self.reset_timer();
+                break frame;
             }
+            std::task::ready!(self.poll_recheck(cx))?;
+        };
+        // The end of a request body is checked too: only then is the request acted on.
+        if frame.is_some() || !self.is_paced {
+            recheck(&self.user).map_err(axum::Error::new)?;
+        }
+        let data = frame
+            .as_ref()
+            .and_then(|frame| frame.as_ref().ok()?.data_ref());
+        let pause = data.and_then(|data| self.user.count_bytes(data.len() as u64));
+        if let Some(pause) = pause.filter(|_| self.is_paced) {
+            (self.resume_at, self.timer) = (Instant::now().checked_add(pause), None);
         }
         Poll::Ready(frame)
     }

@@ -333,6 +333,7 @@ fn put_message(out: &mut Vec<u8>, message: &Message, layout: Layout) {
 pub(crate) async fn acknowledge(
     State(app): State<Arc<App>>,
     Group(queue): Group,
+    caller: Caller,
     Json(request): Json<AcknowledgeRequest>,
 ) -> Result<axum::Json<Acknowledged>, ApiError> {
     let actions = actions(&request)?;
@@ -342,6 +343,9 @@ pub(crate) async fn acknowledge(
         actions.len().max(1),
         limits::QUEUE_ACQUIRE_MAX,
     )?;
+    if let Some(user) = caller.user() {
+        user.authorize_acknowledge(&queue).await?;
+    }
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let answers = app.broker.acknowledge(&queue, actions).await?;
     let lost = tokens
@@ -452,24 +456,29 @@ pub(crate) async fn redrive(
     OptionalJson(request): OptionalJson<RedriveRequest>,
 ) -> Result<axum::Json<Redriven>, ApiError> {
     let max = request.max.unwrap_or(REDRIVEN);
+    let mut own_topics = None;
     if caller.user().is_some() {
         let settings = app.broker.queue_settings(&queue).await?;
         caller
             .require_reads(Vec::from_iter(settings.dead_letter))
             .await?;
-        for topic in settings.topics {
+        for topic in &settings.topics {
             caller
-                .require(Operation::Write, Resource::Topic(topic))
+                .require(Operation::Write, Resource::Topic(topic.clone()))
                 .await?;
         }
+        own_topics = Some(settings.topics);
     }
-    let may_write =
-        |topic: &TopicName| caller.may(Operation::Write, &Resource::Topic(topic.clone()));
+    // Whoever may write the dead-letter topic can forge a letter that names any topic.
+    let may_write = |topic: &TopicName| own_topics.as_ref().is_none_or(|own| own.contains(topic));
     let redriven = app.broker.redrive_where(&queue, max, &may_write).await;
-    if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven {
-        caller
-            .require(Operation::Write, Resource::Topic(topic.clone()))
-            .await?;
+    if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven
+        && !may_write(topic)
+    {
+        let detail = format!(
+            "the remaining dead letters name topic {topic}, which queue {queue} does not read"
+        );
+        return Err(ApiError::new(Code::Conflict, detail));
     }
     let redriven = redriven?;
     Ok(axum::Json(Redriven { redriven }))

@@ -120,10 +120,8 @@ pub(crate) async fn transact(
             .await?;
         caller.require_commit(&offsets.places).await?;
     }
-    if let Some(messages) = &asked.messages {
-        caller
-            .require(Operation::Read, Resource::Group(messages.queue.clone()))
-            .await?;
+    if let Some((messages, user)) = asked.messages.as_ref().zip(caller.user()) {
+        user.authorize_acknowledge(&messages.queue).await?;
     }
     let mut records = BTreeMap::<String, Vec<Position>>::new();
     let mut durability = Ack::Fsync;

@@ -8,6 +8,7 @@ mod caller;
 mod cluster;
 mod idempotency;
 mod limits;
+mod loopholes;
 mod matrix;
 mod oidc;
 mod secrets;
