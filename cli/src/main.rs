@@ -299,6 +299,8 @@ mod tests {
             "send bro/ker hello",
             "consume",
             "consume broker1 --follow",
+            "cluster recover -s data --follow --cluster one",
+            "cluster recover -s data --cluster 67e55044-10b1-426f-9247-bb680e5fe0c8",
             "consume broker1 --from earliest",
             "consume --topic a/b",
             "consume --topic t --queue",

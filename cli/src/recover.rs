@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use pilgrimage::metadata::{Remains, Survivor};
 use serde_json::json;
+use uuid::Uuid;
 
 use crate::failure::Failure;
 use crate::input;
@@ -19,8 +20,9 @@ change it. Stop every node that is left, then:
   4. pilgrimage node replace OLD NEW               for each node that is gone
 While most of the voters can still be started (the only one, two of three, three of five), start them instead: nothing
 is lost then. A node that was given up and comes back is refused by the new cluster.
---follow takes effect at the node's next start. If the cluster at --join was not recovered from the node's own, that
-start fails, --follow is cancelled, and the node keeps its metadata and its replicas.";
+--follow takes effect at the node's next start. If the cluster at --join was not recovered directly from the node's
+own, that start fails, --follow is cancelled, and the node keeps its metadata and its replicas. --cluster overrides
+this check, for a cluster that was recovered by an earlier release or in several steps.";
 
 const UNCHANGED: &str = "nothing was changed";
 
@@ -40,8 +42,11 @@ pub(crate) struct RecoverArgs {
     /// Let this node join the recovered cluster with its replicas, at its next start.
     #[arg(long)]
     follow: bool,
+    /// Follow this cluster without proof that it was recovered from the node's own. Records that it lacks are lost.
+    #[arg(long, value_name = "ID", requires = "follow")]
+    cluster: Option<Uuid>,
     /// Show what the node knows, and change nothing.
-    #[arg(long, conflicts_with_all = ["follow", "yes"])]
+    #[arg(long, conflicts_with_all = ["follow", "cluster", "yes"])]
     dry_run: bool,
     /// Do not ask.
     #[arg(long, short)]
@@ -56,14 +61,29 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
         .await
         .map_err(|error| failed(&error))?;
     if args.follow {
-        if !args.yes {
-            let question = "Leave its cluster for the one that was recovered from it? Type yes: ";
-            input::confirm(question, "yes", UNCHANGED)?;
+        if let Some(cluster) = args.cluster
+            && let Ok(remains) = survivor.remains().await
+            && remains.cluster_id == cluster
+        {
+            return Err(Failure::usage(format!(
+                "--cluster {cluster} is this node's own cluster: name the recovered one"
+            )));
         }
-        survivor
-            .prepare_to_follow()
-            .await
-            .map_err(|error| failed(&error))?;
+        if !args.yes {
+            let question = match args.cluster {
+                Some(cluster) => format!(
+                    "Leave its cluster for cluster {cluster}, and lose every record that it lacks? Type yes: "
+                ),
+                None => "Leave its cluster for the one that was recovered from it? Type yes: "
+                    .to_owned(),
+            };
+            input::confirm(&question, "yes", UNCHANGED)?;
+        }
+        let prepared = match args.cluster {
+            Some(cluster) => survivor.prepare_to_follow_cluster(cluster).await,
+            None => survivor.prepare_to_follow().await,
+        };
+        prepared.map_err(|error| failed(&error))?;
         let done = json!({"follows": true});
         return output.one(&done, || {
             "Start the node with --join and the address of a node of the recovered cluster. It refuses any other cluster.".into()

@@ -1,16 +1,15 @@
 //! Completes `pilgrimage cluster recover --follow` when the node starts. The node discards its metadata
-//! only after it has found a cluster that was recovered from its own.
+//! only after it has found a cluster that was recovered from its own, or the one that the operator named.
 
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::join::{AGAIN, SEARCH};
 use crate::cluster::{ClusterSecret, Hello, Peers, Probe, SECRET_FILE_NAME};
-use crate::metadata::{FOLLOW_MARKER, Survivor, SurvivorError, is_recovered_from};
+use crate::metadata::{FOLLOW_MARKER, FollowRequest, Survivor, SurvivorError};
 use crate::node::{OpenError, Options, blocking};
 use crate::partition;
 use crate::tasks::Tasks;
@@ -18,10 +17,10 @@ use crate::types::{Incarnation, NodeId};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The cluster whose recovered successor this storage was told to follow.
-pub(super) async fn origin(storage: &Path) -> Option<Uuid> {
+/// What this storage was told to follow.
+pub(super) async fn requested(storage: &Path) -> Option<FollowRequest> {
     let text = tokio::fs::read_to_string(storage.join(FOLLOW_MARKER)).await;
-    text.ok()?.trim().parse().ok()
+    FollowRequest::parse(&text.ok()?)
 }
 
 /// Removes the request to follow. A marker that stays is checked again at the next start.
@@ -31,7 +30,7 @@ pub(super) async fn clear(storage: &Path) {
 
 /// If the storage was told to follow a recovered cluster, finds that cluster and discards the old metadata.
 pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError> {
-    let Some(origin) = origin(&options.storage).await else {
+    let Some(request) = requested(&options.storage).await else {
         return Ok(());
     };
     let path = options.storage.join("metadata.db");
@@ -41,7 +40,7 @@ pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError>
     };
     let survivor = Survivor::open(&path).await.map_err(failed)?;
     let identity = survivor.identity();
-    if identity.cluster_id != origin {
+    if identity.follows() || identity.cluster_id != request.origin {
         // An earlier start has discarded the metadata, or the node itself was recovered since.
         survivor.close().await;
         if !identity.follows() {
@@ -49,15 +48,20 @@ pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError>
         }
         return Ok(());
     }
-    if let Err(error) = find_recovered(options, identity.node(), origin).await {
+    if let Err(error) = find_recovered(options, identity.node(), request).await {
         survivor.close().await;
         return Err(error);
     }
     survivor.follow().await.map_err(failed)
 }
 
-/// Waits until a node of `join` belongs to a cluster that was recovered from `origin`.
-async fn find_recovered(options: &Options, node: NodeId, origin: Uuid) -> Result<(), OpenError> {
+/// Waits until a node of `join` belongs to a cluster that `request` accepts.
+async fn find_recovered(
+    options: &Options,
+    node: NodeId,
+    request: FollowRequest,
+) -> Result<(), OpenError> {
+    let origin = request.origin;
     let (join, storage) = (&options.cluster.join, &options.storage);
     let not_found = |what: String| OpenError::Join {
         reason: format!(
@@ -94,7 +98,7 @@ async fn find_recovered(options: &Options, node: NodeId, origin: Uuid) -> Result
         let found = futures_util::future::join_all(probes).await;
         let mut found = found.iter().flatten();
         let mut clusters = found.clone().map(|(cluster, ..)| *cluster);
-        if clusters.any(|cluster| is_recovered_from(cluster, origin)) {
+        if clusters.any(|cluster| request.accepts(cluster)) {
             options.waits.send_replace(String::new());
             return Ok(());
         }
@@ -103,10 +107,26 @@ async fn find_recovered(options: &Options, node: NodeId, origin: Uuid) -> Result
             *cluster != origin || hello.incarnation != Incarnation::default()
         }) {
             clear(storage).await;
+            let mismatch = match request.target {
+                Some(target) if target != origin => {
+                    format!("not to cluster {target}, which --cluster named")
+                }
+                _ if *cluster == origin => "which is this node's own".to_owned(),
+                _ => format!(
+                    "which was not recovered from this node's cluster {origin}, as far as its id shows"
+                ),
+            };
+            let advice = match *cluster == origin {
+                true => String::new(),
+                false => format!(
+                    ". If that cluster was recovered from this one by an earlier release or in several steps, \
+                     `pilgrimage cluster recover --follow --cluster {cluster}` overrides this check. Copy the \
+                     storage first: the node then discards its metadata and every record that the cluster lacks"
+                ),
+            };
             let reason = format!(
-                "node {} at {address} belongs to cluster {cluster}, which was not recovered from this node's \
-                 cluster {origin}. `cluster recover --follow` is cancelled, and the node keeps its metadata and \
-                 its replicas",
+                "node {} at {address} belongs to cluster {cluster}, {mismatch}. `cluster recover --follow` is \
+                 cancelled, and the node keeps its metadata and its replicas{advice}",
                 hello.name
             );
             return Err(OpenError::Join { reason });

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::Membership;
 use super::founding::{Round, Step};
 use crate::cluster::{Peers, Probe};
-use crate::metadata::{KEEP_STORAGE, NodeEntry, NodeStatus, is_recovered_from};
+use crate::metadata::{FollowRequest, KEEP_STORAGE, NodeEntry, NodeStatus};
 use crate::node::OpenError;
 use crate::node::rpc::{AskError, ask, ask_at};
 use crate::partition;
@@ -33,6 +33,9 @@ pub(crate) struct Join {
     /// The cluster that it was in, if it `follows` and still knows.
     #[serde(default)]
     pub(crate) origin: Option<Uuid>,
+    /// The cluster that the operator told it to follow, if `origin` need not be its parent.
+    #[serde(default)]
+    pub(crate) target: Option<Uuid>,
 }
 
 ask!(Join, "/cluster/join", Control, Joined);
@@ -282,7 +285,11 @@ impl Membership {
         }
         let cluster = local.store().identity().cluster_id;
         let is_related = match join.origin {
-            Some(origin) => is_recovered_from(cluster, origin),
+            Some(origin) => FollowRequest {
+                origin,
+                target: join.target,
+            }
+            .accepts(cluster),
             None => view.node(join.id).is_some(),
         };
         if join.follows && !is_related {

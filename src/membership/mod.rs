@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::join::enter;
-use crate::metadata::Loss;
+use crate::metadata::{FollowRequest, Loss};
 use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
 use crate::replica::{self, Replicas};
 
@@ -77,8 +77,8 @@ impl Membership {
             if has_copies(&topics_dir(&options.storage)) && !identity.follows() {
                 return Err(OpenError::Orphaned(options.storage.clone()));
             }
-            let origin = follow::origin(&options.storage).await;
-            let request = self.join_request(identity.disk_id, identity.follows(), origin);
+            let requested = follow::requested(&options.storage).await;
+            let request = self.join_request(identity.disk_id, identity.follows(), requested);
             enter(self, request, bootstrap_expect).await?;
             options.waits.send_replace(String::new());
             follow::clear(&options.storage).await;
@@ -96,14 +96,15 @@ impl Membership {
         Ok(())
     }
 
-    fn join_request(&self, disk: Uuid, follows: bool, origin: Option<Uuid>) -> Join {
+    fn join_request(&self, disk: Uuid, follows: bool, requested: Option<FollowRequest>) -> Join {
         Join {
             id: self.node.id(),
             name: self.node.options().id.clone(),
             disk,
             peer: self.endpoint.address.clone(),
             follows,
-            origin,
+            origin: requested.map(|request| request.origin),
+            target: requested.and_then(|request| request.target),
         }
     }
 

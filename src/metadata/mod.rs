@@ -30,7 +30,7 @@ pub use ballast::make_room_to_start;
 pub(crate) use catalog::{Catalog, CatalogEdit};
 pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use database::{Identity, OpenError};
-pub(crate) use lineage::is_recovered_from;
+pub(crate) use lineage::{FollowRequest, is_recovered_from};
 pub use members::{MembershipError, RaftStatus};
 pub use propose::BarrierError;
 pub use raft::{HandleError, NoTransport, RaftRpc, RaftTransport, Unreachable};

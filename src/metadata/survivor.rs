@@ -15,14 +15,14 @@ use uuid::Uuid;
 
 use super::command::Command;
 use super::database::{self, Database, Identity, OpenError};
-use super::lineage::recovered_id;
+use super::lineage::{FollowRequest, recovered_id};
 use super::raft::{self, Proposal, RaftLog};
 use super::rows;
 use super::store::open_log;
 use crate::storage::StdDisk;
 use crate::types::{BrokerId, NodeId, Partition, TopicName};
 
-/// The file beside the database that [`Survivor::prepare_to_follow`] writes. It holds the id of the node's cluster.
+/// The file beside the database that [`Survivor::prepare_to_follow`] writes. It holds a [`FollowRequest`].
 pub(crate) const FOLLOW_MARKER: &str = "follow";
 
 /// The advice of every error that refuses a storage directory. The node cannot know whether other replicas exist.
@@ -150,6 +150,7 @@ impl Survivor {
 
     /// Makes the node the only one that decides, in a cluster with a new id, which is returned. It knows what it
     /// knew: nodes, topics, where copies are. What only the nodes that are gone had agreed on is lost.
+    /// Calling it again before the node has been started changes nothing and returns the same id.
     ///
     /// # Errors
     /// See [`SurvivorError`].
@@ -159,20 +160,29 @@ impl Survivor {
             return Err(SurvivorError::InDoubt);
         }
         let (mut log, ended) = self.log().await?;
+        let current = self.database.identity.cluster_id;
+        let applied = self.database.progress.as_ref().and_then(|of| of.applied);
+        // A second new id would not prove its descent to the nodes that are to follow.
+        if log.last_command() == Some(current) && applied < log.last() {
+            drop(log);
+            let _ = ended.await;
+            self.close().await;
+            return Ok(current);
+        }
         let node = self.database.identity.node();
         let entry = self.database.state.view.node(node);
         let address = entry.map_or_else(String::new, |entry| entry.peer.clone());
-        let cluster = recovered_id(self.database.identity.cluster_id);
+        let cluster = recovered_id(current);
         let failed = |error: &dyn std::fmt::Display| SurvivorError::Write(error.to_string());
         // First of all, so that it never decides anything under the old one.
         let written = rows::write_cluster(&mut self.database.conn, cluster).await;
         written.map_err(|error| failed(&error))?;
         // Otherwise those that are gone would be missed one by one.
         let then = Proposal::Command {
-            id: Uuid::new_v4(),
+            // Marks the log of a node that has not been started since.
+            id: cluster,
             command: Command::FenceAll,
         };
-        let applied = self.database.progress.as_ref().and_then(|of| of.applied);
         let reduced = async {
             // What is decided now must count as new, also if the log lost its end, which the state has seen.
             if let Some(applied) = applied.filter(|applied| log.last() < Some(*applied)) {
@@ -189,16 +199,33 @@ impl Survivor {
     }
 
     /// Has the node [`follow`](Self::follow) at its next start, if it then finds a cluster that was recovered
-    /// from its own. Until then it keeps its metadata.
+    /// directly from its own. Until then it keeps its metadata.
     ///
     /// # Errors
     /// See [`SurvivorError`].
     pub async fn prepare_to_follow(self) -> Result<(), SurvivorError> {
+        self.write_marker(None).await
+    }
+
+    /// Like [`prepare_to_follow`](Self::prepare_to_follow), but the node accepts exactly the cluster `cluster`,
+    /// without proof that it was recovered from its own. Records that only this node has may be lost.
+    ///
+    /// # Errors
+    /// See [`SurvivorError`].
+    pub async fn prepare_to_follow_cluster(self, cluster: Uuid) -> Result<(), SurvivorError> {
+        self.write_marker(Some(cluster)).await
+    }
+
+    async fn write_marker(self, target: Option<Uuid>) -> Result<(), SurvivorError> {
         let (identity, marker) = (self.identity(), self.dir.with_file_name(FOLLOW_MARKER));
-        let written = match identity.follows() {
+        let request = FollowRequest {
+            origin: identity.cluster_id,
+            target,
+        };
+        let written = match identity.follows() && target.is_none() {
             true => Ok(()),
             // Not synced: a node that loses the marker is refused by the recovered cluster, with this advice.
-            false => tokio::fs::write(marker, identity.cluster_id.to_string()).await,
+            false => tokio::fs::write(marker, request.to_string()).await,
         };
         self.close().await;
         written.map_err(|error| SurvivorError::Write(error.to_string()))

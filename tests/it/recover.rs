@@ -159,3 +159,60 @@ async fn copies_that_know_more_than_the_one_that_goes_on_follow_it() {
     let page = one.client().read(&topic, None, &Read::default()).await;
     assert!(12 <= page.unwrap().records.len());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_was_recovered_twice_is_followed_only_by_its_id() {
+    let mut cluster = Nodes::start().await;
+    cluster.topic("orders", 3).await;
+    cluster.in_sync("orders", 3).await;
+    let storage = |name: &str| cluster.nodes[0].storage().with_file_name(name);
+    let [one, three, secret] = ["one", "three", "secret"].map(storage);
+    std::fs::copy(one.join("cluster.key"), &secret).unwrap();
+    let secret = secret.display().to_string();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.clear();
+    let recovered_id = || {
+        let (done, said) = recover(&three, &["--yes"]);
+        assert!(done, "{said}");
+        said.split_once("in cluster ").unwrap().1[..36].to_owned()
+    };
+
+    let first = recovered_id();
+    assert_eq!(recovered_id(), first, "the node has not run in between");
+    let arguments = ["--id", "three", "--cluster-secret-file", &secret];
+    Node::start_in(&three, &arguments).await.kill();
+    let second = recovered_id();
+    assert_ne!(second, first);
+    let (done, said) = recover(&three, &["--follow", "--cluster", &second, "--yes"]);
+    assert!(!done && said.contains("own cluster"), "{said}");
+    let survivor = Node::start_in(&three, &arguments).await;
+
+    let arguments = [
+        "--id",
+        "one",
+        "--cluster-secret-file",
+        &secret,
+        "--join",
+        survivor.peers(),
+    ];
+    let (done, said) = recover(&one, &["--follow", "--yes"]);
+    assert!(done, "{said}");
+    let mut start = command(one.parent().unwrap());
+    start.args(["start", "--listen", "127.0.0.1:0", "--storage"]);
+    let refused = start.arg(&one).args(arguments).output().unwrap();
+    let refused = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        refused.contains(&format!("--follow --cluster {second}")),
+        "{refused}"
+    );
+
+    let (done, said) = recover(&one, &["--follow", "--cluster", &second, "--yes"]);
+    assert!(done, "{said}");
+    let _follower = Node::start_in(&one, &arguments).await;
+    let (client, topic) = (survivor.client(), "orders".parse::<TopicName>().unwrap());
+    wait_until("two replicas in sync", || async {
+        let list = client.partitions(&topic).await;
+        list.is_ok_and(|list| list.partitions.iter().all(|at| at.isr.len() == 2))
+    })
+    .await;
+}

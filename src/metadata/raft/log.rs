@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
 
 use super::record::{Encoded, Record};
 use super::recovery::{self, OpenError};
@@ -86,6 +87,16 @@ impl RaftLog {
     /// The last entry, or what was purged last.
     pub(in crate::metadata) fn last(&self) -> Option<LogId> {
         self.memory().last
+    }
+
+    /// The id of the last entry's proposal, if that is a command.
+    pub(in crate::metadata) fn last_command(&self) -> Option<Uuid> {
+        let memory = self.memory();
+        let (_, entry) = memory.entries.last_key_value()?;
+        match &entry.payload {
+            EntryPayload::Normal(Proposal::Command { id, .. }) => Some(*id),
+            _ => None,
+        }
     }
 
     /// Who votes, if the log says so.
