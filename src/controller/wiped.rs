@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::metadata::{Command, NodeEntry, NodeStatus, View};
+use crate::metadata::{Command, NodeEntry, NodeStatus, Successor, View};
 use crate::types::{BrokerId, NodeId};
 
 /// The fenced nodes that had the name `name` before node `id`.
@@ -26,7 +26,15 @@ fn without_in_sync_replica(view: &View, former: NodeId) -> usize {
         .count()
 }
 
-/// The replacements that need no operator, because the other replicas have every record.
+/// Whether `node` is back with its old disk, after a wiped node of its name had begun to replace it.
+fn has_returned(view: &View, node: &NodeEntry) -> bool {
+    node.status.is_live()
+        && former_selves(view, node.id, &node.name)
+            .any(|former| node.successor == Some(Successor::Node(former.id)))
+}
+
+/// The replacements that need no operator, because the other replicas have every record. Cancels the
+/// replacement of a node that has returned, which then replaces the wiped node in turn.
 pub(super) fn replacements(view: &View) -> Vec<Command> {
     let active = view
         .nodes()
@@ -40,7 +48,9 @@ pub(super) fn replacements(view: &View) -> Vec<Command> {
                 by: Some(node.id),
             })
     });
-    commands.collect()
+    let returned = view.nodes().filter(|node| has_returned(view, node));
+    let cancelled = returned.map(|node| Command::UndrainNode { id: node.id });
+    cancelled.chain(commands).collect()
 }
 
 /// Why node `id` cannot stand in for its former self yet; none if it can, or has none.
@@ -70,4 +80,51 @@ pub(super) fn catching_up(
         };
         Some(format!("the node has lost its storage and {state}"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::types::{Incarnation, Timestamp};
+
+    fn node(id: u32, name: &str, status: NodeStatus, successor: Option<u32>) -> NodeEntry {
+        NodeEntry {
+            id: NodeId(id),
+            name: name.parse().unwrap(),
+            disk: Uuid::nil(),
+            process: Uuid::nil(),
+            incarnation: Incarnation::default(),
+            status,
+            draining: successor.is_some(),
+            successor: successor.map(|id| Successor::Node(NodeId(id))),
+            written_off: false,
+            http: String::new(),
+            peer: String::new(),
+            rack: None,
+            registered_at: Timestamp(0),
+            last_clean: true,
+        }
+    }
+
+    #[test]
+    fn an_old_disk_that_returns_replaces_the_wiped_node_in_turn() {
+        let plan = |status, successor, other: &str| {
+            replacements(&View::with_nodes([
+                node(1, "n", status, successor),
+                node(2, other, NodeStatus::Fenced, None),
+            ]))
+        };
+        let (id, by) = (NodeId(2), Some(NodeId(1)));
+        let undrain = Command::UndrainNode { id: NodeId(1) };
+        assert_eq!(plan(NodeStatus::Draining, Some(2), "n"), [undrain]);
+        assert_eq!(
+            plan(NodeStatus::Active, None, "n"),
+            [Command::ReplaceNode { id, by }]
+        );
+        assert!(plan(NodeStatus::Fenced, Some(2), "n").is_empty());
+        // An operator's replacement by another node stands.
+        assert!(plan(NodeStatus::Draining, Some(2), "other").is_empty());
+    }
 }
