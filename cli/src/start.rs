@@ -457,11 +457,24 @@ fn greeting(config: &Config, running: &Running, url: &str) -> String {
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
+    let broker = running.broker();
+    let catching_up = broker.can_write() && !broker.is_ready();
     format!(
-        "Broker {} is ready.\n{}",
-        config.id,
+        "{}\n{}",
+        headline(&config.id, catching_up),
         output::fields(&fields)
     )
+}
+
+/// The start of the greeting. Programs wait for its first line, which therefore never varies.
+fn headline(id: impl std::fmt::Display, catching_up: bool) -> String {
+    let note = match catching_up {
+        true => {
+            "\nIt has lost its storage and is still catching up: /readyz returns 503 until it has, and says why."
+        }
+        false => "",
+    };
+    format!("Broker {id} is ready.{note}")
 }
 
 /// The greeting's line about a generated admin password.
@@ -472,6 +485,15 @@ pub(crate) fn login_field(file: impl std::fmt::Display) -> (&'static str, String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_catches_up_says_so_on_a_second_line() {
+        assert_eq!(headline("n2", false), "Broker n2 is ready.");
+        let text = headline("n2", true);
+        let (first, second) = text.split_once('\n').unwrap();
+        assert_eq!(first, "Broker n2 is ready.");
+        assert!(second.contains("still catching up"), "{second}");
+    }
 
     #[test]
     fn a_node_that_listens_everywhere_is_reached_on_loopback() {
