@@ -18,8 +18,7 @@ pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// machine, else the default address.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Target {
-    /// Address of the node, or of several nodes of one cluster, with commas between them: when one does not
-    /// answer, the next is asked.
+    /// A node's URL, or several with commas.
     #[arg(
         long,
         env = "PILGRIMAGE_URL",
