@@ -8,7 +8,7 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, 
 use utoipa::openapi::{OpenApi, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use crate::api::v1::{Produced, ProducedBatches, StreamAck};
+use crate::api::v1::{Ack, Produced, ProducedBatches, StreamAck};
 
 /// A body of raw bytes. `Vec<u8>` would be described as a JSON array of integers.
 pub(super) struct Binary;
@@ -31,6 +31,18 @@ pub(super) enum ProduceResponse {
     Records(Produced),
     Stream(StreamAck),
     Batches(ProducedBatches),
+}
+
+/// The response to a publish with `acks=none`, which does not wait for a position.
+#[derive(ToSchema)]
+pub(super) struct Accepted {
+    #[schema(nullable = false)]
+    partition: Option<u32>,
+    #[schema(nullable = false)]
+    offset: Option<u64>,
+    #[schema(nullable = false)]
+    timestamp: Option<i64>,
+    durability: Ack,
 }
 
 /// A CloudEvent in the JSON format of version 1.0, which requires `specversion`, `id`, `source` and

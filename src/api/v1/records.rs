@@ -123,25 +123,10 @@ pub struct Produced {
 pub struct Published {
     /// Its place; absent with `acks=none`.
     #[serde(flatten)]
-    #[schema(value_type = PublishedPosition)]
+    #[schema(value_type = Position)]
     pub position: Option<Position>,
     /// What this answer proves.
     pub durability: Ack,
-}
-
-/// The position of a published record. It is absent with `acks=none` and for an empty batch of CloudEvents.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "describes a flattened `Option<Position>`")]
-struct PublishedPosition {
-    /// Partition.
-    #[schema(required = false)]
-    partition: u32,
-    /// Offset within it.
-    #[schema(required = false)]
-    offset: u64,
-    /// Time of the record, in milliseconds since the epoch.
-    #[schema(required = false)]
-    timestamp: i64,
 }
 
 /// The place of one record.

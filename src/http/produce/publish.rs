@@ -26,7 +26,7 @@ use crate::http::codec::{cloudevents, query};
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, Topic, media_type};
 use crate::http::redirect::Direct;
-use crate::http::schemas::{Binary, CloudEvent, CloudEventBatch};
+use crate::http::schemas::{Accepted, Binary, CloudEvent, CloudEventBatch};
 use crate::record::{Format, Record, says_when};
 use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date};
 
@@ -132,8 +132,8 @@ pub(crate) struct PublishParams {
         (CloudEventBatch = "application/cloudevents-batch+json"),
     )),
     responses(
-        (status = 200, body = Published),
-        (status = 202, description = "With acks=none: accepted, nothing more", body = Published),
+        (status = 200, description = "Stored. Only an empty batch of CloudEvents has no position", body = Published),
+        (status = 202, description = "With acks=none: accepted, nothing more", body = Accepted),
         (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
