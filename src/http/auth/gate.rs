@@ -101,7 +101,7 @@ pub(in crate::http) async fn serve(
         }
     };
     let mut change = Unfinished(broker, None);
-    let response = match authorize(&user, access, &resource).await {
+    let response = match authorize(&user, access, &resource, uri.path()).await {
         Ok(()) => {
             change.1 = is_change.then(|| event("change", "unknown"));
             run(&user, access, request, route).await
@@ -148,6 +148,7 @@ async fn authorize(
     user: &UserBroker,
     access: Access,
     resource: &Resource,
+    path: &str,
 ) -> Result<(), AuthError> {
     match (access.resource, access.operation, resource) {
         (On::Public, ..) => return Ok(()),
@@ -157,9 +158,10 @@ async fn authorize(
         }
         (_, operation, resource) => user.authorize(operation, resource).await?,
     }
-    // An admin who has set too low a limit can still raise it.
+    // An admin who has set too low a limit can still raise it, and anyone can log out.
     match access.operation {
         Operation::Admin => Ok(()),
+        _ if path == "/v1/logout" => Ok(()),
         _ => user.admit(),
     }
 }

@@ -55,6 +55,11 @@ async fn requests_per_second(admin: &Caller) {
     );
     assert_eq!(admin.read("orders").await.values().len(), accepted.len());
 
+    // Far more than the quota allows. With an API key a logout ends nothing.
+    for _ in 0..4 * RATE {
+        keys[1].logout().await.expect(204);
+    }
+
     wait_until("the quota to refill", || async {
         ada.whoami().await.is_success()
     })
