@@ -6,7 +6,7 @@ use crate::node::{RouteError, TopicError, UnknownPartition};
 use crate::partition::{self, AppendError, SequenceError};
 use crate::record::{BatchError, InvalidRecord};
 use crate::storage::ReadError;
-use crate::types::{Code, Offset, Outcome, TopicName, TopicPartition};
+use crate::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
 
 /// Why records were not taken, or may not have been.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -176,7 +176,10 @@ pub enum FetchError {
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
     /// The offset lies beyond the end.
-    #[error("{partition} ends at offset {end}; there is no offset {asked} yet")]
+    #[error(
+        "{partition} ends at offset {end}; there is no offset {asked} yet{hint}",
+        hint = epoch_hint(*.asked).unwrap_or_default()
+    )]
     OutOfRange {
         /// The partition.
         partition: TopicPartition,

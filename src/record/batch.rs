@@ -7,9 +7,9 @@ use bytes::{Bytes, BytesMut};
 use super::builder::{BatchBuilder, Producer};
 use super::header::{Codec, HEADER_LEN, Header, HeaderError, flags};
 use super::mark::{Extension, Key, Sent};
-use super::payload::Records;
-use super::{InvalidRecord, RecordShape, check_due, check_record};
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, limits};
+use super::payload::{RecordRef, Records};
+use super::{InvalidRecord, RecordShape, check_due, check_due_on_append, check_record};
+use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicSettings, limits};
 
 /// Why bytes are not a batch, or not one that may be appended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -133,7 +133,7 @@ impl Batch {
 
     /// Everything that must hold before a producer's batch may be appended: checksum, unpacks,
     /// every record well-formed and within the topic's bounds, no deltas left out, times in order. The topic keeps
-    /// records for `retention_ms`, or for ever.
+    /// records for `retention_ms`, or for ever; each record is taken to be appended at its own timestamp.
     ///
     /// # Errors
     /// The first thing that does not hold.
@@ -141,6 +141,28 @@ impl Batch {
         &self,
         max_record_bytes: u32,
         retention_ms: Option<u64>,
+    ) -> Result<(), BatchError> {
+        self.check_with(max_record_bytes, |record| {
+            let time = record.timestamp;
+            check_due(record.headers(), time, time, retention_ms)
+        })
+    }
+
+    /// As [`check`](Self::check), for a batch that is appended to a topic with these `settings` at `now`.
+    pub(crate) fn check_on_append(
+        &self,
+        settings: &TopicSettings,
+        now: Timestamp,
+    ) -> Result<(), BatchError> {
+        self.check_with(settings.max_record_bytes, |record| {
+            check_due_on_append(record.headers(), record.timestamp, settings, now)
+        })
+    }
+
+    fn check_with(
+        &self,
+        max_record_bytes: u32,
+        check_delivery: impl Fn(&RecordRef<'_>) -> Result<(), InvalidRecord>,
     ) -> Result<(), BatchError> {
         self.verify()?;
         let header = &self.header;
@@ -170,7 +192,7 @@ impl Batch {
                 size: record.size(),
             };
             check_record(shape, record.headers(), max_record_bytes)
-                .and_then(|()| check_due(record.headers(), record.timestamp, retention_ms))
+                .and_then(|()| check_delivery(&record))
                 .map_err(|source| BatchError::Record { index, source })?;
         }
         if max != header.max_timestamp.0 {

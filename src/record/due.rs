@@ -1,10 +1,12 @@
 //! When a message of a queue is to be delivered, as its headers say it.
 
 use super::InvalidRecord;
-use crate::types::{Timestamp, parse_span};
+use crate::types::{
+    Timestamp, TimestampType, TopicSettings, looks_like_seconds, parse_span, parse_time,
+};
 
 /// The header of a record that says when it is to be delivered at the earliest: milliseconds since
-/// the epoch, or RFC 3339.
+/// the epoch, a date, or RFC 3339.
 pub const DELIVER_AT: &str = "deliver-at";
 /// The same, counted from the record's own time: milliseconds, or with a unit, such as `90s`.
 pub const DELIVER_AFTER: &str = "deliver-after";
@@ -17,7 +19,8 @@ pub(crate) fn due(name: &str, value: &[u8], sent: Timestamp) -> Option<Timestamp
         // HTTP writes names as it likes.
         _ if name.eq_ignore_ascii_case(DELIVER_AT) => text.parse().ok().or_else(|| {
             let time = text.parse::<jiff::Timestamp>();
-            time.ok().map(|time| time.as_millisecond())
+            let exact = time.ok().map(|time| time.as_millisecond());
+            exact.or_else(|| parse_time(text, sent).map(|time| time.0))
         })?,
         _ if name.eq_ignore_ascii_case(DELIVER_AFTER) => {
             let plain = text.parse().ok().filter(|after| 0 <= *after);
@@ -35,22 +38,97 @@ pub(crate) fn says_when(name: &str) -> bool {
     [DELIVER_AT, DELIVER_AFTER].iter().any(is)
 }
 
-/// Refuses a record that would be handed out at once because nobody can read when it is due, or never
-/// because its topic keeps records only for `retention_ms`.
-pub(crate) fn check_due<'a>(
+/// Validates the delivery time of a record that is appended to a topic with these `settings` at `now`.
+pub(super) fn check_due_on_append<'a>(
+    headers: impl Iterator<Item = (&'a str, &'a [u8])>,
+    timestamp: Timestamp,
+    settings: &TopicSettings,
+    now: Timestamp,
+) -> Result<(), InvalidRecord> {
+    let sent = match settings.timestamp_type {
+        TimestampType::Append => now,
+        _ => timestamp,
+    };
+    check_due(headers, sent, now, settings.retention_ms)
+}
+
+/// Refuses a record whose delivery time is unreadable, is in seconds, or comes after retention has deleted
+/// the record. `deliver-after` counts from `sent`, and retention from `appended`.
+pub(super) fn check_due<'a>(
     headers: impl Iterator<Item = (&'a str, &'a [u8])>,
     sent: Timestamp,
+    appended: Timestamp,
     retention_ms: Option<u64>,
 ) -> Result<(), InvalidRecord> {
     for (name, value) in headers.filter(|(name, _)| says_when(name)) {
         let header = || name.to_owned();
-        let Some(due) = due(name, value, sent) else {
+        let is_seconds = name.eq_ignore_ascii_case(DELIVER_AT)
+            && std::str::from_utf8(value).is_ok_and(looks_like_seconds);
+        let Some(due) = due(name, value, sent).filter(|_| !is_seconds) else {
             return Err(InvalidRecord::Due { header: header() });
         };
         let kept = retention_ms.and_then(|kept| i64::try_from(kept).ok());
-        if kept.is_some_and(|kept| sent.0.saturating_add(kept) < due.0) {
+        if kept.is_some_and(|kept| appended.0.saturating_add(kept) < due.0) {
             return Err(InvalidRecord::DueTooLate { header: header() });
         }
     }
     Ok(())
+}
+
+/// The values that a header accepts, for an error message.
+pub(super) fn expected_due(header: &str) -> &'static str {
+    match header.eq_ignore_ascii_case(DELIVER_AT) {
+        true => {
+            "a time such as 2026-12-24 or 2026-12-24T18:00:00Z, or milliseconds since the epoch \
+             (multiply seconds by 1000)"
+        }
+        false => "milliseconds or a duration such as 90s, 5m, 12h or 7d",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+    /// 2026-12-26.
+    const NOW: Timestamp = Timestamp(20_813 * DAY);
+
+    fn check(name: &str, value: &str, days: i64, kind: TimestampType) -> Result<(), InvalidRecord> {
+        let settings = TopicSettings {
+            retention_ms: Some(7 * 86_400_000),
+            timestamp_type: kind,
+            ..TopicSettings::default()
+        };
+        let headers = std::iter::once((name, value.as_bytes()));
+        check_due_on_append(headers, Timestamp(NOW.0 + days * DAY), &settings, NOW)
+    }
+
+    #[test]
+    fn retention_counts_from_the_append() {
+        let (own, append) = (TimestampType::default(), TimestampType::Append);
+        for (name, value, days, kind, is_valid) in [
+            (DELIVER_AT, "2026-12-28", -2_000, own, true),
+            (DELIVER_AT, "2027-01-28", 30, own, false),
+            (DELIVER_AFTER, "1h", 30, own, false),
+            (DELIVER_AFTER, "1h", 30, append, true),
+            (DELIVER_AFTER, "8d", -30, append, false),
+        ] {
+            let checked = check(name, value, days, kind);
+            assert_eq!(checked.is_ok(), is_valid, "{name} {value} {days}");
+        }
+    }
+
+    #[test]
+    fn a_delivery_time_is_a_date_or_milliseconds_but_not_seconds() {
+        let date = due(DELIVER_AT, b"2026-12-28", NOW);
+        assert_eq!(date, Some(Timestamp(NOW.0 + 2 * DAY)));
+        let kind = TimestampType::default();
+        assert!(check(DELIVER_AT, "1798300000000", 0, kind).is_ok());
+        let refused = check(DELIVER_AT, "1798300000", 0, kind).unwrap_err();
+        assert!(refused.to_string().contains("multiply seconds"));
+        // A record that is stored already keeps its meaning.
+        let stored = due(DELIVER_AT, b"1798300000", NOW);
+        assert_eq!(stored, Some(Timestamp(1_798_300_000)));
+    }
 }

@@ -19,8 +19,8 @@ mod varint;
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};
 pub(crate) use builder::Outline;
 pub use builder::{BatchBuilder, Producer};
-use due::check_due;
 pub use due::{DELIVER_AFTER, DELIVER_AT};
+use due::{check_due, check_due_on_append, expected_due};
 pub(crate) use due::{due, says_when};
 pub use header::{Codec, HEADER_LEN, Header, HeaderError, MAGIC, flags};
 pub(crate) use json::check_json;
@@ -32,7 +32,7 @@ pub use payload::{RecordRef, Records};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Offset, Timestamp, limits};
+use crate::types::{Offset, Timestamp, TopicSettings, limits};
 
 /// What a value *is*, so that what came in as JSON goes out as JSON and nothing is guessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -130,16 +130,15 @@ impl Record {
                 .sum::<usize>()
     }
 
-    /// Refuses a record that would be handed out by queues at once because nobody can read when it is due, or
-    /// never because its topic keeps records only for `retention_ms`.
+    /// Refuses a record that has an invalid delivery time, or one beyond its topic's retention.
     pub(crate) fn check_due(
         &self,
+        settings: &TopicSettings,
         now: Timestamp,
-        retention_ms: Option<u64>,
     ) -> Result<(), InvalidRecord> {
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
-        check_due(headers, self.timestamp.unwrap_or(now), retention_ms)
+        check_due_on_append(headers, self.timestamp.unwrap_or(now), settings, now)
     }
 
     /// Checks the rules that hold for every record on every path.
@@ -254,7 +253,7 @@ pub enum InvalidRecord {
     TooManyHeaders,
     /// It is to be delivered later, and nobody can read when.
     #[error(
-        "{header} is neither milliseconds nor a time such as 90s, 5m, 12h, 7d or 2026-12-24T18:00:00Z"
+        "{header} must be {expected}", expected = expected_due(.header)
     )]
     Due {
         /// The header that says when.

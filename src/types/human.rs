@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 
-use super::Timestamp;
+use super::{Offset, Timestamp};
 
 /// Splits `1.5 MiB…` into the number multiplied by its unit's factor, and the rest. Exact: no floats.
 fn quantity(text: &str, factor: impl Fn(&str) -> Option<u64>) -> Option<(u64, &str)> {
@@ -79,7 +79,7 @@ pub(crate) fn parse_date(text: &str) -> Option<Timestamp> {
 }
 
 /// Whether a number is more likely seconds since the epoch (2001 to 2286) than milliseconds (early 1970).
-fn looks_like_seconds(text: &str) -> bool {
+pub(crate) fn looks_like_seconds(text: &str) -> bool {
     let number = text.parse::<u64>();
     number.is_ok_and(|number| (1_000_000_000..10_000_000_000).contains(&number))
 }
@@ -110,6 +110,17 @@ pub(crate) fn why_no_position(text: &str) -> String {
                  timestamp:MILLISECONDS) or PARTITION:OFFSET,..."
             .to_owned(),
     }
+}
+
+/// What to append to an error about an offset that looks like seconds or milliseconds since the epoch
+/// (2001 to 2100). None for any other offset.
+pub(crate) fn epoch_hint(offset: Offset) -> Option<String> {
+    let millis = match offset.0 {
+        seconds @ 1_000_000_000..4_102_444_800 => seconds * 1_000,
+        millis @ 1_000_000_000_000..4_102_444_800_000 => millis,
+        _ => return None,
+    };
+    Some(format!("; if that is a time, use timestamp:{millis}"))
 }
 
 fn named_time(text: &str) -> Option<&str> {

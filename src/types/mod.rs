@@ -16,7 +16,7 @@ pub use clock::{Clock, SystemClock};
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
 pub(crate) use code::GoesOn;
 pub use code::{Code, Outcome};
-pub(crate) use human::{parse_date, parse_time, why_no_position};
+pub(crate) use human::{epoch_hint, looks_like_seconds, parse_date, parse_time, why_no_position};
 pub use human::{parse_size, parse_span};
 pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{

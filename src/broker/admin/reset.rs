@@ -6,11 +6,11 @@ use super::consumers::{ListGroups, ListQueues};
 use crate::broker::coordinators::error::Denial;
 use crate::broker::groups::requests::Reset;
 use crate::broker::queues::{CutQueue, ResetQueue};
-use crate::broker::{Broker, From, GroupDescription, GroupError, Place};
+use crate::broker::{Broker, FetchError, From, GroupDescription, GroupError, Place};
 use crate::group::Offsets;
 use crate::node::TopicError;
 use crate::queue::Position;
-use crate::types::{GroupName, Offset, Partition, TopicName};
+use crate::types::{GroupName, Offset, Partition, TopicName, TopicPartition, epoch_hint};
 
 /// Which offsets are set, and to what.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -167,6 +167,17 @@ impl Broker {
         for ((topic, partition), before) in known {
             let from = reset.to.or(before.map(From::Offset));
             let (start, end) = self.confirmed_bounds(&topic, partition).await?;
+            // Clamping a time that was given as an offset would skip the whole backlog.
+            if let Some(From::Offset(asked)) = reset.to
+                && end < asked
+                && epoch_hint(asked).is_some()
+            {
+                return Err(GroupError::Fetch(FetchError::OutOfRange {
+                    partition: TopicPartition { topic, partition },
+                    asked,
+                    end,
+                }));
+            }
             let at = match from.unwrap_or(From::Earliest) {
                 From::Offset(offset) => offset,
                 from => self.resolve(&topic, partition, from).await?,

@@ -269,12 +269,14 @@ impl Broker {
             }
             _ => None,
         };
+        let now = self.node().now();
         // Checking sums and parses every byte: large bodies leave the async threads alone.
         let batches = if bytes.max(unpacked) < INLINE_CHECK {
-            prepared(batches, settings, key)?
+            prepared(batches, settings, key, now)?
         } else {
             let settings = settings.clone();
-            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key)).await {
+            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key, now)).await
+            {
                 Ok(batches) => batches?,
                 Err(_) => return Err(TopicError::Closing.into()),
             }
@@ -326,11 +328,12 @@ fn prepared(
     batches: Vec<Batch>,
     settings: &TopicSettings,
     key: Option<Key>,
+    now: Timestamp,
 ) -> Result<Vec<BytesMut>, ProduceError> {
     let compress = settings.compression == Compression::Zstd;
     let mut out = Vec::with_capacity(batches.len());
     for (index, batch) in batches.into_iter().enumerate() {
-        validate::batch(settings, index, &batch)?;
+        validate::batch(settings, index, &batch, now)?;
         let batch = match key {
             Some(key) => batch
                 .with_key(key)

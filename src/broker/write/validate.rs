@@ -45,8 +45,9 @@ pub(super) fn batch(
     settings: &TopicSettings,
     index: usize,
     batch: &Batch,
+    now: Timestamp,
 ) -> Result<(), ProduceError> {
-    let checked = batch.check(settings.max_record_bytes, settings.retention_ms);
+    let checked = batch.check_on_append(settings, now);
     checked.map_err(|source| ProduceError::Batch { index, source })
 }
 
@@ -73,5 +74,5 @@ fn content(
     max_bytes: Option<u32>,
 ) -> Result<(), InvalidRecord> {
     record.check(max_bytes.unwrap_or(settings.max_record_bytes))?;
-    record.check_due(now, settings.retention_ms)
+    record.check_due(settings, now)
 }

@@ -70,6 +70,7 @@ pub(crate) async fn get_offsets(
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 412, description = "The offsets are not those of `If-Match`", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "`to` is beyond the log end and looks like a time", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn reset_offsets(
     State(app): State<Arc<App>>,

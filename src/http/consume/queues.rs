@@ -494,6 +494,7 @@ pub(crate) async fn redrive(
         (status = 200, body = ResetResult),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "`to` is beyond the log end and looks like a time", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn reset_queue(
     State(app): State<Arc<App>>,

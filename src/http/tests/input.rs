@@ -221,3 +221,23 @@ async fn a_dead_letter_keeps_a_value_that_filled_its_topics_limit() {
     let letters = stored(&node, "q.dead-letters/records?wait=30s").await;
     assert_eq!(letters[0]["value"], value);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_that_is_given_as_an_offset_skips_nothing() {
+    const PATH: &str = "/v1/groups/g/offsets";
+    let node = Node::start().await;
+    node.post("/v1/topics/t/publish", "text/plain", "x").await;
+    for time in ["1700000000", "1700000000000"] {
+        let reset = send(&node, "PUT", PATH, &json!({"topic": "t", "to": time})).await;
+        let read = node.get(&format!("/v1/topics/t/records?from={time}")).await;
+        for refused in [reset, read] {
+            assert_eq!(refused.problem(), "offset_out_of_range");
+            assert!(
+                refused.text().contains("timestamp:1700000000000"),
+                "{refused:?}"
+            );
+        }
+    }
+    let clamped = send(&node, "PUT", PATH, &json!({"topic": "t", "to": "99"})).await;
+    assert_eq!(clamped.json()["offsets"][0]["after"], 1);
+}
