@@ -47,7 +47,8 @@ CRLF line endings and blank lines. The format lines keeps all of these and warns
 UTF-16, and input that looks like JSON or CSV.
 
 The format csv detects the separator (comma, semicolon, tab or |) and a title above the header from
-the first 50 lines. With both --separator and --header-line it does not wait for those lines.";
+the first 50 lines. With both --separator and --header-line it does not wait for those lines.
+A row of empty values is a record; at the end of the input, such rows are skipped with a warning.";
 
 /// Write records into a topic: each VALUE, or each line of stdin or of a file.
 #[derive(Debug, Args)]

@@ -34,17 +34,15 @@ struct Candidate {
 impl Candidate {
     /// None unless the separator gives a header with several columns.
     fn read(sample: &[u8], separator: u8, header_line: Option<u64>) -> Option<Self> {
-        let (mut parser, mut input, mut rows) = (Rows::new(separator), sample, Vec::new());
-        while let Ok(Some(row)) = parser.next(&mut input) {
-            rows.push(row);
-        }
+        let mut rows = filled_rows(sample, separator);
         let at = match header_line {
             Some(line) => rows.iter().position(|row| line <= row.line)?,
             None => header_index(&rows),
         };
         let rows = rows.split_off(at);
-        let columns = rows.first().filter(|row| 1 < row.fields.len())?.width();
-        let fits = |row: &&Row| row.fits(columns) && !row.is_misquoted;
+        let header = rows.first().filter(|row| 1 < row.fields.len())?;
+        let (named, all) = (header.width(), header.fields.len());
+        let fits = |row: &&Row| row.fits(row.width().clamp(named, all)) && !row.is_misquoted;
         let fitting = rows.iter().filter(fits).count() as i64;
         Some(Self {
             separator,
@@ -59,6 +57,17 @@ impl Candidate {
         let has_quotes = self.header.fields.iter().any(|name| name.contains(&b'"'));
         (self.fitting - self.misfitting, !has_quotes)
     }
+}
+
+/// The rows of `sample` that have a value.
+fn filled_rows(mut sample: &[u8], separator: u8) -> Vec<Row> {
+    let (mut parser, mut rows) = (Rows::new(separator), Vec::new());
+    while let Ok(Some(row)) = parser.next(&mut sample) {
+        if row.width() != 0 {
+            rows.push(row);
+        }
+    }
+    rows
 }
 
 /// Detects what was not given. Only the complete lines of `sample` count.
@@ -86,13 +95,30 @@ pub(super) fn detect(sample: &[u8], given: Given) -> Result<Layout, Failure> {
             separator: best.separator,
             header_line: best.header.line,
         }),
-        [] => Ok(Layout {
-            separator: known.unwrap_or(b','),
-            header_line: given
-                .header_line
-                .unwrap_or(1 + u64::from(declared.is_some())),
-        }),
+        [] => {
+            let separator = known.unwrap_or(b',');
+            let rows = filled_rows(sample, separator);
+            let detected = match starts_with_title(&rows) {
+                true => rows[1].line,
+                false => 1 + u64::from(declared.is_some()),
+            };
+            Ok(Layout {
+                separator,
+                header_line: given.header_line.unwrap_or(detected),
+            })
+        }
     }
+}
+
+/// Whether a blank line sets the first row apart from a row that can be a header. In double-spaced input
+/// it does not.
+fn starts_with_title(rows: &[Row]) -> bool {
+    let [_, header, rest @ ..] = rows else {
+        return false;
+    };
+    header.follows_blank_line
+        && !has_number(header)
+        && rest.iter().any(|row| !row.follows_blank_line)
 }
 
 /// The index of the first row that is as wide as most rows, if the rows above it look like a title.
@@ -108,19 +134,25 @@ fn header_index(rows: &[Row]) -> usize {
     let is_wide = |row: &Row| usual <= row.width() && !is_comment(row);
     let at = rows.iter().position(is_wide).unwrap_or(0);
     let (titles @ [.., last], [header, next, ..]) = rows.split_at(at) else {
-        return 0;
+        return usize::from(starts_with_title(rows));
     };
-    let has_number = |row: &Row| row.fields.iter().any(|field| is_number(field));
     let stands_out = last.line + 1 < header.line || (has_number(next) && !has_number(header));
     // Spreadsheets pad a title with empty fields.
     let is_title = |row: &Row| row.width() == 1 || usual <= row.fields.len() || is_comment(row);
     // A header may be written as a comment, and then the row below it is data.
     let is_commented_header = is_comment(last) && last.fields.len() == header.fields.len();
     let is_titled = stands_out || (titles.iter().all(is_title) && !is_commented_header);
-    match is_titled && !is_number(&header.fields[0]) {
-        true => at,
-        false => 0,
+    // Several names and then empty fields are a header whose last columns have no name.
+    let is_partial_header = !stands_out && 1 < last.width() && !is_comment(last);
+    match is_titled {
+        true if is_partial_header => at - 1,
+        true if !is_number(&header.fields[0]) => at,
+        _ => 0,
     }
+}
+
+fn has_number(row: &Row) -> bool {
+    row.fields.iter().any(|field| is_number(field))
 }
 
 /// Whether a field looks like a number, a date or a time.
@@ -157,6 +189,13 @@ mod tests {
             ("Report;;\nBy;Ada;\n;;\na;b;c\nx;y;z\n", b';', 4),
             ("Sales, March\nid,name,city\n1,x,y\n", b',', 2),
             ("Sales, March\nid;price\n1;2,5\n", b';', 2),
+            ("Sales, Q1\n\nid,name\n1,x\n", b',', 3),
+            ("Report 2026\r\n\r\nname\r\nx\r\n", b',', 3),
+            ("name\n\nx\n\ny\n", b',', 1),
+            ("id,name\n\n1,x\n2,y\n", b',', 1),
+            ("a,b\n,\nx,y\nu,v\n", b',', 1),
+            ("name,note,\nx,y,z\nu,v,w\n", b',', 1),
+            ("Report,,\nname,note,\nx,y,z\nu,v,w\n", b',', 2),
             ("sep=;\na;b,c\n1;2,3\n", b';', 2),
             ("name\nAda\nSmith, John\n", b',', 1),
             ("price\n1,5\n2,5\n", b',', 1),

@@ -4,6 +4,7 @@ mod layout;
 mod rows;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::split::{Item, Split, at_line, utf8};
 use crate::failure::Failure;
@@ -58,6 +59,9 @@ impl Csv {
             rows: Rows::new(layout.separator),
             layout,
             names: Vec::new(),
+            columns: 0,
+            empty_rows: 0..0,
+            held: None,
             reports_title: self.given.header_line.is_none(),
             has_title: false,
         });
@@ -112,14 +116,23 @@ struct Table {
     layout: layout::Layout,
     /// The column names; empty until the header is read.
     names: Vec<String>,
+    /// The columns in use. Unnamed ones at the end of the header count from their first value on.
+    columns: usize,
+    /// The lines of rows of empty values, which become records only if a row with a value follows.
+    empty_rows: Range<u64>,
+    /// The row that follows `empty_rows`.
+    held: Option<Row>,
     reports_title: bool,
     has_title: bool,
 }
 
 impl Table {
     fn next(&mut self, input: &mut &[u8]) -> Result<Option<Item>, Failure> {
+        if let Some(row) = self.held.take() {
+            return self.take(row);
+        }
         while let Some(row) = self.rows.next(input)? {
-            if let Some(item) = self.take(&row)? {
+            if let Some(item) = self.take(row)? {
                 return Ok(Some(item));
             }
         }
@@ -128,7 +141,13 @@ impl Table {
 
     fn finish(&mut self) -> Result<Option<Item>, Failure> {
         let last = self.rows.finish()?;
-        let item = last.map(|row| self.take(&row)).transpose()?.flatten();
+        let item = last.map(|row| self.take(row)).transpose()?.flatten();
+        if item.is_none() && !self.empty_rows.is_empty() {
+            output::warn(&format!(
+                "the rows from line {} to the end have only empty values and are skipped",
+                std::mem::take(&mut self.empty_rows).start
+            ));
+        }
         if self.has_title && self.names.is_empty() {
             let why = "the input ends before this line, which should be the header";
             return Err(at_line(self.layout.header_line, why));
@@ -136,7 +155,10 @@ impl Table {
         Ok(item)
     }
 
-    fn take(&mut self, row: &Row) -> Result<Option<Item>, Failure> {
+    fn take(&mut self, row: Row) -> Result<Option<Item>, Failure> {
+        if self.names.is_empty() && row.width() == 0 {
+            return Ok(None);
+        }
         if row.line < self.layout.header_line {
             self.has_title = true;
             return Ok(None);
@@ -146,9 +168,10 @@ impl Table {
                 .hint("close every quoted field, and write a quote inside one as \"\""));
         }
         if !self.names.is_empty() {
-            return self.object(row).map(Some);
+            return self.data(row);
         }
-        self.names = names(row)?;
+        self.names = names(&row)?;
+        self.columns = row.width();
         if row.fields[..row.width()]
             .iter()
             .any(|name| name.trim_ascii().is_empty())
@@ -169,8 +192,32 @@ impl Table {
         Ok(None)
     }
 
+    /// Takes a row below the header.
+    fn data(&mut self, row: Row) -> Result<Option<Item>, Failure> {
+        if row.fields.iter().all(Vec::is_empty) {
+            if self.empty_rows.is_empty() {
+                self.empty_rows = row.line..row.line;
+            }
+            self.empty_rows.end += 1;
+            return Ok(None);
+        }
+        if let Some(line) = self.empty_rows.next() {
+            self.held = Some(row);
+            return self.object(&Row::empty(line, self.columns)).map(Some);
+        }
+        let width = row.width();
+        if self.columns < width && width <= self.names.len() {
+            self.columns = width;
+            output::warn(&format!(
+                "line {} has a value in a column without a name, which is called column_{width}",
+                row.line
+            ));
+        }
+        self.object(&row).map(Some)
+    }
+
     fn object(&self, row: &Row) -> Result<Item, Failure> {
-        let columns = self.names.len();
+        let columns = self.columns;
         if !row.fits(columns) {
             let why = format!(
                 "expected {columns} fields as in the header, found {}",
@@ -183,7 +230,7 @@ impl Table {
             )));
         }
         let mut object = Vec::new();
-        for (name, field) in self.names.iter().zip(&row.fields) {
+        for (name, field) in self.names[..columns].iter().zip(&row.fields) {
             object.push(if object.is_empty() { b'{' } else { b',' });
             serde_json::to_writer(&mut object, name)?;
             object.push(b':');
@@ -199,7 +246,7 @@ impl Table {
 
 fn names(header: &Row) -> Result<Vec<String>, Failure> {
     let (mut names, mut seen) = (Vec::new(), BTreeSet::new());
-    for (index, field) in header.fields[..header.width()].iter().enumerate() {
+    for (index, field) in header.fields.iter().enumerate() {
         if field.iter().any(|byte| matches!(byte, 0..=8)) {
             return Err(at_line(header.line, "the header is not text")
                 .hint("save the file as CSV in UTF-8"));
@@ -249,6 +296,23 @@ mod tests {
         ] {
             let error = all(Csv::default(), input).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn empty_values_and_unnamed_columns_are_kept() {
+        for (input, expected) in [
+            ("a\n1\n\"\"\n \n3", r#"{"a":"1"}{"a":""}{"a":"3"}"#),
+            (
+                "a,b\n,\n,\n3,4\n,\n,",
+                r#"{"a":"","b":""}{"a":"","b":""}{"a":"3","b":"4"}"#,
+            ),
+            ("a,b,\nx,y,z\n", r#"{"a":"x","b":"y","column_3":"z"}"#),
+            ("a,b,\nx,y,\n", r#"{"a":"x","b":"y"}"#),
+        ] {
+            let items = all(Csv::default(), input.as_bytes()).unwrap();
+            let objects: String = items.into_iter().map(|(_, object)| object).collect();
+            assert_eq!(objects, expected, "{input:?}");
         }
     }
 }

@@ -18,13 +18,30 @@ pub(super) struct Row {
     pub(super) fields: Vec<Vec<u8>>,
     /// Whether a field goes on after its closing quote, which the parser accepts by dropping quotes.
     pub(super) is_misquoted: bool,
+    /// Whether the line above the row is blank.
+    pub(super) follows_blank_line: bool,
+    has_quotes: bool,
 }
 
 impl Row {
+    /// A row of empty values.
+    pub(super) fn empty(line: u64, columns: usize) -> Self {
+        Self {
+            line,
+            fields: vec![Vec::new(); columns],
+            ..Self::default()
+        }
+    }
+
     /// The number of fields without the blank ones at the end.
     pub(super) fn width(&self) -> usize {
         let is_filled = |field: &Vec<u8>| !field.trim_ascii().is_empty();
         self.fields.iter().rposition(is_filled).map_or(0, |i| i + 1)
+    }
+
+    /// Whether the row is only white space. `""` and `,` are rows of empty values.
+    fn is_blank_line(&self) -> bool {
+        self.fields.len() == 1 && self.width() == 0 && !self.has_quotes
     }
 
     /// Whether the row has a field for each of `columns`, and no value beyond them.
@@ -47,13 +64,15 @@ impl LineEnds {
     }
 }
 
-/// An incremental parser that skips blank rows.
+/// An incremental parser that skips blank lines.
 #[derive(Debug)]
 pub(super) struct Rows {
     parser: Reader,
     line_ends: LineEnds,
     row: Row,
     row_bytes: usize,
+    /// The line on which the previous row ended.
+    last_line: u64,
     /// The current field as it was written, and without its quoting.
     written: Vec<u8>,
     field: Vec<u8>,
@@ -66,6 +85,7 @@ impl Rows {
             line_ends: LineEnds::default(),
             row: Row::default(),
             row_bytes: 0,
+            last_line: 0,
             written: Vec::new(),
             field: Vec::new(),
         }
@@ -99,8 +119,10 @@ impl Rows {
                 self.end_field();
                 if record_end {
                     self.row_bytes = 0;
-                    let row = std::mem::take(&mut self.row);
-                    if row.width() != 0 {
+                    let mut row = std::mem::take(&mut self.row);
+                    if !row.is_blank_line() {
+                        row.follows_blank_line = self.last_line + 1 < row.line;
+                        self.last_line = self.line_ends.count;
                         return Ok(Some(row));
                     }
                 }
@@ -122,6 +144,7 @@ impl Rows {
         // The last byte is the separator or the line ending.
         self.written.pop();
         if self.written.starts_with(b"\"") {
+            self.row.has_quotes = true;
             let quotes = |text: &[u8]| text.iter().filter(|&&byte| byte == b'"').count();
             self.row.is_misquoted |= !self.written.trim_ascii_end().ends_with(b"\"")
                 || quotes(&self.written) != 2 + 2 * quotes(&self.field);
