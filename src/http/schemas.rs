@@ -80,7 +80,8 @@ impl ToSchema for CloudEventBatch {}
 #[into_params(parameter_in = Header)]
 pub(super) struct ValuesHeader {
     /// With `exact`, a record in an `application/json` response also has `value_base64` if its value is
-    /// a JSON string, a JSON `null`, or JSON with white space around it.
+    /// a JSON string, a JSON `null`, or JSON with white space around it. In NDJSON, it has `format` and
+    /// `value_verbatim` where a write needs them to store the same value.
     #[param(rename = "Pilgrimage-Values", nullable = false)]
     values: Option<String>,
 }

@@ -47,7 +47,7 @@ async function request(method, path, { query, body, signal } = {}) {
     if (value !== undefined && value !== null && value !== "") wanted.set(name, value);
   }
   const address = wanted.size === 0 ? path : `${path}?${wanted}`;
-  const headers = { Accept: "application/json" };
+  const headers = { Accept: "application/json", "Pilgrimage-Values": "exact" };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   let response;
   try {

@@ -6,7 +6,7 @@ import { announce, button, curlHint, failure, field, h, notice, saveFile, select
 import { compact, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { pages } from "./read.js";
-import { recordHead, recordLine } from "./record.js";
+import { ndjsonLine, recordHead, recordLine } from "./record.js";
 
 /** The newest of all are read from each partition by itself; with more partitions than this, from one. */
 const PARTITIONS_AT_ONCE = 32;
@@ -50,7 +50,7 @@ export function browse(root, signal, topic, partitions) {
   }
 
   function saveAll() {
-    saveFile(`${topic.name}.ndjson`, [shown.map((record) => `${record.raw.replace(/[\r\n]+/g, " ")}\n`).join("")], "application/x-ndjson");
+    saveFile(`${topic.name}.ndjson`, [shown.map(ndjsonLine).join("")], "application/x-ndjson");
   }
 
   /** `rest`: there are more to look through; `damaged`: some were left out. */

@@ -42,7 +42,8 @@ function valueFields(kind, text) {
   } catch (error) {
     throw mistake(`The value is not JSON: ${error.message}. Choose “Text” to send it as it is.`);
   }
-  return { value: text.trim() };
+  // Without `format`, a string would be stored as text and `null` as a tombstone.
+  return { value: text.trim(), format: '"json"' };
 }
 
 /** The form; `close` is called when it is no longer wanted. */

@@ -52,7 +52,8 @@ export function decode(raw) {
   };
   if (found.has("key_base64")) record.key = `0x ${hexPairs(fromBase64(read("key_base64")), 32)}`;
   if (found.has("value_base64")) {
-    record.kind = "bytes";
+    // Beside `value`, it is the stored text of a JSON value.
+    record.kind = found.has("value") ? "json" : "bytes";
     record.data = fromBase64(read("value_base64"));
     record.text = textOf(record.data);
   } else if (found.has("value") && found.get("value") !== "null") {
@@ -61,6 +62,23 @@ export function decode(raw) {
     record.text = record.kind === "text" ? JSON.parse(value) : value;
   }
   return record;
+}
+
+/**
+ * A decoded record as an NDJSON line from which a write stores the same value.
+ * @param {{raw: string, kind: string, text: string | null}} record
+ * @returns {string}
+ */
+export function ndjsonLine({ raw, kind, text }) {
+  const found = members(raw);
+  if (kind === "json" && text !== null) {
+    const trimmed = text.trim();
+    found.delete("value_base64");
+    if (trimmed.startsWith('"') || trimmed === "null") found.set("format", '"json"');
+    if (trimmed !== text || /[\r\n]/.test(text)) found.set("value_verbatim", JSON.stringify(text));
+  }
+  const fields = [...found].map(([name, value]) => `${JSON.stringify(name)}:${value}`);
+  return `{${fields.join(",").replace(/[\r\n]+/g, " ")}}\n`;
 }
 
 function dataOf(record) {

@@ -183,6 +183,8 @@ impl<'de> Visitor<'de> for ValuesOf<'_> {
 /// Why a part of a record was not taken.
 type Refused = String;
 
+const ONE_VALUE: &str = "give exactly one of value and value_base64";
+
 /// The raw JSON as a slice of the body that it was parsed from.
 pub(crate) fn slice_of(body: &Bytes, part: &str) -> Bytes {
     body.slice_ref(part.as_bytes())
@@ -273,7 +275,18 @@ impl WireRecord<'_> {
                 Some(decode_base64(body, value.get(), "value_base64")?),
                 Format::Binary,
             ),
-            _ => return Err("give exactly one of value and value_base64".into()),
+            (Some(value), Some(base64)) => {
+                // An exact page has both: a JSON value and its stored text.
+                let stored = decode_base64(body, base64.get(), "value_base64")?;
+                let is_same = serde_json::from_slice::<&RawValue>(&stored).is_ok()
+                    && tokens(&stored).eq(tokens(value.get().as_bytes()));
+                if !is_same {
+                    return Err(ONE_VALUE.into());
+                }
+                check_json(value.get()).map_err(|why| why.to_string())?;
+                (Some(stored), Format::Json)
+            }
+            (None, None) => return Err(ONE_VALUE.into()),
         };
         if let Some(verbatim) = self.value_verbatim {
             let verbatim = verbatim_of(body, verbatim)?;

@@ -32,6 +32,8 @@ pub(crate) enum Layout {
     OneLine,
     /// As `Verbatim`, with `value_base64` beside a JSON value that a parser cannot restore from `value`.
     Exact,
+    /// As `OneLine`, with the `format` and `value_verbatim` from which a write restores a JSON value.
+    ExactLine,
 }
 
 impl Layout {
@@ -40,6 +42,14 @@ impl Layout {
         match headers.get(HEADER_VALUES) {
             Some(value) if value.as_bytes().eq_ignore_ascii_case(b"exact") => Self::Exact,
             _ => Self::Verbatim,
+        }
+    }
+
+    /// The counterpart of a page's layout in NDJSON.
+    pub(crate) fn in_lines(self) -> Self {
+        match self {
+            Self::Exact | Self::ExactLine => Self::ExactLine,
+            Self::Verbatim | Self::OneLine => Self::OneLine,
         }
     }
 }
@@ -138,11 +148,11 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
         return;
     };
     match (record.format, std::str::from_utf8(value)) {
-        (Format::Json, Ok(_)) => {
+        (Format::Json, Ok(json)) => {
             out.extend_from_slice(b",\"value\":");
             let start = out.len();
             out.extend_from_slice(value);
-            if layout == Layout::OneLine {
+            if matches!(layout, Layout::OneLine | Layout::ExactLine) {
                 // Inside JSON texts line breaks are always escaped: these stand between its parts.
                 for byte in &mut out[start..] {
                     if matches!(byte, b'\n' | b'\r') {
@@ -152,6 +162,9 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
             }
             if layout == Layout::Exact && is_ambiguous(value) {
                 put_value_base64(out, value);
+            }
+            if layout == Layout::ExactLine {
+                put_markers(out, json);
             }
         }
         (Format::Text, Ok(text)) => {
@@ -165,6 +178,18 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
 /// Whether a JSON value looks like text or a tombstone, or has white space that a parser drops.
 fn is_ambiguous(json: &[u8]) -> bool {
     json.starts_with(b"\"") || json == b"null" || json.trim_ascii().len() != json.len()
+}
+
+/// Writes what `POST …/records` needs, besides `value`, to store the same JSON text.
+fn put_markers(out: &mut Vec<u8>, json: &str) {
+    let trimmed = json.trim_ascii();
+    if trimmed.starts_with('"') || trimmed == "null" {
+        out.extend_from_slice(b",\"format\":\"json\"");
+    }
+    if trimmed.len() != json.len() || json.contains(['\n', '\r']) {
+        out.extend_from_slice(b",\"value_verbatim\":");
+        put(out, json);
+    }
 }
 
 fn put_value_base64(out: &mut Vec<u8>, value: &[u8]) {

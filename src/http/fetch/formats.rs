@@ -94,7 +94,7 @@ impl Sink for Renderer {
                 self.out.extend_from_slice(b"\n\n");
             }
             _ => {
-                put_record(&mut self.out, partition, record, Layout::OneLine);
+                put_record(&mut self.out, partition, record, self.layout.in_lines());
                 self.out.push(b'\n');
             }
         }

@@ -241,3 +241,27 @@ async fn a_time_that_is_given_as_an_offset_skips_nothing() {
     let clamped = send(&node, "PUT", PATH, &json!({"topic": "t", "to": "99"})).await;
     assert_eq!(clamped.json()["offsets"][0]["after"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exact_reads_can_be_written_back() {
+    const EXACT: (&str, &str) = ("pilgrimage-values", "exact");
+    let node = Node::start().await;
+    let values = ["null", "\"a\"", " null\n", "{\r\n \"a\": 1}", "7"];
+    for value in values {
+        node.post("/v1/topics/t/publish", JSON, value).await;
+    }
+    let path = "/v1/topics/t/records";
+    let lines = node
+        .ask("GET", path, &[EXACT, ("accept", NDJSON)], b"")
+        .await;
+    let page = node.ask("GET", path, &[EXACT], b"").await;
+    let (list, _) = page.text().rsplit_once(",\"next\"").unwrap();
+    let list = format!("{list}}}");
+    for (topic, kind, body) in [("a", NDJSON, lines.text()), ("b", JSON, list.as_str())] {
+        let path = format!("/v1/topics/{topic}/records");
+        let written = node.post(&path, kind, body).await;
+        assert_eq!(written.status, 200, "{written:?}");
+        let copy = node.ask("GET", &path, &[EXACT], b"").await;
+        assert!(copy.text().starts_with(&list[..list.len() - 1]), "{copy:?}");
+    }
+}
