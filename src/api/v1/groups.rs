@@ -58,6 +58,7 @@ pub struct PollRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
     /// Most bytes to read, up to 64 MiB; absent = 1 MiB.
+    #[serde(deserialize_with = "super::size::optional")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<usize>,
     /// How long to wait for the first record, at most 60 s and the session; absent = not at all.

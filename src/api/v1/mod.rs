@@ -11,6 +11,7 @@ mod problem;
 mod producers;
 mod queues;
 mod records;
+pub(crate) mod size;
 mod topics;
 mod transactions;
 

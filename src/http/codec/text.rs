@@ -18,6 +18,8 @@ pub(crate) struct TextDecoder {
 
 #[derive(Debug, Clone, Copy)]
 enum Encoding {
+    /// One ASCII byte has come: the next one tells UTF-8 from little-endian UTF-16.
+    Undecided,
     Utf8,
     Utf16(fn([u8; 2]) -> u16),
 }
@@ -31,15 +33,20 @@ impl TextDecoder {
                 .into();
         }
         let (encoding, mark) = match (self.encoding, &piece[..]) {
-            (Some(encoding), _) => (encoding, 0),
-            (None, [] | [0xef | 0xfe | 0xff] | [0xef, 0xbb]) => {
+            (Some(encoding @ (Encoding::Utf8 | Encoding::Utf16(_))), _) => (encoding, 0),
+            (_, []) | (None, [0 | 0xef | 0xfe | 0xff] | [0xef, 0xbb]) => {
                 self.pending = piece.to_vec();
                 return Ok(Bytes::new());
             }
             (None, [0xff, 0xfe, ..]) => (Encoding::Utf16(u16::from_le_bytes), 2),
             (None, [0xfe, 0xff, ..]) => (Encoding::Utf16(u16::from_be_bytes), 2),
             (None, text) if text.starts_with(UTF8_BOM) => (Encoding::Utf8, UTF8_BOM.len()),
-            (None, _) => (Encoding::Utf8, 0),
+            // JSON starts with ASCII and contains no NUL, so one in the first character means UTF-16.
+            (None, [1..=0x7f, 0, ..]) => (Encoding::Utf16(u16::from_le_bytes), 0),
+            (None, [0, 1..=0x7f, ..]) => (Encoding::Utf16(u16::from_be_bytes), 0),
+            (None, [1..=0x7f]) => (Encoding::Undecided, 0),
+            (Some(Encoding::Undecided), [0, ..]) => (Encoding::Utf16(u16::from_le_bytes), 1),
+            _ => (Encoding::Utf8, 0),
         };
         self.encoding = Some(encoding);
         piece.advance(mark);
@@ -87,11 +94,13 @@ mod tests {
         let text = "{\"a\":\"Łódź 😀\"}";
         let marked = format!("\u{feff}{text}");
         let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
-        let bodies: [Vec<u8>; 4] = [
+        let bodies: [Vec<u8>; 6] = [
             text.into(),
             marked.clone().into(),
             utf16(u16::to_le_bytes),
             utf16(u16::to_be_bytes),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
         for (body, step) in bodies
             .iter()

@@ -54,6 +54,7 @@ pub(crate) struct ReadParams {
     pub(crate) limit: Option<usize>,
     /// Most bytes to read, up to 64 MiB; absent = 1 MiB, and 64 MiB with a filter, which counts
     /// what it holds back as well. One batch is always read whole.
+    #[serde(default, deserialize_with = "crate::api::v1::size::optional")]
     pub(crate) max_bytes: Option<usize>,
     /// How long to wait for the first record, such as `10s` or `500ms`; at most 60 s.
     pub(crate) wait: Option<String>,

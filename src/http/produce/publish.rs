@@ -116,6 +116,7 @@ pub(crate) struct PublishParams {
 /// Publishes the body as one record, exactly as it is sent.
 ///
 /// The content type is kept and given back; JSON (`application/json`) stays JSON, `text/*` text.
+/// JSON is stored in UTF-8 without a byte order mark.
 /// Headers `Pilgrimage-Header-NAME`, `deliver-after`, `deliver-at` and CloudEvents' `ce-*` become headers of the
 /// record. The same
 /// request sent again under the same `Idempotency-Key` is answered as the first time.
@@ -229,14 +230,21 @@ fn timestamp(params: &PublishParams) -> Result<Option<Timestamp>, ApiError> {
 }
 
 /// The record whose value is the body, with its content type.
-fn record(headers: &HeaderMap, kind: Option<&str>, value: Bytes) -> Result<Record, ApiError> {
-    let (format, keep_type) = kind_of(kind, headers.contains_key("ce-specversion"), &value)?;
+fn record(headers: &HeaderMap, kind: Option<&str>, body: Bytes) -> Result<Record, ApiError> {
+    let (format, keep_type) = kind_of(kind, headers.contains_key("ce-specversion"), &body);
+    let mut content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let mut value = body.clone();
+    if format == Format::Json {
+        value = as_utf8(value)?;
+        check_body(&value)?;
+        if value != body {
+            // A `charset` parameter may no longer be true.
+            content_type = kind.map(str::as_bytes);
+        }
+    }
     let mut kept = Vec::new();
-    if keep_type && let Some(kind) = headers.get(header::CONTENT_TYPE) {
-        kept.push((
-            "content-type".to_owned(),
-            Bytes::copy_from_slice(kind.as_bytes()),
-        ));
+    if keep_type && let Some(kind) = content_type {
+        kept.push(("content-type".to_owned(), Bytes::copy_from_slice(kind)));
     }
 
     Ok(Record {
@@ -269,12 +277,12 @@ fn record_headers(
 }
 
 /// What the value is, and whether its content type says anything about it.
-fn kind_of(kind: Option<&str>, is_event: bool, value: &Bytes) -> Result<(Format, bool), ApiError> {
+fn kind_of(kind: Option<&str>, is_event: bool, value: &Bytes) -> (Format, bool) {
     let text_or_binary = || match std::str::from_utf8(value) {
         Ok(_) => Format::Text,
         Err(_) => Format::Binary,
     };
-    Ok(match kind {
+    match kind {
         // What curl says of whatever it is given with -d.
         None | Some("" | "application/x-www-form-urlencoded") => (text_or_binary(), false),
         // An event may have a content type and no data.
@@ -284,12 +292,11 @@ fn kind_of(kind: Option<&str>, is_event: bool, value: &Bytes) -> Result<(Format,
                 || json.ends_with("+json")
                 || (is_event && cloudevents::is_json(json)) =>
         {
-            check_body(value)?;
             (Format::Json, true)
         }
         Some(text) if text.starts_with("text/") => (text_or_binary(), true),
         Some(_) => (Format::Binary, true),
-    })
+    }
 }
 
 fn check_body(value: &Bytes) -> Result<(), ApiError> {

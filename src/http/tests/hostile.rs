@@ -190,7 +190,7 @@ async fn json_that_is_deep_broken_or_lying_is_refused_quickly() {
             "invalid_body"
         );
     }
-    for body in [&deep, &closed, "", "1 2", "\u{feff}1", "[\"\\ud800\"]"] {
+    for body in [&deep, &closed, "", "1 2", "\u{feff}", "[\"\\ud800\"]"] {
         assert_eq!(
             node.post("/v1/topics/t/publish", JSON, body)
                 .await

@@ -265,3 +265,21 @@ async fn exact_reads_can_be_written_back() {
         assert!(copy.text().starts_with(&list[..list.len() - 1]), "{copy:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn published_json_is_decoded_and_max_bytes_takes_a_unit() {
+    let node = Node::start().await;
+    let marked = utf16("[1]");
+    for body in [&b"\xef\xbb\xbf[1]"[..], &marked[..], &marked[2..]] {
+        let published = node.post("/v1/topics/t/publish", JSON, body).await;
+        assert_eq!(published.status, 200, "{published:?}");
+    }
+    let records = stored(&node, "t/records?max_bytes=1MiB").await;
+    let values: Vec<_> = records.iter().map(|r| r["value"].to_string()).collect();
+    assert_eq!(values, ["[1]"; 3]);
+    for (size, status) in [("1MiB", 200), ("1GiB", 400), ("many", 400)] {
+        let poll = json!({"topics": ["t"], "max_bytes": size});
+        let polled = send(&node, "POST", "/v1/groups/g/poll", &poll).await;
+        assert_eq!(polled.status, status, "{polled:?}");
+    }
+}
