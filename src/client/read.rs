@@ -8,8 +8,27 @@ use reqwest::{Method, RequestBuilder, StatusCode};
 use serde_json::value::RawValue;
 
 use super::{Client, ClientError, Next, Start};
-use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage};
+use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage, compact};
 use crate::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
+
+/// Most bytes of plain, percent-encoded positions in a URL. nginx allows a request line of 8 KiB by default.
+const PLAIN_POSITIONS_BYTES: usize = 6 * 1024;
+
+/// The query parameters with positions. The short form is used only where it is needed, because older
+/// nodes cannot read it.
+fn positions(from: &Start, min_offset: Option<&Next>) -> Vec<(&'static str, String)> {
+    let mut query = vec![("from", from.to_string())];
+    query.extend(min_offset.map(|seen| ("min_offset", seen.to_string())));
+    let encoded = query
+        .iter()
+        .map(|(_, text)| text.len() + 2 * text.matches([':', ',', '@']).count());
+    if PLAIN_POSITIONS_BYTES < encoded.sum::<usize>() {
+        for (_, text) in &mut query {
+            *text = compact::shorten(text).into_owned();
+        }
+    }
+    query
+}
 
 /// What to read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -28,7 +47,7 @@ pub struct Read {
     pub wait: Duration,
     /// Only records with this key.
     pub key: Option<String>,
-    /// Only records with all of these headers.
+    /// Only records with all of these headers. A name or value cannot contain a line feed.
     pub headers: Vec<(String, String)>,
     /// Only records whose JSON value has these values at these JSON pointers.
     ///
@@ -44,12 +63,9 @@ impl Read {
         from: &Start,
         raw_json: &[(String, Box<RawValue>)],
     ) -> RequestBuilder {
-        let mut query = vec![("from", from.to_string())];
+        let mut query = positions(from, self.min_offset.as_ref());
         if self.replica == ReadReplica::Local {
             query.push(("replica", "local".to_owned()));
-        }
-        if let Some(seen) = &self.min_offset {
-            query.push(("min_offset", seen.to_string()));
         }
         if let Some(limit) = self.limit {
             query.push(("limit", limit.to_string()));
@@ -205,5 +221,22 @@ impl Client {
             key,
             timestamp,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_position_that_is_too_long_for_a_proxy_is_shortened() {
+        for (partitions, is_short) in [(300, false), (1_000, true)] {
+            let entries: Vec<_> = (0..partitions).map(|p| format!("{p}:17@1")).collect();
+            let plain = entries.join(",");
+            let query = positions(&plain.parse().unwrap(), None);
+            let sent = &query[0].1;
+            assert_eq!(sent.starts_with("z."), is_short);
+            assert_eq!(compact::expand(sent), plain);
+        }
     }
 }

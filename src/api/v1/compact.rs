@@ -15,8 +15,7 @@ const PLAIN_BYTES: usize = 2048;
 /// The longest entry is `PARTITION:OFFSET@EPOCH,`.
 const EXPANDED_BYTES: usize = 40 * limits::PARTITIONS_PER_TOPIC as usize;
 
-/// The position as it goes into a header.
-#[cfg_attr(not(feature = "server"), expect(dead_code))]
+/// The position as it goes into a header or a URL.
 pub(crate) fn shorten(position: &str) -> Cow<'_, str> {
     if position.len() <= PLAIN_BYTES {
         return position.into();

@@ -62,7 +62,8 @@ pub(crate) struct ReadParams {
     pub(crate) follow: Option<bool>,
     /// Only records with this key.
     pub(crate) key: Option<String>,
-    /// Only records with this header: `NAME:VALUE`; with all of several, each in a line of its own.
+    /// Only records with this header: `NAME:VALUE`; with all of several, each in a line of its own. A
+    /// name or value therefore cannot contain a line feed.
     pub(crate) header: Option<String>,
     /// Only JSON records that have this value there: `/POINTER:VALUE`; or several, as with `header`.
     pub(crate) json: Option<String>,
