@@ -113,10 +113,13 @@ pub(super) fn detect(sample: &[u8], given: Given) -> Result<Layout, Failure> {
 /// Whether a blank line sets the first row apart from a row that can be a header. In double-spaced input
 /// it does not.
 fn starts_with_title(rows: &[Row]) -> bool {
-    let [_, header, rest @ ..] = rows else {
+    let [first, header, rest @ ..] = rows else {
         return false;
     };
-    header.follows_blank_line
+    // Where every field is a word, the blank line may as well follow the header.
+    let is_dated = first.fields.iter().flatten().any(u8::is_ascii_digit);
+    (is_dated || rest.iter().any(has_number))
+        && header.follows_blank_line
         && !has_number(header)
         && rest.iter().any(|row| !row.follows_blank_line)
 }
@@ -193,6 +196,7 @@ mod tests {
             ("Report 2026\r\n\r\nname\r\nx\r\n", b',', 3),
             ("name\n\nx\n\ny\n", b',', 1),
             ("id,name\n\n1,x\n2,y\n", b',', 1),
+            ("name,city\n\nAda,London\nBob,Paris\n", b',', 1),
             ("a,b\n,\nx,y\nu,v\n", b',', 1),
             ("name,note,\nx,y,z\nu,v,w\n", b',', 1),
             ("Report,,\nname,note,\nx,y,z\nu,v,w\n", b',', 2),
