@@ -200,6 +200,16 @@ impl Target {
             Err(error) if error.code() == Some(Code::Forbidden) && error.status() == Some(403) => {
                 return Ok(Some(found));
             }
+            // The login is not stored for the neighbour's URL, but a node forwards within its cluster.
+            Ok(_)
+                if let Some(entry) = &neighbour
+                    && address.has_login()?
+                    && !Address::of(&entry.url)?.has_login()? =>
+            {
+                if found.client.broker_status(id.as_str()).await.is_ok() {
+                    return Ok(Some(found));
+                }
+            }
             Ok(_) => {}
             Err(error @ ClientError::Connect { .. }) if neighbour.is_some() && !error.is_tls() => {}
             Err(error) => return Err(error.into()),

@@ -411,3 +411,16 @@ async fn a_context_stores_tls_settings_and_tls_errors_say_what_to_do() {
     me.run("whoami --client-cert foreign.pem --client-key foreign-key.pem")
         .failed(5, "rejected the client certificate");
 }
+
+#[tokio::test]
+async fn one_login_serves_every_broker_of_a_local_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = secured(dir.path(), "broker1", "--nodes 2").await;
+    let me = Person::new(dir.path(), "me");
+    me.login(&format!("-u admin --url {}", nodes.url()), ADMIN_PASSWORD)
+        .ok();
+    me.run("send broker2 hello").ok();
+    assert_eq!(me.run("consume broker2").text(), "hello");
+    me.run("status --id broker2").ok();
+    assert!(nodes.terminate().success());
+}
