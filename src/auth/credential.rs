@@ -76,6 +76,10 @@ pub(crate) enum Proof {
         id: String,
         expires_at: Option<Timestamp>,
     },
+    #[cfg_attr(
+        not(feature = "server"),
+        expect(dead_code, reason = "needs a TLS listener")
+    )]
     Certificate {
         user: String,
     },
