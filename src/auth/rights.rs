@@ -1,8 +1,11 @@
 //! The decision for authenticated callers: roles and ACLs. Deny wins over allow, and the default is deny.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use super::{AclOperation, AclResource, AclRule, AuthError, Effect, Operation, Quota, Resource};
+
+/// Every request probes several of these, and only admins choose their keys.
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// The role that may do everything.
 pub(crate) const ADMIN: &str = "admin";

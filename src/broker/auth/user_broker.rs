@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use foldhash::fast::RandomState;
+
 use super::AuditEvent;
 use crate::api::v1::Identity;
 use crate::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
@@ -38,7 +40,7 @@ pub struct UserBroker {
     subject: Arc<Subject>,
     address: Option<SocketAddr>,
     /// What a request has been allowed so far, if it is to be checked again while it runs.
-    granted: Option<Mutex<HashSet<(Operation, Resource)>>>,
+    granted: Option<Mutex<HashSet<(Operation, Resource), RandomState>>>,
 }
 
 impl std::fmt::Debug for UserBroker {
