@@ -1,6 +1,6 @@
 //! The records of the topic `__audit`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -79,10 +79,11 @@ async fn logins_denials_and_changes_are_recorded() {
             began <= time.as_second() && time <= Timestamp::now(),
             "{record}"
         );
-        let address = text(record, "address");
-        let ip = address.parse::<SocketAddr>().map(|address| address.ip());
-        let ip: IpAddr = ip.or_else(|_| address.parse()).unwrap();
-        assert!(ip.is_loopback(), "{record}");
+    }
+    // The first record is the node's own.
+    for record in &records[1..] {
+        let address: SocketAddr = text(record, "address").parse().unwrap();
+        assert!(address.ip().is_loopback(), "{record}");
     }
 
     // Not even an admin can add records or delete the topic.
