@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
@@ -102,7 +103,7 @@ impl Watched {
     }
 
     /// Waits until the next check is due, and makes it.
-    fn poll_recheck(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), axum::Error>> {
+    fn poll_recheck(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         let timer = self.timer.get_or_insert_with(|| {
             let recheck_at = Instant::now() + RECHECK_INTERVAL;
             let at = self
@@ -113,19 +114,19 @@ impl Watched {
         timer.as_mut().poll(cx).map(|()| {
             self.timer = None;
             self.resume_at.take_if(|at| *at <= Instant::now());
-            recheck(&self.user).map_err(axum::Error::new)
+            recheck(&self.user).map_err(BoxError::from)
         })
     }
 }
 
 impl hyper::body::Body for Watched {
     type Data = Bytes;
-    type Error = axum::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = loop {
             if self.resume_at.is_none()
                 && let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx)
@@ -136,7 +137,7 @@ impl hyper::body::Body for Watched {
         };
         // The end of a request body is checked too: only then is the request acted on.
         if frame.is_some() || !self.is_paced {
-            recheck(&self.user).map_err(axum::Error::new)?;
+            recheck(&self.user).map_err(BoxError::from)?;
         }
         let data = frame
             .as_ref()
@@ -145,7 +146,8 @@ impl hyper::body::Body for Watched {
         if let Some(pause) = pause.filter(|_| self.is_paced) {
             (self.resume_at, self.timer) = (Instant::now().checked_add(pause), None);
         }
-        Poll::Ready(frame)
+        // `Body` wraps errors again, and handlers look for the cause one level down.
+        Poll::Ready(frame.map(|frame| frame.map_err(axum::Error::into_inner)))
     }
 
     fn is_end_stream(&self) -> bool {
