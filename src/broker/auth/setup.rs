@@ -171,7 +171,7 @@ async fn generate_password(path: PathBuf, replace: bool) -> Result<Secret, AuthE
         })
 }
 
-/// Closes a directory to everyone but its owner. Whoever reads the metadata can make an admin's session.
+/// Closes a directory to everyone but its owner. The metadata holds the key that signs sessions.
 async fn make_private(directory: &Path) -> io::Result<()> {
     let mode = tokio::fs::metadata(directory).await?.permissions().mode();
     tokio::fs::set_permissions(directory, fs::Permissions::from_mode(mode & !0o077)).await

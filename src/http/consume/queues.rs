@@ -469,7 +469,7 @@ pub(crate) async fn redrive(
         }
         own_topics = Some(settings.topics);
     }
-    // Whoever may write the dead-letter topic can forge a letter that names any topic.
+    // A producer to the dead-letter topic can forge a letter that names any topic.
     let may_write = |topic: &TopicName| own_topics.as_ref().is_none_or(|own| own.contains(topic));
     let redriven = app.broker.redrive_where(&queue, max, &may_write).await;
     if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven
