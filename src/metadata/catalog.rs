@@ -8,6 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::chunked::ChunkedMap;
+use crate::types::TopicId;
+
+/// Entries under `topic/<id>/` exist only as long as their topic.
+const TOPIC_PREFIX: &str = "topic/";
 
 /// A key with its value; none if it is absent or deleted.
 pub(crate) type CatalogEntry = (String, Option<Arc<str>>);
@@ -17,6 +21,38 @@ pub(crate) type CatalogEntry = (String, Option<Arc<str>>);
 pub(crate) struct Catalog(pub(super) ChunkedMap<String, Arc<str>>);
 
 impl Catalog {
+    /// The key of an entry that is deleted with its topic, and cannot be written without it.
+    pub(crate) fn topic_key(topic: TopicId, name: &str) -> String {
+        format!("{TOPIC_PREFIX}{}/{name}", topic.0)
+    }
+
+    /// The topic of a key made by [`topic_key`](Self::topic_key).
+    pub(super) fn topic_of(key: &str) -> Option<TopicId> {
+        let (id, _) = key.strip_prefix(TOPIC_PREFIX)?.split_once('/')?;
+        id.parse().ok().map(TopicId)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Arc<str>> {
+        self.0.get(&key.to_owned())
+    }
+
+    /// The entries whose keys start with `prefix`, last first.
+    pub(crate) fn under_reversed<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let entries = self
+            .0
+            .entries_before(|key| key.as_str() < prefix || key.starts_with(prefix));
+        entries
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .map(|(key, value)| (key.as_str(), &**value))
+    }
+
     /// The entries whose keys start with `prefix`, in order.
     pub(crate) fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         let entries = self.0.entries_from(&prefix.to_owned());

@@ -42,6 +42,22 @@ impl<K, V> ChunkedMap<K, V> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
+    /// The entries up to the first key that fails `before`, last first.
+    pub(super) fn entries_before(
+        &self,
+        before: impl Fn(&K) -> bool,
+    ) -> impl Iterator<Item = &(K, V)> {
+        let starts_before =
+            |chunk: &Arc<Vec<(K, V)>>| chunk.first().is_some_and(|(k, _)| before(k));
+        let chunks = &self.chunks[..self.chunks.partition_point(starts_before)];
+        let chunks = chunks.iter().rev();
+        chunks.flat_map(move |chunk| {
+            chunk[..chunk.partition_point(|(k, _)| before(k))]
+                .iter()
+                .rev()
+        })
+    }
+
     /// All values, by key.
     pub(super) fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
         self.entries().map(|(_, value)| value)

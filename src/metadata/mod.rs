@@ -27,7 +27,7 @@ mod view;
 mod wal;
 
 pub use ballast::make_room_to_start;
-pub(crate) use catalog::{Catalog, CatalogEdit};
+pub(crate) use catalog::{Catalog, CatalogEdit, CatalogEntry};
 pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use database::{Identity, OpenError};
 pub(crate) use lineage::{FollowRequest, is_recovered_from};

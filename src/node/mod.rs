@@ -1,6 +1,7 @@
 //! This node (layer 5): its identity, its replica of the metadata, its topic table, and RPC to the
 //! other nodes. Every layer above works through [`Node`].
 
+mod catalog;
 mod cluster_time;
 mod dir_lock;
 mod disk_space;
@@ -15,6 +16,7 @@ pub(crate) mod rpc;
 mod shutdown_marker;
 mod topics;
 
+pub(crate) use catalog::{CatalogError, KnowsCatalog};
 pub(crate) use cluster_time::ClusterClocks;
 pub(crate) use disk_space::{Space, kept_free};
 pub use error::{OpenError, TopicError, UnknownPartition};

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use aes_gcm::aead::Generate;
 use arc_swap::ArcSwap;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
@@ -30,18 +29,11 @@ pub use self::user_broker::{AccessError, UserBroker};
 use super::{Broker, TopicError};
 use crate::auth::directory::{self, Write};
 use crate::auth::{AuthError, Directory};
-use crate::cluster::PeerError;
-use crate::metadata::{ApplyError, Catalog, CatalogEdit};
-use crate::node::rpc::{Ask, ask};
-use crate::types::Code;
-
-/// How long a refusal waits for metadata that another node may have just changed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often a change is tried while other nodes change users too.
-const EDIT_ATTEMPTS: usize = 100;
+use crate::metadata::{ApplyError, Catalog};
+use crate::node::CatalogError;
 
 pub(super) struct Auth {
-    /// The directory, with the catalog that it was read from.
+    /// The directory, with the last catalog that had its revision.
     directory: ArcSwap<(Arc<Catalog>, Arc<Directory>)>,
     /// This node's changes take turns, so that they do not conflict with each other.
     editing: Semaphore,
@@ -71,11 +63,14 @@ impl Default for Auth {
     }
 }
 
-/// Succeeds on nodes that know the catalog. Those of format 1 have no such path.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct KnowsCatalog {}
-
-ask!(KnowsCatalog, "/cluster/catalog", Control, ());
+impl From<CatalogError> for AuthError {
+    fn from(error: CatalogError) -> Self {
+        match error {
+            CatalogError::Contended => Self::Throttled(error.to_string(), Duration::from_secs(1)),
+            error => Self::Failed(error.code(), error.to_string()),
+        }
+    }
+}
 
 impl From<ApplyError> for AuthError {
     fn from(error: ApplyError) -> Self {
@@ -102,9 +97,17 @@ impl Broker {
 
     /// Users, keys and ACLs as this node has applied them.
     fn directory(&self) -> Arc<Directory> {
-        let (catalog, cached) = (self.node().store().catalog(), &self.parts.auth.directory);
+        self.directory_of(&self.node().store().catalog())
+    }
+
+    fn directory_of(&self, catalog: &Arc<Catalog>) -> Arc<Directory> {
+        let cached = &self.parts.auth.directory;
         let known = cached.load();
-        if Arc::ptr_eq(&known.0, &catalog) {
+        if Arc::ptr_eq(&known.0, catalog) {
+            return known.1.clone();
+        }
+        if known.0.get(directory::REVISION) == catalog.get(directory::REVISION) {
+            cached.store(Arc::new((catalog.clone(), known.1.clone())));
             return known.1.clone();
         }
         let directory = Directory::read(catalog.under(directory::PREFIX)).unwrap_or_else(|error| {
@@ -117,15 +120,13 @@ impl Broker {
             Directory::default()
         });
         let directory = Arc::new(directory);
-        cached.store(Arc::new((catalog, directory.clone())));
+        cached.store(Arc::new((catalog.clone(), directory.clone())));
         directory
     }
 
     /// The directory with everything that any node has acknowledged; without a quorum, as this node knows it.
     async fn latest_directory(&self) -> Arc<Directory> {
-        let round = async { self.node().next_round().await.await };
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, round).await;
-        self.directory()
+        self.directory_of(&self.node().latest_catalog().await)
     }
 
     /// Runs `check`, and once more on the latest directory if it fails: what was granted through one node holds
@@ -146,59 +147,19 @@ impl Broker {
         &self,
         decide: impl Fn(&Directory) -> Result<(Vec<Write>, T), AuthError>,
     ) -> Result<T, AuthError> {
-        let store = self.node().store();
         let _turn = self.parts.auth.editing.acquire().await;
-        for _ in 0..EDIT_ATTEMPTS {
-            store
-                .read_barrier()
-                .await
-                .map_err(|_| ApplyError::NoLeader)?;
-            let directory = self.directory();
-            let (mut writes, result) = decide(&directory)?;
-            if writes.is_empty() {
-                return Ok(result);
-            }
-            if directory.revision.is_none() {
-                self.refuse_older_nodes().await?;
-                writes.push(directory::put("signing-key", &random_hex::<32>()));
-            }
-            writes.push(directory::put("revision", &Uuid::new_v4()));
-            let expected = (directory::REVISION.to_owned(), directory.revision.clone());
-            if store.edit_catalog(CatalogEdit { expected, writes }).await? {
-                return Ok(result);
-            }
-        }
-        let detail = "users and ACLs are being changed by too many requests at once";
-        Err(AuthError::Throttled(detail.into(), Duration::from_secs(1)))
-    }
-
-    /// A node of format 1 cannot read a catalog edit, and would fall out of the cluster without saying why.
-    async fn refuse_older_nodes(&self) -> Result<(), AuthError> {
-        let (node, view) = (self.node(), self.node().view());
-        let others = view
-            .nodes()
-            .filter(|other| other.id != node.id() && other.status.is_live());
-        for other in others {
-            let Some(peer) = node.peering().peer(other.id) else {
-                continue;
-            };
-            let Ok(body) = crate::cluster::body_of(&KnowsCatalog {}, &[]) else {
-                continue;
-            };
-            let called = peer.call(
-                KnowsCatalog::LANE,
-                KnowsCatalog::PATH,
-                body,
-                Duration::from_secs(2),
-            );
-            if let Err(PeerError::Answered { status: 404, .. }) = called.await {
-                let detail = format!(
-                    "node {} runs an older version without authentication; upgrade all nodes first",
-                    other.name
-                );
-                return Err(AuthError::Failed(Code::Conflict, detail));
-            }
-        }
-        Ok(())
+        let decide = |catalog| {
+            let directory = self.directory_of(&catalog);
+            std::future::ready(decide(&directory).map(|(mut writes, result)| {
+                if !writes.is_empty() {
+                    if directory.revision.is_none() {
+                        writes.push(directory::put("signing-key", &random_hex::<32>()));
+                    }
+                    writes.push(directory::put("revision", &Uuid::new_v4()));
+                }
+                (writes, result)
+            }))
+        };
+        self.node().edit_catalog(directory::REVISION, decide).await
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{CatalogEdit, CatalogEntry};
+use super::catalog::{Catalog, CatalogEdit, CatalogEntry};
 use super::command::{Applied, Command, Rejected};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry, View};
 use crate::types::{
@@ -178,12 +178,29 @@ impl State {
         if self.view.catalog.0.get(key) != expected.as_ref() {
             return false;
         }
+        let mut topics = edit
+            .writes
+            .iter()
+            .filter_map(|(key, _)| Catalog::topic_of(key));
+        if topics.any(|topic| self.view.topic_by_id(topic).is_none()) {
+            return false;
+        }
         for write in &edit.writes {
             self.put_entry(write.clone());
             changes.push(Change::Catalog(write.clone()));
         }
         self.view.applied += 1;
         true
+    }
+
+    fn delete_entries_of(&mut self, topic: TopicId, changes: &mut Vec<Change>) {
+        let prefix = Catalog::topic_key(topic, "");
+        let entries = self.view.catalog.under(&prefix);
+        let deleted: Vec<CatalogEntry> = entries.map(|(key, _)| (key.to_owned(), None)).collect();
+        for entry in deleted {
+            self.put_entry(entry.clone());
+            changes.push(Change::Catalog(entry));
+        }
     }
 
     pub(super) fn put_entry(&mut self, (key, value): CatalogEntry) {

@@ -109,6 +109,7 @@ impl State {
         let groups = self.positions.remove(&id).unwrap_or_default();
         self.position_count -= groups.values().map(BTreeMap::len).sum::<usize>();
 
+        self.delete_entries_of(id, changes);
         let holders = self.remove_partitions(id);
         let deleted = Arc::new(DeletedTopic {
             id,
