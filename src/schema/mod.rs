@@ -1,0 +1,15 @@
+//! The schema registry's rules (layer 2): parsing, compatibility, versions and the wire format. No I/O.
+
+mod avro;
+mod compiled;
+mod error;
+mod json;
+pub(crate) mod limits;
+mod nesting;
+mod protobuf;
+mod types;
+
+pub(crate) use compiled::{Compiled, Import};
+pub use error::RegistryError;
+pub(crate) use error::Violation;
+pub use types::*;
