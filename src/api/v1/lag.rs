@@ -1,0 +1,20 @@
+//! Unfinished work as one number, for autoscalers of consumers such as KEDA.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The lag of a consumer group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct GroupLag {
+    /// Records that the group has not committed.
+    pub lag: u64,
+}
+
+/// The backlog of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct QueueBacklog {
+    /// Messages that are ready or in flight. Delayed messages count once they are due.
+    pub backlog: u64,
+}

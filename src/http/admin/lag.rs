@@ -1,0 +1,118 @@
+//! A group's lag and a queue's backlog as one number each, for autoscalers of consumers.
+//!
+//! Consumers that are scaled to zero cannot create their group, so an unknown name is no error. A partition
+//! whose leader does not respond is one: too low a number would stop consumers that have work.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::api::v1::{GroupLag, Problem, QueueBacklog};
+use crate::auth::{Operation, Resource};
+use crate::broker::{Broker, GroupError, TopicError};
+use crate::http::App;
+use crate::http::auth::caller::Caller;
+use crate::http::error::ApiError;
+use crate::http::extract::{Group, Params};
+use crate::types::{Code, GroupName, TopicName};
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct LagParams {
+    /// Count only these topics, separated by commas. One that the group has not read yet counts with all its
+    /// records. Default: the topics in which the group has offsets or members.
+    topics: Option<String>,
+}
+
+/// The lag of a group as one number, for KEDA's `metrics-api` trigger.
+///
+/// A group or topic that does not exist has a lag of 0.
+#[utoipa::path(get, path = "/v1/groups/{group}/lag", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group"), LagParams),
+    responses(
+        (status = 200, body = GroupLag),
+        (status = 409, description = "The name is that of a queue", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "A partition's leader does not respond", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_lag(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+    caller: Caller,
+    Params(params): Params<LagParams>,
+) -> Result<Json<GroupLag>, ApiError> {
+    let mut topics = BTreeSet::new();
+    for name in params.topics.iter().flat_map(|list| list.split(',')) {
+        let topic = TopicName::try_from(name.trim())?;
+        let resource = Resource::Topic(topic.clone());
+        caller.require(Operation::Describe, resource).await?;
+        topics.insert(topic);
+    }
+    let lag = lag(&app.broker, &group, topics).await?;
+    Ok(Json(GroupLag { lag }))
+}
+
+async fn lag(
+    broker: &Broker,
+    group: &GroupName,
+    mut topics: BTreeSet<TopicName>,
+) -> Result<u64, ApiError> {
+    let described = if_found(broker.describe_group(group).await)?;
+    let mut partitions = described.map_or_else(Vec::new, |group| group.partitions);
+    partitions.retain(|at| topics.is_empty() || topics.contains(&at.topic));
+    let mut lag = 0;
+    for at in &partitions {
+        lag += at.lag().ok_or_else(|| unreachable_leader(&at.topic))?;
+        topics.remove(&at.topic);
+    }
+    for unread in &topics {
+        match broker.topic(unread).await {
+            Ok(topic) if topic.unknown == 0 => lag += topic.records,
+            Ok(_) => return Err(unreachable_leader(unread)),
+            Err(TopicError::NotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(lag)
+}
+
+/// The backlog of a queue as one number, for KEDA's `metrics-api` trigger.
+///
+/// A queue that does not exist has a backlog of 0.
+#[utoipa::path(get, path = "/v1/queues/{group}/backlog", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    responses(
+        (status = 200, body = QueueBacklog),
+        (status = 409, description = "The name is that of a consumer group", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "A partition's leader does not respond", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_backlog(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+) -> Result<Json<QueueBacklog>, ApiError> {
+    let described = if_found(app.broker.describe_queue(&queue).await)?;
+    let mut backlog = 0;
+    for at in described.iter().flat_map(|queue| &queue.partitions) {
+        if at.end.is_none() {
+            return Err(unreachable_leader(&at.topic));
+        }
+        backlog += at.unseen() + at.standing.counts.waiting + at.standing.counts.in_flight;
+    }
+    Ok(Json(QueueBacklog { backlog }))
+}
+
+fn if_found<T>(described: Result<T, GroupError>) -> Result<Option<T>, GroupError> {
+    match described {
+        Err(error) if error.code() == Code::GroupNotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+fn unreachable_leader(topic: &TopicName) -> ApiError {
+    let detail = format!("a partition of topic {topic} has no leader that responds");
+    ApiError::new(Code::NoLeader, detail)
+}
