@@ -13,7 +13,7 @@ use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
-use super::admin::{cluster, legacy, node, topics};
+use super::admin::{cluster, lag, legacy, node, topics};
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
@@ -75,6 +75,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Read, On::Topic), routes!(raw::get_record))
         .on_list(on(Describe, On::Any), routes!(groups::list_groups))
         .on_list(on(Describe, On::Group), routes!(groups::get_group))
+        .on(on(Describe, On::Group), routes!(lag::get_lag))
         .on(on(Delete, On::Group), routes!(groups::delete_group))
         .on(on(Read, On::Group), routes!(groups::poll))
         .on(on(Read, On::Group), routes!(group_sse::group_events))
@@ -85,6 +86,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on_list(on(Describe, On::Any), routes!(queues::list_queues))
         .on(on(Create, On::Group), routes!(queues::put_queue))
         .on_list(on(Describe, On::Group), routes!(queues::get_queue))
+        .on(on(Describe, On::Group), routes!(lag::get_backlog))
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
         .on(on(Read, On::Group), routes!(queues::acquire))
         .on(on(Read, On::Group), routes!(queues::acknowledge))

@@ -26,6 +26,7 @@ mod disk_full;
 mod faces;
 mod followers;
 mod idempotence;
+mod lag;
 mod local_cluster;
 mod long_bodies;
 mod long_lists;

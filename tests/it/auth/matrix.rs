@@ -59,6 +59,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /consume", &["read topic"], OK),
 
     ("GET /v1/groups/{group}", &["describe group"], OK),
+    ("GET /v1/groups/{group}/lag", &["describe group", "describe topic"], OK),
     ("DELETE /v1/groups/{group}", &["delete group"], 404),
     ("POST /v1/groups/{group}/poll", &["read group", "read topic"], OK),
     ("GET /v1/groups/{group}/events", &["read group", "read topic"], OK),
@@ -68,6 +69,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("PUT /v1/groups/{group}/offsets", &["alter group"], OK),
 
     ("GET /v1/queues/{group}", &["describe group"], OK),
+    ("GET /v1/queues/{group}/backlog", &["describe group"], OK),
     ("PUT /v1/queues/{group}", &["create group", "read topic"], OK),
     ("DELETE /v1/queues/{group}", &["delete group"], 404),
     ("POST /v1/queues/{group}/acquire", &["read group", "read topic"], OK),
@@ -189,7 +191,7 @@ fn request(route: &str, status: u16, user: &str) -> (Method, String, Value) {
         _ => "billing",
     };
     let query = match route {
-        "GET /v1/groups/{group}/events" => "?topics=orders",
+        "GET /v1/groups/{group}/events" | "GET /v1/groups/{group}/lag" => "?topics=orders",
         "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
         _ => "",
     };
