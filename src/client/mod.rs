@@ -29,6 +29,7 @@
 //! protocol's bounds are errors, not memory.
 
 mod auth;
+mod autoscaler;
 mod batch_body;
 mod brokers;
 mod cluster;

@@ -1,6 +1,7 @@
 //! Version 1 of the wire: one type per message.
 
 mod auth;
+mod autoscaler;
 mod brokers;
 mod cluster;
 pub(crate) mod compact;
@@ -17,6 +18,7 @@ mod topics;
 mod transactions;
 
 pub use auth::*;
+pub use autoscaler::*;
 pub use brokers::*;
 pub use cluster::*;
 pub use groups::*;
