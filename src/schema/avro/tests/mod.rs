@@ -1,0 +1,1 @@
+//! Tests of Avro schemas through their crate-wide methods.
