@@ -1,0 +1,25 @@
+{{- $name := include "pilgrimage.name" . -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "pilgrimage.metadata" (list . "") | nindent 2 }}
+{{- if .Values.autoscaler.createRole }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "pilgrimage.metadata" (list . "-autoscaler") | nindent 2 }}
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [{{ $name }}]
+    verbs: [get, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "pilgrimage.metadata" (list . "-autoscaler") | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-autoscaler }
+subjects:
+  - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }} }
+{{- end }}
