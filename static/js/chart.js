@@ -1,6 +1,7 @@
-// A line chart of the last moments, two minutes at most, drawn as SVG. What it shows is also in its legend as text.
+// A line chart of the recent past, drawn as SVG. What it shows is also in its legend as text.
 
 import { h, setText, svg } from "./dom.js";
+import { span } from "./format.js";
 import { WINDOW_MS } from "./monitor.js";
 
 const HEIGHT = 128;
@@ -20,6 +21,9 @@ function ceiling(max, base) {
   return step * power * unit;
 }
 
+/** @param {number} ms */
+const ago = (ms) => `${ms < 120_000 ? `${Math.round(ms / 1000)} s` : ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : span(ms)} ago`;
+
 /** Gives a function that takes in a sample and draws the last two minutes on `charts`. */
 export function recorder(charts) {
   const samples = [];
@@ -33,17 +37,18 @@ export function recorder(charts) {
 
 /**
  * A chart of `series` (`name`, and `of(sample)`, its value). `format` writes a value, `floor` is
- * the least height of the axis, `base` is 1024 for bytes.
+ * the least height of the axis, `base` is 1024 for bytes. A value of `null` is not drawn. A `dashed`
+ * series has no area, and `counts` are whole numbers that hold until the next sample.
  */
-export function chart({ title, series, format, floor = 1, base = 10 }) {
+export function chart({ title, series, format, floor = 1, base = 10, windowMs = WINDOW_MS, gapMs = GAP_MS, counts = false }) {
   const grid = [0.5, 1].map((share) => ({
     share,
     line: svg("line", { class: "chart-grid" }),
     label: svg("text", { class: "chart-label", x: 0 }),
   }));
-  const lines = series.map((_, n) => ({
-    area: svg("path", { class: `chart-area series-${n}` }),
-    line: svg("path", { class: `chart-line series-${n}` }),
+  const lines = series.map(({ dashed }, n) => ({
+    area: svg("path", { class: `chart-area series-${n}`, visibility: dashed && "hidden" }),
+    line: svg("path", { class: `chart-line series-${n}`, "stroke-dasharray": dashed && "5 4" }),
     dot: svg("circle", { class: `chart-dot series-${n}`, r: 3.5, visibility: "hidden" }),
     value: h("span", { class: "chart-value" }, "–"),
   }));
@@ -69,8 +74,9 @@ export function chart({ title, series, format, floor = 1, base = 10 }) {
   function draw() {
     if (width === 0) return;
     const end = now;
-    const top = ceiling(Math.max(floor, ...samples.flatMap((s) => series.map((one) => one.of(s)))), base);
-    const reach = Math.min(WINDOW_MS, Math.max(SHORTEST_MS, end - (samples[0]?.at ?? end)));
+    const max = Math.max(floor, ...samples.flatMap((s) => series.map((one) => one.of(s))));
+    const top = counts ? 2 * Math.ceil((max + 1) / 2) : ceiling(max, base);
+    const reach = Math.min(windowMs, Math.max(SHORTEST_MS, end - (samples[0]?.at ?? end)));
     const x = (at) => width - ((end - at) / reach) * width;
     const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - TOP - BOTTOM);
     for (const { share, line, label } of grid) {
@@ -81,7 +87,7 @@ export function chart({ title, series, format, floor = 1, base = 10 }) {
       label.setAttribute("y", at - 4);
       setText(label, format(top * share));
     }
-    const fresh = samples.length !== 0 && end - samples.at(-1).at < GAP_MS ? samples.at(-1) : null;
+    const fresh = samples.length !== 0 && end - samples.at(-1).at < gapMs ? samples.at(-1) : null;
     const shown = pointed === null ? fresh
       : samples.reduce((best, s) => (best === null || Math.abs(x(s.at) - pointed) <= Math.abs(x(best.at) - pointed) ? s : best), null);
     series.forEach((one, n) => {
@@ -89,23 +95,26 @@ export function chart({ title, series, format, floor = 1, base = 10 }) {
       let area = "";
       let last = null;
       for (const sample of samples) {
+        if (one.of(sample) === null) continue;
         const point = `${x(sample.at).toFixed(1)} ${y(one.of(sample)).toFixed(1)}`;
-        if (last === null || GAP_MS < sample.at - last.at) {
+        if (last === null || gapMs < sample.at - last.at) {
           if (last !== null) area += `L${x(last.at).toFixed(1)} ${y(0)}Z`;
           line += `M${point}`;
           area += `M${x(sample.at).toFixed(1)} ${y(0)}L${point}`;
         } else {
-          line += `L${point}`;
-          area += `L${point}`;
+          const segment = `${counts ? `H${x(sample.at).toFixed(1)}` : ""}L${point}`;
+          line += segment;
+          area += segment;
         }
         last = sample;
       }
       if (last !== null) area += `L${x(last.at).toFixed(1)} ${y(0)}Z`;
       lines[n].line.setAttribute("d", line);
       lines[n].area.setAttribute("d", area);
-      setText(lines[n].value, shown ? format(one.of(shown)) : "–");
+      const known = shown !== null && one.of(shown) !== null;
+      setText(lines[n].value, known ? format(one.of(shown)) : "–");
       const { dot } = lines[n];
-      dot.setAttribute("visibility", shown && pointed !== null ? "visible" : "hidden");
+      dot.setAttribute("visibility", known && pointed !== null ? "visible" : "hidden");
       if (shown) {
         dot.setAttribute("cx", x(shown.at));
         dot.setAttribute("cy", y(one.of(shown)));
@@ -115,9 +124,9 @@ export function chart({ title, series, format, floor = 1, base = 10 }) {
     if (shown && pointed !== null) {
       cursor.setAttribute("x1", x(shown.at));
       cursor.setAttribute("x2", x(shown.at));
-      setText(since, `${Math.round((end - shown.at) / 1000)} s ago`);
+      setText(since, ago(end - shown.at));
     } else {
-      setText(since, reach === WINDOW_MS ? "2 min ago" : `${Math.round(reach / 1000)} s ago`);
+      setText(since, ago(reach));
     }
   }
 

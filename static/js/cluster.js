@@ -89,7 +89,8 @@ export function cluster(root, signal) {
     moves.element,
     h("section", { class: "section" }, h("h2", {}, "Metadata and gossip"), h("div", { class: "card flush scroll" }, agreement.element)));
   root.append(
-    h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Cluster"), subtitle)),
+    h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Cluster"), subtitle),
+      h("a", { class: "button plain", href: "#/cluster/autoscaler" }, "Autoscaler")),
     errors, body);
 
   function paint(found) {
