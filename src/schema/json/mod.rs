@@ -1,0 +1,94 @@
+//! JSON Schema: parsing, validation and compatibility.
+//!
+//! The `jsonschema` crate validates. [`graph`] is a second reading of the same schema, for the
+//! compatibility rules in [`diff`] and for the bounds in [`cost`].
+
+mod cost;
+mod diff;
+mod documents;
+mod graph;
+mod keywords;
+mod matching;
+mod metered;
+mod pattern;
+#[cfg(test)]
+mod tests;
+mod text;
+mod validator;
+
+use serde::de::IgnoredAny;
+
+use crate::schema::{Import, Violation, limits};
+use cost::Cost;
+use graph::Graph;
+use validator::Validator;
+
+/// A JSON Schema with its references resolved.
+pub(crate) struct Schema {
+    text: String,
+    graph: Graph,
+    validator: Validator,
+}
+
+impl Schema {
+    /// Parses a schema. Without a known `$schema` it is of draft 7.
+    pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
+        let root = documents::parse(text)?;
+        validator::check_schema(text, documents::draft(&root))?;
+        let registry = documents::registry(root, imports)?;
+        let graph = Graph::new(&registry)?;
+        // Before compiling, which recurses along the references.
+        let cost = Cost::of(&graph)?;
+        let validator = Validator::new(&registry, &graph, cost)?;
+        Ok(Self {
+            text: text::compact(text),
+            graph,
+            validator,
+        })
+    }
+
+    /// The schema without blanks; with `normalize`, its keys are also sorted.
+    pub(crate) fn text(&self, normalize: bool) -> String {
+        if normalize {
+            text::sorted(&self.text)
+        } else {
+            self.text.clone()
+        }
+    }
+
+    /// Why this schema may refuse data that `writer` accepts. `lenient` waives the rules of open and closed objects.
+    pub(crate) fn problems_reading(&self, writer: &Self, lenient: bool) -> Vec<String> {
+        diff::problems(&self.graph, &writer.graph, lenient)
+    }
+
+    /// Checks one JSON value.
+    pub(crate) fn check(&self, json: &[u8]) -> Result<(), Violation> {
+        self.validator.check(json)
+    }
+}
+
+/// A payload as JSON on one line.
+pub(super) fn decode(payload: &[u8]) -> Result<String, Violation> {
+    if limits::DECODED_BYTES < payload.len() {
+        let limit = limits::DECODED_BYTES;
+        return Err(violation(format!("it is larger than {limit} bytes")));
+    }
+    text::check_bounds(payload, limits::DATA_DEPTH).map_err(violation)?;
+    let json = str::from_utf8(payload).map_err(not_json)?;
+    serde_json::from_str::<IgnoredAny>(json).map_err(not_json)?;
+    Ok(if payload.contains(&b'\n') || payload.contains(&b'\r') {
+        text::compact(json)
+    } else {
+        json.trim().to_owned()
+    })
+}
+
+/// A violation by the whole value.
+fn violation(reason: String) -> Violation {
+    let path = String::new();
+    Violation { path, reason }
+}
+
+fn not_json(error: impl std::fmt::Display) -> Violation {
+    violation(format!("it is not valid JSON: {error}"))
+}

@@ -1,0 +1,100 @@
+//! Work on JSON as text, which keeps the order of keys and the digits of numbers.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, value::RawValue};
+
+/// The longest number. The validator parses a number again for each rule about it.
+const NUMBER_BYTES: usize = 2048;
+
+/// Valid JSON without blanks, and with only the escapes that are necessary.
+pub(super) fn compact(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    let mut rest = json;
+    loop {
+        let (before, from_quote) = rest.split_at(rest.find('"').unwrap_or(rest.len()));
+        out.extend(before.split_ascii_whitespace());
+        if from_quote.is_empty() {
+            return out;
+        }
+        let (string, after) = from_quote.split_at(string_len(from_quote.as_bytes()));
+        let escaped = string.contains('\\');
+        match escaped.then(|| serde_json::from_str::<Value>(string)) {
+            Some(Ok(value)) => out.push_str(&value.to_string()),
+            _ => out.push_str(string),
+        }
+        rest = after;
+    }
+}
+
+/// Compact JSON with the keys of all objects in order.
+pub(super) fn sorted(json: &str) -> String {
+    if json.starts_with('{')
+        && let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json)
+    {
+        let members: Vec<_> = members
+            .into_iter()
+            .map(|(key, value)| format!("{}:{}", Value::String(key), sorted(value.get())))
+            .collect();
+        format!("{{{}}}", members.join(","))
+    } else if json.starts_with('[')
+        && json.contains('{')
+        && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json)
+    {
+        let items: Vec<_> = items.iter().map(|item| sorted(item.get())).collect();
+        format!("[{}]", items.join(","))
+    } else {
+        json.to_owned()
+    }
+}
+
+/// Checks the nesting and the length of numbers in text that may not be valid JSON.
+pub(super) fn check_bounds(json: &[u8], max_depth: usize) -> Result<(), String> {
+    // Most records are too short and have too few brackets to break either bound.
+    if json.len() <= NUMBER_BYTES && count_opening(json) <= max_depth {
+        return Ok(());
+    }
+    let (mut at, mut depth) = (0, 0_usize);
+    while let Some(byte) = json.get(at) {
+        let rest = &json[at..];
+        let mut len = 1;
+        match byte {
+            b'"' => len = string_len(rest),
+            b'[' | b'{' if depth == max_depth => {
+                return Err(format!("it is nested more than {max_depth} levels deep"));
+            }
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            b'0'..=b'9' => {
+                let in_number = |byte: &&u8| byte.is_ascii_digit() || b".eE+-".contains(byte);
+                len = rest.iter().take_while(in_number).count();
+                if NUMBER_BYTES < len {
+                    return Err(format!("it has a number of over {NUMBER_BYTES} digits"));
+                }
+            }
+            _ => {}
+        }
+        at += len;
+    }
+    Ok(())
+}
+
+/// Counts `[` and `{`, which differ in one bit. Sums of one byte let the compiler use vector instructions.
+fn count_opening(json: &[u8]) -> usize {
+    let add = |sum: u8, byte: &u8| sum.wrapping_add(u8::from(byte | 0x20 == b'{'));
+    let count = |chunk: &[u8]| usize::from(chunk.iter().fold(0, add));
+    json.chunks(128).map(count).sum()
+}
+
+/// The length, with quotes, of the string that `json` starts with.
+fn string_len(json: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = json.get(at) {
+        match byte {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+    json.len()
+}
