@@ -41,24 +41,28 @@ impl Catalog {
     }
 
     /// The entries whose keys start with `prefix`, last first.
-    pub(crate) fn under_reversed<'a>(
-        &'a self,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let entries = self
-            .0
-            .entries_before(|key| key.as_str() < prefix || key.starts_with(prefix));
-        entries
-            .take_while(move |(key, _)| key.starts_with(prefix))
+    pub(crate) fn under_reversed(&self, prefix: String) -> impl Iterator<Item = (&str, &str)> {
+        let end = prefix.clone();
+        self.0
+            .entries_before(move |key| *key < end || key.starts_with(&end))
+            .take_while(move |(key, _)| key.starts_with(&prefix))
             .map(|(key, value)| (key.as_str(), &**value))
     }
 
     /// The entries whose keys start with `prefix`, in order.
-    pub(crate) fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let entries = self.0.entries_from(&prefix.to_owned());
+    pub(crate) fn under(&self, prefix: impl Into<String>) -> impl Iterator<Item = (&str, &str)> {
+        let prefix = prefix.into();
+        let entries = self.0.entries_from(&prefix);
         entries
-            .take_while(move |(key, _)| key.starts_with(prefix))
+            .take_while(move |(key, _)| key.starts_with(&prefix))
             .map(|(key, value)| (key.as_str(), &**value))
+    }
+
+    /// The value of the entry `name` of each topic that has one.
+    pub(crate) fn of_all_topics<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let is_named = move |key: &str| key.splitn(3, '/').nth(2) == Some(name);
+        let entries = self.under(TOPIC_PREFIX);
+        entries.filter_map(move |(key, value)| is_named(key).then_some(value))
     }
 }
 
@@ -67,6 +71,13 @@ impl Catalog {
 pub(crate) struct CatalogEdit {
     pub(crate) expected: CatalogEntry,
     pub(crate) writes: Vec<CatalogEntry>,
+}
+
+impl CatalogEdit {
+    pub(super) fn bytes(&self) -> usize {
+        let size = |(key, value): &CatalogEntry| key.len() + value.as_deref().map_or(0, str::len);
+        self.writes.iter().map(size).sum()
+    }
 }
 
 // Values include signing keys and password hashes, which must reach no log.

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::record::{Encoded, Record};
 use super::recovery::{self, OpenError};
 use super::writer::{Done, Request, Writer};
-use super::{Entry, LogId, Proposal, Types, Vote, alone};
+use super::{APPEND_BYTES, Entry, LogId, Proposal, Types, Vote, alone};
 use crate::storage::Disk;
 
 /// Requests that may wait for the writer; whoever sends one more waits for room.
@@ -192,6 +192,19 @@ impl RaftLogReader<Types> for RaftLog {
             .range(bounds)
             .map(|(_, entry)| entry.clone())
             .collect())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let mut entries = self.try_get_log_entries(start..end).await?;
+        let mut bytes = 0;
+        entries.retain(|entry| {
+            let has_room = bytes < APPEND_BYTES;
+            if let EntryPayload::Normal(Proposal::Catalog { edit, .. }) = &entry.payload {
+                bytes += edit.bytes();
+            }
+            has_room
+        });
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

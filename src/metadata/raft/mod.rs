@@ -46,8 +46,10 @@ openraft::declare_raft_types!(
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,
 );
 
-/// Most bytes of a proposal: an answer to a follower may carry many.
-pub(super) const MAX_PROPOSAL: usize = 1 << 20;
+/// Most bytes of a proposal: room for the largest schema, escaped.
+pub(super) const MAX_PROPOSAL: usize = 3 << 20;
+/// A message to a follower takes no further entry once its catalog edits have this many bytes.
+const APPEND_BYTES: usize = 1 << 20;
 /// Bytes of a file of the log.
 pub(super) const SEGMENT: u64 = 8 << 20;
 

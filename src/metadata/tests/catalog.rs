@@ -62,3 +62,17 @@ fn a_snapshot_carries_the_catalog_and_debug_output_does_not() {
     assert_eq!(restored.rows(), changes);
     assert!(!format!("{edit:?} {state:?}").contains("planted"));
 }
+
+#[test]
+fn a_reversed_scan_is_the_scan_reversed_across_chunks() {
+    let mut state = State::default();
+    for n in 0..1000 {
+        state.put_entry((format!("{}/{n}", n % 3), Some("".into())));
+    }
+    for prefix in ["", "0/", "1/", "1/1", "2/998", "3/", "/"] {
+        let mut expected = Vec::from_iter(state.view.catalog.under(prefix));
+        expected.reverse();
+        let reversed = state.view.catalog.under_reversed(prefix.into());
+        assert_eq!(Vec::from_iter(reversed), expected, "{prefix}");
+    }
+}
