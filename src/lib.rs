@@ -25,6 +25,7 @@ pub mod queue;
 pub mod record;
 mod replica;
 pub mod replication;
+mod schema;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod storage;

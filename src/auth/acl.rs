@@ -1,4 +1,4 @@
-//! ACL rules: who may do what to which topics and groups.
+//! ACL rules: who may do what to which topics, groups and subjects.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,15 +25,15 @@ pub enum Effect {
 pub enum AclOperation {
     /// See settings and state. Allowing any other operation allows this one too.
     Describe,
-    /// Read a topic's records; consume as a group or queue.
+    /// Read a topic's records or a subject's schemas; consume as a group or queue.
     Read,
-    /// Append records.
+    /// Append records; register schemas.
     Write,
     /// Create a topic or a queue.
     Create,
     /// Change settings, trim records, reset offsets, redrive dead letters.
     Alter,
-    /// Delete a topic, group or queue.
+    /// Delete a topic, group, queue or subject.
     Delete,
     /// All of the above.
     All,
@@ -51,6 +51,8 @@ pub enum AclResource {
     Group,
     /// The cluster: its nodes, health and metrics. Its only name is `*`.
     Cluster,
+    /// Subjects of the schema registry.
+    Subject,
 }
 
 /// One rule of the access control list.
@@ -112,9 +114,18 @@ impl AclRule {
             Some(prefix) => format!("{prefix}x"),
             None => self.name.clone(),
         };
-        if TopicName::try_from(sample).is_err() {
+        let is_valid = match self.resource {
+            // Rules are matched with a subject's stored name, which has no `:.:` for the default context.
+            AclResource::Subject => {
+                (1..=512).contains(&sample.len())
+                    && !sample.chars().any(char::is_control)
+                    && !sample.starts_with(":.:")
+            }
+            _ => TopicName::try_from(sample).is_ok(),
+        };
+        if !is_valid {
             return Err(AuthError::invalid(
-                "an ACL's name is the name of a topic or group, or a prefix that ends in \"*\"",
+                "an ACL's name is the name of a topic, group or subject, or a prefix that ends in \"*\"",
             ));
         }
         let is_internal = self.resource == AclResource::Topic && self.name.starts_with("__");

@@ -55,7 +55,10 @@ fn mask(operation: AclOperation) -> Mask {
 fn built_in(role: &str, kind: AclResource) -> Mask {
     use AclResource::{Cluster, Group, Topic};
     match (role, kind) {
-        (ADMIN, _) | ("operator", Topic | Group) => ALL,
+        (ADMIN, _) | ("operator", Topic | Group | AclResource::Subject) => ALL,
+        // Serializers register their schemas.
+        ("producer", AclResource::Subject) => DESCRIBE | READ | WRITE,
+        ("consumer" | "viewer", AclResource::Subject) => DESCRIBE | READ,
         ("producer", Topic) => DESCRIBE | WRITE,
         ("consumer", Topic | Group) => DESCRIBE | READ,
         ("operator", Cluster) | ("viewer", _) => DESCRIBE,
@@ -97,8 +100,8 @@ impl Rules {
 /// All ACLs, indexed by principal and kind of resource.
 #[derive(Debug, Default)]
 pub(crate) struct Rights {
-    users: HashMap<String, [Rules; 3]>,
-    roles: HashMap<String, [Rules; 3]>,
+    users: HashMap<String, [Rules; 4]>,
+    roles: HashMap<String, [Rules; 4]>,
 }
 
 impl Rights {
@@ -186,6 +189,24 @@ impl Rights {
         let name = &subject.name;
         Err(AuthError::Forbidden(format!(
             "user {name} may not {verb} {resource}{why}"
+        )))
+    }
+
+    /// Checks that `caller` may do `operation` on a subject of the schema registry.
+    pub(crate) fn check_schema_subject(
+        &self,
+        caller: &Subject,
+        operation: Operation,
+        name: &str,
+    ) -> Result<(), AuthError> {
+        let grant = self.grant(caller, AclResource::Subject, name);
+        if grant.allow & !grant.deny & bit(operation) != 0 {
+            return Ok(());
+        }
+        let verb = format!("{operation:?}").to_ascii_lowercase();
+        Err(AuthError::Forbidden(format!(
+            "user {} may not {verb} subject {name}",
+            caller.name
         )))
     }
 

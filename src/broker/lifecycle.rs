@@ -14,6 +14,7 @@ use super::queues::retention_floor;
 use super::queues::waiters::Looking;
 use super::read::positions::{self, Desks};
 use super::read::remote_watch::{self, Watches};
+use super::schemas::Schemas;
 use super::write::forward::Passing;
 use super::{Broker, Parts, coordinator_host, peer_server};
 use crate::cluster::{self, ServeOptions};
@@ -72,6 +73,7 @@ impl Broker {
             looking: Looking::default(),
             load: LoadMeter::default(),
             auth: Auth::default(),
+            schemas: Schemas::default(),
         });
         let broker = Self { parts };
         let (weak, tasks) = (broker.downgrade(), node.tasks());

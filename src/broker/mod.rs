@@ -13,6 +13,7 @@ mod lifecycle;
 mod peer_server;
 mod queues;
 mod read;
+mod schemas;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -64,6 +65,7 @@ use self::groups::read_budget::Reading;
 use self::queues::waiters::Looking;
 use self::read::positions::Desks;
 use self::read::remote_watch::Watches;
+use self::schemas::Schemas;
 use self::write::forward::Passing;
 use crate::controller::Controller;
 use crate::membership::Membership;
@@ -95,6 +97,7 @@ struct Parts {
     looking: Looking,
     load: LoadMeter,
     auth: Auth,
+    schemas: Schemas,
 }
 
 /// Dropping the last [`Broker`] stops every task, and with them the logs close.

@@ -16,6 +16,7 @@ mod extract;
 mod fetch;
 mod produce;
 mod redirect;
+mod registry;
 mod router;
 mod routes;
 mod schemas;

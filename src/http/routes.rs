@@ -19,7 +19,9 @@ use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
 use super::fetch::{self, raw};
 use super::produce::{self, idempotency, publish};
+use super::registry;
 use super::router::{Access, ApiRouter, On, operations};
+use crate::api::v1::SCHEMA_REGISTRY;
 use crate::auth::Operation;
 use crate::broker::Broker;
 
@@ -40,6 +42,7 @@ use crate::broker::Broker;
         (name = "Records", description = "Records in, records out"),
         (name = "Groups", description = "Consumer groups: members share the partitions of topics"),
         (name = "Queues", description = "Topics consumed message by message: acquire, then accept or give back"),
+        (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
         (name = "Cluster", description = "The nodes together: who leads what, and what is moved"),
         (name = "Node", description = "The node, its health and its load"),
         (name = "Authentication", description = "Logging in and out"),
@@ -58,7 +61,7 @@ const fn on(operation: Operation, resource: On) -> Access {
 
 fn routes(broker: Option<Broker>) -> ApiRouter {
     use Operation::{Admin, Alter, Create, Delete, Describe, Read, Write};
-    ApiRouter::new(Document::openapi(), broker)
+    registry::add_routes(ApiRouter::new(Document::openapi(), broker))
         .on_list(on(Describe, On::Any), routes!(topics::list_topics))
         .on(on(Create, On::Topic), routes!(topics::put_topic))
         .on(on(Describe, On::Topic), routes!(topics::get_topic))
@@ -193,16 +196,22 @@ fn add_security(document: &mut utoipa::openapi::OpenApi) {
 fn complete_responses(path: &str, operation: &mut utoipa::openapi::path::Operation) {
     let takes_body = operation.request_body.is_some() && path.starts_with("/v1/");
     let is_public = operation.security.is_some();
+    let is_registry = registry::protocol::is_route(path);
+    let (error_type, error) = match is_registry {
+        true => (SCHEMA_REGISTRY, "RegistryError"),
+        false => ("application/problem+json", "Problem"),
+    };
     let responses = &mut operation.responses.responses;
     for status in ["400", "403"]
         .into_iter()
         .chain(["401", "429"].into_iter().filter(|_| !is_public))
         .chain(takes_body.then_some("415"))
+        .chain(["404", "422"].into_iter().filter(|_| is_registry))
     {
         responses.entry(status.to_owned()).or_insert_with(|| {
-            let problem = Content::new(Some(Ref::from_schema_name("Problem")));
+            let problem = Content::new(Some(Ref::from_schema_name(error)));
             ResponseBuilder::new()
-                .content("application/problem+json", problem)
+                .content(error_type, problem)
                 .build()
                 .into()
         });

@@ -16,3 +16,9 @@ pub(crate) const IMPORT_BYTES: usize = 4 << 20;
 pub(crate) const DECODED_BYTES: usize = 16 << 20;
 /// The messages of one compatibility check.
 pub(crate) const MESSAGES: usize = 20;
+/// A subject's name with its context, or the name of a reference.
+pub(crate) const NAME_BYTES: usize = 512;
+/// A schema's metadata and rules together.
+pub(crate) const METADATA_BYTES: usize = 64 << 10;
+/// All entries of the registry. Every node holds them in memory.
+pub(crate) const REGISTRY_BYTES: usize = 256 << 20;

@@ -7,9 +7,13 @@ mod json;
 pub(crate) mod limits;
 mod nesting;
 mod protobuf;
+pub(crate) mod registry;
+mod subject;
 mod types;
 
 pub(crate) use compiled::{Compiled, Import};
 pub use error::RegistryError;
 pub(crate) use error::Violation;
+pub(crate) use registry::Registry;
+pub(crate) use subject::SubjectName;
 pub use types::*;

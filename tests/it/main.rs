@@ -39,6 +39,7 @@ mod passing_conditions;
 mod queues;
 mod real_input;
 mod recover;
+mod registry;
 mod sharing;
 mod shell;
 mod streams;

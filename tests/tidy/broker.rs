@@ -9,6 +9,7 @@ use super::source::{self, Source, branches, find_word, first_word, line};
 const ROWS: &[(&str, u8)] = &[
     ("error", 0),
     ("coordinators", 1),
+    ("schemas", 1),
     ("topics", 2),
     ("read", 3),
     ("write", 3),

@@ -13,6 +13,7 @@ mod problem;
 mod producers;
 mod queues;
 mod records;
+mod schemas;
 pub(crate) mod size;
 mod topics;
 mod transactions;
@@ -29,6 +30,7 @@ pub use problem::*;
 pub use producers::*;
 pub use queues::*;
 pub use records::*;
+pub use schemas::*;
 pub use topics::*;
 pub use transactions::*;
 

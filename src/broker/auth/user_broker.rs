@@ -15,6 +15,7 @@ use crate::broker::{
     TopicDescription, TopicError,
 };
 use crate::record::{Record, StoredRecord};
+use crate::schema::SubjectName;
 use crate::types::{FetchPosition, Partition, Timestamp, TopicName};
 
 /// Why a method of [`UserBroker`] failed.
@@ -130,18 +131,51 @@ impl UserBroker {
                 .check(self.subject_in(directory)?, operation, resource)
         };
         if let Err(error) = self.broker.with_directory(check).await {
-            // The HTTP layer records its own refusals, with the request.
-            if self.address.is_none() {
-                self.broker
-                    .audit(self.event("denied", error.to_string(), "denied"));
-            }
-            return Err(error);
+            return Err(self.audit_refusal(error));
         }
         if let Some(granted) = &self.granted {
             let mut granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
             granted.insert((operation, resource.clone()));
         }
         Ok(())
+    }
+
+    fn audit_refusal(&self, error: AuthError) -> AuthError {
+        // The HTTP layer records its own refusals, with the request.
+        if self.address.is_none() {
+            self.broker
+                .audit(self.event("denied", error.to_string(), "denied"));
+        }
+        error
+    }
+
+    /// As [`authorize`](Self::authorize), for a subject of the schema registry.
+    ///
+    /// # Errors
+    /// As there, and [`AuthError::Invalid`] for a name that no subject can have.
+    pub async fn authorize_subject(
+        &self,
+        operation: Operation,
+        subject: &str,
+    ) -> Result<(), AuthError> {
+        let subject =
+            SubjectName::parse(subject).map_err(|error| AuthError::invalid(error.message))?;
+        let check =
+            |directory: &Directory| self.check_subject(directory, operation, subject.as_str());
+        let checked = self.broker.with_directory(check).await;
+        checked.map_err(|error| self.audit_refusal(error))
+    }
+
+    fn check_subject(
+        &self,
+        directory: &Directory,
+        operation: Operation,
+        subject: &str,
+    ) -> Result<(), AuthError> {
+        let caller = self.subject_in(directory)?;
+        directory
+            .rights
+            .check_schema_subject(caller, operation, subject)
     }
 
     /// Whether the caller may do this. For filtering lists: a refusal is not audited.
@@ -300,6 +334,12 @@ impl UserBroker {
     expect(dead_code, reason = "used by the HTTP API")
 )]
 impl UserBroker {
+    /// As [`may`](Self::may), for a subject of the schema registry.
+    pub(crate) fn may_on_subject(&self, operation: Operation, subject: &str) -> bool {
+        self.check_subject(&self.broker.directory(), operation, subject)
+            .is_ok()
+    }
+
     /// Remembers what is authorized from now on, for [`recheck`](Self::recheck).
     pub(crate) fn remember_grants(&mut self) {
         self.granted = Some(Default::default());

@@ -25,7 +25,7 @@ use crate::auth::{Policy, Principal};
 use crate::http::codec::body::{Pace, PacedBody};
 use crate::http::error::ApiError;
 use crate::http::extract::records_type;
-use crate::http::{App, assets};
+use crate::http::{App, assets, registry};
 use crate::types::Code;
 
 /// Who is at the other end of a connection, and what it may ask for.
@@ -79,11 +79,15 @@ pub(crate) async fn answer(
     let origin = cors_origin(app, request.headers());
     let is_head = request.method() == Method::HEAD;
     let trace = request.headers().get("traceparent").cloned();
+    let is_registry = registry::protocol::is_route(request.uri().path());
     let mut response = match admit(&peer, &request) {
         Err(refused) => refused.into_response(),
         Ok(()) if origin.is_some() && is_preflight(&request) => preflight(&request),
         Ok(()) => {
-            let request = with_paced_body(request, peer);
+            let mut request = with_paced_body(request, peer);
+            if is_registry {
+                registry::protocol::normalize_path(&mut request);
+            }
             match AssertUnwindSafe(router.call(request)).catch_unwind().await {
                 Ok(Ok(response)) => response,
                 Ok(Err(never)) => match never {},
@@ -100,7 +104,10 @@ pub(crate) async fn answer(
     };
     let status = response.status();
     if status.is_client_error() || status.is_server_error() {
-        response = as_problem(response);
+        response = match is_registry {
+            true => Box::pin(registry::protocol::as_registry_error(response)).await,
+            false => as_problem(response),
+        };
         tracing::debug!(status = status.as_u16(), traceparent = ?trace, "request refused");
     } else {
         tracing::trace!(status = status.as_u16(), traceparent = ?trace, "request answered");

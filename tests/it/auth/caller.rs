@@ -244,6 +244,9 @@ impl Reply {
 
     fn is_problem(&self, status: u16, code: &str) -> bool {
         let problem = self.json();
+        if self.header("content-type") == pilgrimage::api::v1::SCHEMA_REGISTRY {
+            return self.status == status && problem["error_code"] == status;
+        }
         self.status == status
             && self.header("content-type") == "application/problem+json"
             && problem["status"] == status

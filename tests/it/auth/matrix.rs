@@ -78,6 +78,40 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
     ("PUT /v1/queues/{group}/offsets", &["alter group"], OK),
 
+    ("GET /subjects", &[], OK),
+    ("GET /schemas", &[], OK),
+    ("GET /schemas/types", &[], OK),
+    ("GET /contexts", &[], OK),
+    ("GET /config", &[], OK),
+    ("GET /mode", &[], OK),
+    ("GET /associations/resources/{namespace}/{name}", &[], OK),
+    ("GET /schemas/guids/{guid}", &["read subject"], OK),
+    ("GET /schemas/ids/{id}", &["read subject"], OK),
+    ("GET /schemas/ids/{id}/schema", &["read subject"], OK),
+    ("GET /schemas/ids/{id}/subjects", &["read subject"], OK),
+    ("GET /schemas/ids/{id}/versions", &["read subject"], OK),
+    ("POST /subjects/{subject}", &["read subject"], OK),
+    ("DELETE /subjects/{subject}", &["delete subject"], 404),
+    ("GET /subjects/{subject}/metadata", &["read subject"], OK),
+    ("GET /subjects/{subject}/versions", &["read subject"], OK),
+    ("POST /subjects/{subject}/versions", &["write subject"], OK),
+    ("GET /subjects/{subject}/versions/{version}", &["read subject"], OK),
+    ("DELETE /subjects/{subject}/versions/{version}", &["delete subject"], 404),
+    ("GET /subjects/{subject}/versions/{version}/schema", &["read subject"], OK),
+    ("GET /subjects/{subject}/versions/{version}/referencedby", &["read subject"], OK),
+    ("POST /compatibility/subjects/{subject}/versions", &["read subject"], OK),
+    ("POST /compatibility/subjects/{subject}/versions/{version}", &["read subject"], OK),
+    ("GET /config/{subject}", &["read subject"], 404),
+    ("PUT /config/{subject}", &["alter subject"], OK),
+    ("DELETE /config/{subject}", &["alter subject"], 404),
+    ("GET /mode/{subject}", &["read subject"], OK),
+    ("PUT /mode/{subject}", &["alter subject"], OK),
+    ("DELETE /mode/{subject}", &["alter subject"], 404),
+    ("PUT /config", &["admin"], OK),
+    ("DELETE /config", &["admin"], OK),
+    ("PUT /mode", &["admin"], OK),
+    ("DELETE /mode", &["admin"], OK),
+
     ("GET /v1/cluster", &["describe cluster"], OK),
     ("GET /v1/node", &["describe cluster"], OK),
     ("GET /v1/nodes", &["describe cluster"], OK),
@@ -115,6 +149,8 @@ fn role_grants(role: &str, right: &str) -> bool {
     match role {
         "admin" => true,
         "operator" => operation != "admin",
+        "producer" | "consumer" | "viewer" if right == "read subject" => true,
+        "producer" if right == "write subject" => true,
         "producer" => resource == "topic" && ["describe", "write"].contains(&operation),
         "consumer" => resource != "cluster" && ["describe", "read"].contains(&operation),
         "viewer" => operation == "describe",
@@ -125,7 +161,7 @@ fn role_grants(role: &str, right: &str) -> bool {
 enum Rights {
     Unauthenticated,
     Role(&'static str),
-    /// One operation on all topics and groups, or `all` on those and on the cluster.
+    /// One operation on all topics, groups and subjects, or `all` on those and on the cluster.
     Acl(&'static str),
 }
 
@@ -137,7 +173,8 @@ impl Rights {
             Self::Role(role) => role_grants(role, right),
             Self::Acl("all") => operation != "admin",
             Self::Acl(allowed) => {
-                ["topic", "group"].contains(&resource) && [allowed, "describe"].contains(&operation)
+                ["topic", "group", "subject"].contains(&resource)
+                    && [allowed, "describe"].contains(&operation)
             }
         }
     }
@@ -166,7 +203,7 @@ async fn principals(admin: &Caller) -> Vec<(String, Caller, Rights)> {
         let name = format!("acl-{operation}");
         let caller = admin.user(&name, &[]).await;
         let cluster = (operation == "all").then_some("cluster");
-        for resource in ["topic", "group"].into_iter().chain(cluster) {
+        for resource in ["topic", "group", "subject"].into_iter().chain(cluster) {
             let rule = format!("{name} allow {operation} {resource} *");
             admin.acl(&rule).await;
         }
@@ -176,7 +213,7 @@ async fn principals(admin: &Caller) -> Vec<(String, Caller, Rights)> {
 }
 
 /// The method, path and body of a request to `route`. `user` makes the names unique that the request creates.
-fn request(route: &str, status: u16, user: &str) -> (Method, String, Value) {
+fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String, Value) {
     let (method, template) = route.split_once(' ').unwrap();
     let unique = format!("new-{}", user.replace(' ', "-"));
     let name = |existing: &'static str| match route {
@@ -200,6 +237,11 @@ fn request(route: &str, status: u16, user: &str) -> (Method, String, Value) {
         .replace("{group}", name(group))
         .replace("{node}", name(NODE_ID))
         .replace("{name}", name("admin"))
+        .replace("{subject}", name("orders-value"))
+        .replace("{version}", "1")
+        .replace("{guid}", guid)
+        .replace("{namespace}", "-")
+        .replace("/ids/{id}", "/ids/1")
         .replace("{id}", "0123456789abcdef")
         .replace("{partition}", "0")
         .replace("{offset}", "0");
@@ -212,6 +254,9 @@ fn body(route: &str) -> Value {
     let records = json!([{"value": "x"}]);
     match (method, template.rsplit('/').next().unwrap()) {
         ("GET" | "DELETE", _) | (_, "logout" | "producers" | "drain") => Value::Null,
+        _ if template.starts_with("/config") => json!({"compatibility": "BACKWARD"}),
+        _ if template.starts_with("/mode") => json!({"mode": "READWRITE"}),
+        _ if template.contains("/subjects/") => json!({"schemaType": "JSON", "schema": "{}"}),
         (_, "records") => json!({"records": records}),
         (_, "transactions") => json!({"records": {"orders": records}}),
         (_, "send") => json!({"id": NODE_ID, "topic": "orders", "message": "x"}),
@@ -289,10 +334,14 @@ async fn every_documented_route_admits_exactly_the_principals_with_its_rights() 
     let jobs = json!({"topics": ["orders"]});
     admin.put("/v1/queues/jobs", jobs).await.success();
 
+    let schema = body("POST /subjects/{subject}");
+    let registered = admin.post("/subjects/orders-value/versions", schema).await;
+    let guid = registered.success().field("guid");
+
     let mut mismatches = Vec::new();
     for (name, caller, rights) in principals(admin).await {
         for &(route, needs, status) in ROUTES {
-            let (method, path, body) = request(route, status, &name);
+            let (method, path, body) = request(route, status, &name, &guid);
             let reply = call(&caller, method.clone(), &path, &body).await;
             let unauthenticated = matches!(rights, Rights::Unauthenticated);
             let (expected, matches) = if unauthenticated && !PUBLIC.contains(&route) {

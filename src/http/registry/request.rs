@@ -1,0 +1,116 @@
+//! The bodies of requests to the registry.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::FromRequest;
+use axum::http::Request;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::call::{Call, Refusal};
+use super::protocol::check_body_type;
+use crate::api::v1::{RegistryError, SchemaDefinition, SchemaReference, SchemaType};
+use crate::auth::Operation;
+use crate::http::App;
+use crate::http::codec::body::{Share, read_admitted};
+use crate::http::codec::text::as_utf8;
+use crate::http::extract::parse;
+use crate::schema::registry::Requested;
+use crate::schema::{SubjectName, limits};
+use crate::types::Code;
+
+/// Room for the largest schema, escaped.
+const BODY_BYTES: usize = 4 * limits::SCHEMA_BYTES;
+
+/// A JSON body, with its share of the memory for requests.
+pub(super) struct Json<T>(pub(super) T, pub(super) Share);
+
+fn unprocessable(message: impl Into<String>) -> RegistryError {
+    RegistryError::new(422, message)
+}
+
+impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
+    type Rejection = Refusal;
+    async fn from_request(request: Request<Body>, app: &Arc<App>) -> Result<Self, Refusal> {
+        let (parts, body) = request.into_parts();
+        check_body_type(&parts.headers)?;
+        let (bytes, share) =
+            match read_admitted(&parts.headers, body, BODY_BYTES, Some(&app.admission)).await {
+                Err(error) if error.problem().code == Code::TooLarge => {
+                    let message = format!(
+                        "A schema must not be larger than {} KiB",
+                        limits::SCHEMA_BYTES >> 10
+                    );
+                    return Err(RegistryError::new(RegistryError::TOO_LARGE, message).into());
+                }
+                read => read?,
+            };
+        let parsed =
+            parse(&as_utf8(bytes)?).map_err(|error| unprocessable(&error.problem().detail))?;
+        Ok(Self(parsed, share))
+    }
+}
+
+/// A schema to register, look up or check.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SchemaRequest {
+    /// The schema's text, as a JSON string. Protobuf may also be a `FileDescriptorProto` in base64.
+    schema: String,
+    /// Its language; absent means Avro.
+    #[schema(value_type = Option<SchemaType>)]
+    schema_type: Option<String>,
+    /// The registered schemas that it uses.
+    references: Option<Vec<SchemaReference>>,
+    /// Tags and properties, which the registry keeps for clients.
+    metadata: Option<Value>,
+    /// Rules, which clients run and the registry only keeps.
+    rule_set: Option<Value>,
+    /// In import mode, the id to give it.
+    id: Option<i32>,
+    /// In import mode, the version to give it.
+    version: Option<i32>,
+}
+
+impl SchemaRequest {
+    /// Checks that the caller may do `operation` on the path's subject, and may read the references.
+    pub(super) async fn authorize(
+        self,
+        call: &Call,
+        operation: Operation,
+    ) -> Result<Requested, Refusal> {
+        let subject = call.subject(operation).await?;
+        let schema_type = self
+            .schema_type
+            .map(|text| text.parse::<SchemaType>())
+            .transpose();
+        let references = self.references.unwrap_or_default();
+        // The registry refuses more than these, and invalid names, with a better message.
+        for reference in references.iter().take(limits::IMPORTS) {
+            if let Ok(target) = SubjectName::parse_in(subject.context(), &reference.subject) {
+                call.require(Operation::Read, &target).await?;
+            }
+        }
+        // Clients write 0 or -1 for none.
+        let positive =
+            |number: Option<i32>| number.filter(|number| 0 < *number).map(i32::unsigned_abs);
+        Ok(Requested {
+            subject,
+            definition: SchemaDefinition {
+                schema: self.schema,
+                schema_type: schema_type
+                    .map_err(|error| unprocessable(error.message))?
+                    .unwrap_or_default(),
+                references,
+                metadata: self.metadata,
+                rule_set: self.rule_set,
+            },
+            normalize: call.flag("normalize"),
+            id: positive(self.id),
+            version: positive(self.version),
+        })
+    }
+}

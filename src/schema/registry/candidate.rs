@@ -1,0 +1,206 @@
+//! From a definition to a compiled schema: limits, references and hashes.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::{Registry, Version};
+use crate::schema::{
+    Compiled, Import, RegistryError, SchemaDefinition, SchemaReference, SubjectName, VersionId,
+    limits,
+};
+
+/// A schema that a request has sent.
+pub(super) struct Candidate {
+    /// In its stored form.
+    pub(super) definition: SchemaDefinition,
+    pub(super) compiled: Compiled,
+    /// The versions that it refers to.
+    pub(super) targets: Vec<Version>,
+    /// Covers what it refers to as well, so a GUID never changes its meaning.
+    pub(super) guid: Uuid,
+    /// As the GUID, but of the normalized text, and without metadata and rules.
+    pub(super) shape: Uuid,
+}
+
+fn too_large(what: &str, bytes: usize) -> RegistryError {
+    let message = format!("{what} must not be larger than {} KiB", bytes >> 10);
+    RegistryError::new(RegistryError::TOO_LARGE, message)
+}
+
+fn hash(parts: &Value) -> Uuid {
+    let digest = Sha256::digest(parts.to_string());
+    Uuid::from_bytes(std::array::from_fn(|at| digest[at]))
+}
+
+/// Collects the schemas that one schema uses, each after those that it uses itself.
+struct Resolver<'a> {
+    registry: Registry<'a>,
+    /// The schema's own references. They win over indirect ones of the same name.
+    direct: Vec<(String, Version)>,
+    seen: BTreeSet<String>,
+    imports: Vec<(String, &'a str)>,
+}
+
+impl<'a> Resolver<'a> {
+    fn add(&mut self, name: &str, target: &Version, depth: usize) -> Result<(), String> {
+        if !self.seen.insert(name.to_owned()) {
+            return Ok(());
+        }
+        if limits::REFERENCE_DEPTH < depth {
+            let max = limits::REFERENCE_DEPTH;
+            return Err(format!("its references are more than {max} levels deep"));
+        }
+        if limits::IMPORTS < self.seen.len() {
+            return Err(format!("it uses more than {} schemas", limits::IMPORTS));
+        }
+        let (registry, context) = (self.registry, target.subject.context());
+        let stored = registry.stored(context, target.id);
+        for reference in stored.map_err(|error| error.message)?.definition.references {
+            let direct = self.direct.iter().find(|(name, _)| *name == reference.name);
+            let target = match direct {
+                Some((_, target)) => target.clone(),
+                None => registry.target(context, &reference)?,
+            };
+            self.add(&reference.name, &target, depth + 1)?;
+        }
+        let text = registry.text(context, target.id).unwrap_or_default();
+        self.imports.push((name.to_owned(), text));
+        Ok(())
+    }
+}
+
+impl Registry<'_> {
+    /// The version that a reference of a schema in `context` names.
+    pub(super) fn target(
+        self,
+        context: &str,
+        reference: &SchemaReference,
+    ) -> Result<Version, String> {
+        let find = || {
+            let subject = SubjectName::parse_in(context, &reference.subject)?;
+            let version: VersionId = reference.version.to_string().parse()?;
+            self.version(&subject, version, false)
+        };
+        find().map_err(|error| {
+            let (name, subject, version) = (&reference.name, &reference.subject, reference.version);
+            format!("the reference {name:.100} to version {version} of '{subject:.100}' cannot be resolved: {error}")
+        })
+    }
+
+    /// Compiles a definition. Also returns the size of all the text that went into it.
+    pub(crate) fn compile(
+        self,
+        context: &str,
+        definition: &SchemaDefinition,
+    ) -> Result<(Compiled, usize), RegistryError> {
+        let compile = || {
+            let mut resolver = Resolver {
+                registry: self,
+                direct: Vec::new(),
+                seen: BTreeSet::new(),
+                imports: Vec::new(),
+            };
+            for reference in &definition.references {
+                let target = self.target(context, reference)?;
+                resolver.direct.push((reference.name.clone(), target));
+            }
+            for (name, target) in resolver.direct.clone() {
+                resolver.add(&name, &target, 1)?;
+            }
+            let imports = resolver.imports.iter();
+            let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();
+            let bytes: usize = imports.iter().map(|import| import.text.len()).sum();
+            if limits::IMPORT_BYTES < bytes {
+                let max = limits::IMPORT_BYTES >> 20;
+                return Err(format!("the schemas that it uses exceed {max} MiB"));
+            }
+            let text = definition.schema.trim_start_matches('\u{feff}');
+            let compiled = Compiled::parse(definition.schema_type, text, &imports)?;
+            Ok((compiled, bytes + text.len()))
+        };
+        compile().map_err(|why| invalid(definition, &why))
+    }
+
+    pub(super) fn candidate(
+        self,
+        context: &str,
+        given: &SchemaDefinition,
+        normalize: bool,
+    ) -> Result<Candidate, RegistryError> {
+        check_limits(given)?;
+        let (compiled, _) = self.compile(context, given)?;
+        let mut references = Vec::new();
+        for reference in &given.references {
+            let target = self.target(context, reference);
+            let target = target.map_err(|why| invalid(given, &why))?;
+            let pinned = SchemaReference {
+                version: target.number.cast_signed(),
+                ..reference.clone()
+            };
+            let guid = self.guid(target.subject.context(), target.id);
+            references.push(((pinned, guid), target));
+        }
+        let (mut references, targets): (Vec<_>, Vec<_>) = references.into_iter().unzip();
+        let mut sorted = references.clone();
+        sorted.sort();
+        if normalize {
+            references.clone_from(&sorted);
+        }
+        let present = |value: &Option<Value>| value.clone().filter(|value| *value != json!({}));
+        let definition = SchemaDefinition {
+            schema: compiled.text(normalize),
+            schema_type: given.schema_type,
+            references: references.iter().map(|(one, _)| one.clone()).collect(),
+            metadata: present(&given.metadata),
+            rule_set: present(&given.rule_set),
+        };
+        Ok(Candidate {
+            guid: hash(&json!([definition, references])),
+            shape: hash(&json!([given.schema_type, compiled.text(true), sorted])),
+            definition,
+            compiled,
+            targets,
+        })
+    }
+}
+
+fn invalid(definition: &SchemaDefinition, why: &str) -> RegistryError {
+    let message = format!(
+        "Invalid {} schema. Error: {why:.1000}",
+        definition.schema_type
+    );
+    RegistryError::new(RegistryError::INVALID_SCHEMA, message)
+}
+
+fn check_limits(definition: &SchemaDefinition) -> Result<(), RegistryError> {
+    if definition.schema.trim().is_empty() {
+        return Err(RegistryError::new(
+            RegistryError::INVALID_SCHEMA,
+            "Empty schema",
+        ));
+    }
+    if limits::SCHEMA_BYTES < definition.schema.len() {
+        return Err(too_large("A schema", limits::SCHEMA_BYTES));
+    }
+    let extras = json!([definition.metadata, definition.rule_set]).to_string();
+    if limits::METADATA_BYTES < extras.len() {
+        return Err(too_large("Metadata and rules", limits::METADATA_BYTES));
+    }
+    // What is nested too deeply could be stored, but not read again.
+    if let Err(why) = crate::schema::nesting::parse_json(extras.as_bytes(), limits::DATA_DEPTH) {
+        return Err(invalid(definition, &format!("metadata or rules: {why}")));
+    }
+    if limits::IMPORTS < definition.references.len() {
+        let why = format!("it has more than {} references", limits::IMPORTS);
+        return Err(invalid(definition, &why));
+    }
+    let mut names = definition.references.iter().map(|one| one.name.len());
+    if names.any(|bytes| bytes == 0 || limits::NAME_BYTES < bytes) {
+        let why = format!("a reference's name has 1 to {} bytes", limits::NAME_BYTES);
+        return Err(invalid(definition, &why));
+    }
+    Ok(())
+}

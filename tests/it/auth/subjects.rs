@@ -1,0 +1,53 @@
+//! ACLs on the subjects of the schema registry.
+
+use serde_json::json;
+
+use super::server::Server;
+use crate::registry::avro;
+
+#[tokio::test]
+async fn a_subject_is_hidden_from_every_route_without_the_right_to_it() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    let guid = admin
+        .register("secret", avro(&["pin:int"]))
+        .await
+        .field("guid");
+    admin
+        .register(":.dev:team-x", avro(&["pin:int"]))
+        .await
+        .success();
+    let ada = admin.user("ada", &[]).await;
+    admin.acl("ada allow all subject team-*").await;
+
+    ada.register("team-a", avro(&[])).await.success();
+    assert_eq!(ada.get("/subjects").await.json(), json!(["team-a"]));
+    assert_eq!(ada.get("/contexts").await.json(), json!(["."]));
+    assert!(!ada.get("/schemas").await.expect(200).body.contains("pin"));
+    for path in [
+        "/subjects/secret/versions/1",
+        "/subjects/:.:secret/versions/1",
+        "/schemas/ids/1",
+        "/schemas/ids/1?subject=team-a",
+        &format!("/schemas/guids/{guid}"),
+        "/contexts/.dev/subjects/team-x/versions/1",
+    ] {
+        ada.get(path).await.error(403);
+    }
+    let referring = json!({"schema": "\"Order\"", "references": [{"name": "Order", "subject": "secret", "version": 1}]});
+    assert!(
+        ada.register("team-b", referring)
+            .await
+            .error(403)
+            .contains("read subject secret")
+    );
+    ada.put("/config/:.dev:", json!({"compatibility": "NONE"}))
+        .await
+        .error(403);
+    ada.put("/mode/team-c", json!({"mode": "IMPORT"}))
+        .await
+        .error(403);
+    ada.put("/mode/team-c", json!({"mode": "READONLY"}))
+        .await
+        .success();
+}
