@@ -3,6 +3,7 @@
 
 mod acls;
 mod api_keys;
+mod autoscaler;
 mod bench;
 mod brokers;
 mod cluster;
@@ -84,6 +85,7 @@ enum Command {
     Queue(Box<queues::QueueArgs>),
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
+    Autoscaler(autoscaler::AutoscalerArgs),
     Context(context::ContextArgs),
     Login(login::LoginArgs),
     /// Revoke the stored session and remove the login from this machine.
@@ -119,6 +121,7 @@ impl Cli {
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
+            Command::Autoscaler(args) => autoscaler::run(args, &target, output).await,
             Command::Context(args) => context::run(args, &target.tls, output),
             Command::Login(args) => login::login(args, &target, output).await,
             Command::Logout => login::logout(&target, output).await,

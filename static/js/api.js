@@ -162,6 +162,21 @@ export async function removeNode(node) {
   await json("DELETE", nodePath(node));
 }
 
+/** The autoscaler's policy, load and latest decisions. */
+export async function autoscaler(signal) {
+  return (await json("GET", "/v1/autoscaler", { signal })).body;
+}
+
+/** Node count, load and targets of about the last hour, oldest first. */
+export async function autoscalerHistory(signal) {
+  return (await json("GET", "/v1/autoscaler/history", { signal })).body.points;
+}
+
+/** Replaces the autoscaler's policy and returns its new state. */
+export async function putAutoscaler(policy) {
+  return (await json("PUT", "/v1/autoscaler", { body: JSON.stringify(policy) })).body;
+}
+
 const partitionPath = (topic, partition) => `${topicPath(topic)}/partitions/${partition}`;
 
 /** Moves a partition's copies to these nodes, the first of them preferred as leader. */

@@ -3,6 +3,7 @@
 import { accountMenu } from "./account.js";
 import { acls } from "./acls.js";
 import * as api from "./api.js";
+import { autoscaler } from "./autoscaler.js";
 import { cluster } from "./cluster.js";
 import { h, iconButton, icon, notice, poll, sentence, setText } from "./dom.js";
 import { group } from "./group.js";
@@ -54,6 +55,7 @@ function route() {
   if (page === "queues" && name === undefined) return { title: "Queues", page, show: queues };
   if (page === "queues" && names.length === 2) return { title: `Queue ${name}`, page, show: (root, signal) => queue(root, signal, name) };
   if (page === "cluster" && name === undefined) return { title: "Cluster", page: "cluster", show: cluster };
+  if (page === "cluster" && name === "autoscaler" && names.length === 2) return { title: "Autoscaler", page, show: autoscaler };
   if (page === "cluster" && name === "nodes" && names.length === 3) {
     return { title: `Node ${tab}`, page: "cluster", show: (root, signal) => node(root, signal, tab) };
   }
