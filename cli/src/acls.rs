@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::target::Target;
 
-/// Allow or deny operations on topics, groups and the cluster.
+/// Allow or deny operations on topics, groups, subjects and the cluster.
 #[derive(Debug, Args)]
 pub(crate) struct AclArgs {
     #[command(subcommand)]
@@ -69,6 +69,9 @@ struct Rule {
         value_name = "NAME"
     )]
     group: Option<String>,
+    /// On this subject of the schema registry, or on a prefix.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    subject: Option<String>,
     /// On the cluster.
     #[arg(long, group = "resource")]
     cluster: bool,
@@ -105,10 +108,11 @@ impl From<Rule> for AclRule {
             true => (Effect::Allow, rule.allow),
             false => (Effect::Deny, rule.deny),
         };
-        let (resource, name) = match (rule.topic, rule.group) {
-            (Some(topic), _) => (AclResource::Topic, topic),
-            (_, Some(group)) => (AclResource::Group, group),
-            (None, None) => (AclResource::Cluster, "*".into()),
+        let (resource, name) = match (rule.topic, rule.group, rule.subject) {
+            (Some(topic), ..) => (AclResource::Topic, topic),
+            (_, Some(group), _) => (AclResource::Group, group),
+            (.., Some(subject)) => (AclResource::Subject, subject),
+            (None, None, None) => (AclResource::Cluster, "*".into()),
         };
         let operations: Vec<AclOperation> = operations.into_iter().map(Into::into).collect();
         Self::new(rule.principal, effect, operations, resource, name)
