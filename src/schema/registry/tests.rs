@@ -1,3 +1,5 @@
+//! The registry's rules on a plain map.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
