@@ -251,12 +251,10 @@ pub enum InvalidRecord {
         limits::HEADER_BYTES
     )]
     TooManyHeaders,
-    /// It is to be delivered later, and nobody can read when.
-    #[error(
-        "{header} must be {expected}", expected = expected_due(.header)
-    )]
+    /// A delivery header is not valid, or the record does not match its topic's schema.
+    #[error("{}", describe_due(.header))]
     Due {
-        /// The header that says when.
+        /// The delivery header; for a schema violation, the whole message.
         header: String,
     },
     /// The message would be deleted before it is due.
@@ -280,6 +278,14 @@ pub enum InvalidRecord {
     /// Marked as JSON, but does not parse.
     #[error("the value is marked as JSON but is not one JSON value")]
     NotJson,
+}
+
+/// The released enum cannot gain a variant, so `Due` also carries schema violations.
+fn describe_due(header: &str) -> String {
+    match says_when(header) {
+        true => format!("{header} must be {}", expected_due(header)),
+        false => header.to_owned(),
+    }
 }
 
 /// A record where it stands in a log.
