@@ -1,7 +1,7 @@
 //! Sealed datagrams: what gossip travels in.
 //!
-//! Each is sealed under a key of the cluster secret (AES-256-GCM) and bound to its head: who sent
-//! it in which session, its number there, and the session of whom it is for. A session is a random
+//! Each is encrypted (AES-256-GCM) under a key that its process derives from the cluster secret, and
+//! bound to its head: who sent it in which session, its number there, and the session of whom it is for. A session is a random
 //! number that a process draws when it starts. So a datagram counts once, and only for the process
 //! that it was sent to: what was recorded before a restart of either side means nothing after it.
 //! No clock is involved (PROTOCOL C1).
@@ -20,9 +20,14 @@ use aes_gcm::{Aes256Gcm, Nonce, Tag};
 use zeroize::Zeroizing;
 
 use super::Refused;
+use crate::record::seal::derive;
 use crate::types::NodeId;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// The version in which all nodes share one key. It is spoken only to nodes that speak it, during an upgrade.
+const SHARED_KEY_VERSION: u8 = 1;
+/// Datagrams under one key; far below the 2^32 for which random nonces are safe.
+const DATAGRAMS_PER_KEY: u64 = 1 << 24;
 /// Version, kind, node, session, number, session of the receiver.
 const HEAD_BYTES: usize = 1 + 1 + 4 + 8 + 8 + 8;
 const NONCE_BYTES: usize = 12;
@@ -54,6 +59,7 @@ enum Kind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Head {
+    version: u8,
     kind: Kind,
     node: NodeId,
     session: u64,
@@ -69,9 +75,28 @@ impl Head {
             && self.number.checked_add(1) == Some(second.number)
     }
 
+    /// The cipher of the datagram with this head.
+    fn cipher(self, shared: &[u8; 32]) -> Aes256Gcm {
+        if self.version == SHARED_KEY_VERSION {
+            return Aes256Gcm::new(shared.into());
+        }
+        let info: [&[u8]; 4] = [
+            b"pilgrimage/gossip/2",
+            &self.node.0.to_be_bytes(),
+            &self.session.to_be_bytes(),
+            &(self.number / DATAGRAMS_PER_KEY).to_be_bytes(),
+        ];
+        Aes256Gcm::new((&*derive(shared, &info)).into())
+    }
+
+    /// How its sender is addressed.
+    fn sender(self) -> Receiver {
+        (self.version, self.session)
+    }
+
     fn write(self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
-        let fields = [VERSION, self.kind as u8]
+        let fields = [self.version, self.kind as u8]
             .into_iter()
             .chain(self.node.0.to_be_bytes())
             .chain(self.session.to_be_bytes())
@@ -84,12 +109,15 @@ impl Head {
     }
 
     fn read(head: &[u8; HEAD_BYTES]) -> Option<Self> {
-        let (front, rest) = head.split_first_chunk::<2>()?;
-        let kind = match front {
-            [VERSION, 0] => Kind::Gossip,
-            [VERSION, 1] => Kind::Session,
-            [VERSION, 2] => Kind::FirstHalf,
-            [VERSION, 3] => Kind::SecondHalf,
+        let (&[version, kind], rest) = head.split_first_chunk::<2>()?;
+        if ![VERSION, SHARED_KEY_VERSION].contains(&version) {
+            return None;
+        }
+        let kind = match kind {
+            0 => Kind::Gossip,
+            1 => Kind::Session,
+            2 => Kind::FirstHalf,
+            3 => Kind::SecondHalf,
             _ => return None,
         };
         let (node, rest) = rest.split_first_chunk::<4>()?;
@@ -97,6 +125,7 @@ impl Head {
         let (number, rest) = rest.split_first_chunk::<8>()?;
         let to_session = rest.first_chunk::<8>()?;
         Some(Self {
+            version,
             kind,
             node: NodeId(u32::from_be_bytes(*node)),
             session: u64::from_be_bytes(*session),
@@ -105,6 +134,9 @@ impl Head {
         })
     }
 }
+
+/// The version that a process speaks, and its session.
+type Receiver = (u8, u64);
 
 /// Which numbers of a session have come.
 #[derive(Debug, Clone, Copy)]
@@ -148,12 +180,12 @@ pub(super) enum Opened {
 
 /// Seals and opens the datagrams of one process.
 pub(super) struct Sealer {
-    cipher: Aes256Gcm,
+    key: Zeroizing<[u8; 32]>,
     node: NodeId,
     session: u64,
     number: u64,
-    /// The session of whoever receives at an address.
-    known: BTreeMap<SocketAddr, u64>,
+    /// The process at each address.
+    known: BTreeMap<SocketAddr, Receiver>,
     seen: BTreeMap<NodeId, VecDeque<Seen>>,
     /// For each node in `seen`, at most one half of a message that waits for the other.
     halves: BTreeMap<NodeId, (Head, Vec<u8>)>,
@@ -163,7 +195,7 @@ pub(super) struct Sealer {
 impl Sealer {
     pub(super) fn new(key: &Zeroizing<[u8; 32]>, node: NodeId, refused: Refused) -> Self {
         Self {
-            cipher: Aes256Gcm::new((&**key).into()),
+            key: key.clone(),
             node,
             session: u64::from_be_bytes(<[u8; 8]>::generate()),
             number: 0,
@@ -180,45 +212,44 @@ impl Sealer {
             return Some(vec![whole]);
         }
         let (first, second) = message.split_at(message.len() / 2);
-        let to_session = self.session_at(to);
+        let to = self.receiver_at(to);
         Some(vec![
-            self.seal_as(Kind::FirstHalf, to_session, first)?,
-            self.seal_as(Kind::SecondHalf, to_session, second)?,
+            self.seal_as(Kind::FirstHalf, to, first)?,
+            self.seal_as(Kind::SecondHalf, to, second)?,
         ])
     }
 
     /// The datagram that carries this gossip to that address; none when it would be too long.
     pub(super) fn seal(&mut self, to: SocketAddr, gossip: &[u8]) -> Option<Vec<u8>> {
-        self.seal_as(Kind::Gossip, self.session_at(to), gossip)
+        self.seal_as(Kind::Gossip, self.receiver_at(to), gossip)
     }
 
-    fn session_at(&self, address: SocketAddr) -> u64 {
-        self.known.get(&address).copied().unwrap_or_default()
+    fn receiver_at(&self, address: SocketAddr) -> Receiver {
+        self.known.get(&address).copied().unwrap_or((VERSION, 0))
     }
 
-    fn seal_as(&mut self, kind: Kind, to_session: u64, content: &[u8]) -> Option<Vec<u8>> {
+    fn seal_as(&mut self, kind: Kind, to: Receiver, content: &[u8]) -> Option<Vec<u8>> {
         if DATAGRAM_BYTES < CONTENT_AT + content.len() + TAG_BYTES {
             return None;
         }
         self.number += 1;
+        let (version, to_session) = to;
         let head = Head {
+            version,
             kind,
             node: self.node,
             session: self.session,
             number: self.number,
             to_session,
-        }
-        .write();
-        // Random: a node sends far fewer than the 2^32 datagrams for which that is safe between
-        // two changes of the secret.
+        };
+        let (cipher, head) = (head.cipher(&self.key), head.write());
         let nonce = Nonce::generate();
         let mut datagram = Vec::with_capacity(CONTENT_AT + content.len() + TAG_BYTES);
         datagram.extend_from_slice(&head);
         datagram.extend_from_slice(&nonce);
         datagram.extend_from_slice(content);
         let sealed = datagram.get_mut(CONTENT_AT..)?;
-        let tag = self
-            .cipher
+        let tag = cipher
             .encrypt_inout_detached(&nonce, &head, sealed.into())
             .ok()?;
         datagram.extend_from_slice(&tag);
@@ -236,7 +267,7 @@ impl Sealer {
             // but the address and session to answer to.
             return match head.kind {
                 Kind::Gossip | Kind::FirstHalf | Kind::SecondHalf => self
-                    .seal_as(Kind::Session, head.session, &[])
+                    .seal_as(Kind::Session, head.sender(), &[])
                     .map_or(Opened::Nothing, Opened::Reply),
                 Kind::Session => Opened::Nothing,
             };
@@ -248,7 +279,7 @@ impl Sealer {
         if NODES <= self.known.len() && !self.known.contains_key(&from) {
             self.known.clear();
         }
-        self.known.insert(from, head.session);
+        self.known.insert(from, head.sender());
         match head.kind {
             Kind::Gossip => Opened::Gossip(content),
             Kind::Session => Opened::Nothing,
@@ -281,7 +312,8 @@ impl Sealer {
         // Before the cipher: what is no datagram of ours costs nothing.
         let fields = Head::read(head).filter(|fields| fields.node != self.node)?;
         let mut content = sealed.to_vec();
-        self.cipher
+        fields
+            .cipher(&self.key)
             .decrypt_inout_detached(
                 &Nonce::from(*nonce),
                 head,
@@ -339,6 +371,44 @@ mod tests {
 
     fn gossip(text: &str) -> Opened {
         Opened::Gossip(text.into())
+    }
+
+    /// Whether the datagram decrypts under the key of this head.
+    fn is_under(datagram: &[u8], key_of: Head) -> bool {
+        let (head, rest) = datagram.split_first_chunk::<HEAD_BYTES>().unwrap();
+        let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>().unwrap();
+        let cipher = key_of.cipher(&[7; 32]);
+        let decrypted = cipher.decrypt_in_place(&Nonce::from(*nonce), head, &mut rest.to_vec());
+        decrypted.is_ok()
+    }
+
+    #[test]
+    fn each_process_has_its_own_key_and_changes_it_before_nonces_could_repeat() {
+        let head_of = |datagram: &[u8]| Head::read(datagram.first_chunk().unwrap()).unwrap();
+        let (mut one, mut two) = acquainted();
+        let first = one.seal(at(2), b"a").unwrap();
+        one.number += DATAGRAMS_PER_KEY;
+        let later = one.seal(at(2), b"b").unwrap();
+        let restarted = sealer(1).seal(at(2), b"c").unwrap();
+        assert!(is_under(&first, head_of(&first)));
+        assert!(!is_under(&later, head_of(&first)) && !is_under(&restarted, head_of(&first)));
+        assert_eq!(two.open(at(1), &later), gossip("b"));
+    }
+
+    #[test]
+    fn a_node_that_speaks_the_first_version_is_answered_in_it() {
+        let (mut old, mut new) = (sealer(1), sealer(2));
+        old.known.insert(at(2), (SHARED_KEY_VERSION, 0));
+        let Opened::Reply(reply) = new.open(at(1), &old.seal(at(2), b"hi").unwrap()) else {
+            panic!("no reply");
+        };
+        assert_eq!(reply[0], SHARED_KEY_VERSION);
+        old.open(at(2), &reply);
+        assert_eq!(
+            new.open(at(1), &old.seal(at(2), b"a").unwrap()),
+            gossip("a")
+        );
+        assert_eq!(new.seal(at(1), b"b").unwrap()[0], SHARED_KEY_VERSION);
     }
 
     #[test]

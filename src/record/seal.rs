@@ -3,6 +3,9 @@
 
 use aes_gcm::aead::{Aead, Generate, KeyInit, Payload};
 use aes_gcm::{Aes256Gcm, Key, Nonce};
+use hkdf::Hkdf;
+use sha2::Sha256;
+use zeroize::Zeroizing;
 
 const NONCE_LEN: usize = 12;
 const VERSION: u8 = 1;
@@ -78,6 +81,20 @@ impl SealingKey {
             .decrypt(&Nonce::from(*nonce), Payload { msg, aad: context })
             .map_err(|_| SealError::Rejected)
     }
+}
+
+/// Bytes from the operating system's randomness.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    <[u8; N]>::generate()
+}
+
+/// The key that HKDF-SHA-256 derives from `secret`, without a salt, for the concatenation of `info`.
+pub(crate) fn derive(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; 32]> {
+    let mut key = Zeroizing::new([0; 32]);
+    let derived = Hkdf::<Sha256>::new(None, secret).expand_multi_info(info, &mut *key);
+    // HKDF refuses only more than 255 hashes of output, and this is one.
+    debug_assert!(derived.is_ok());
+    key
 }
 
 #[cfg(test)]
