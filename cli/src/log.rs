@@ -4,7 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use pilgrimage::record::{Codec, Format};
+use pilgrimage::metadata::{DataKeys, MasterKeys};
+use pilgrimage::record::{Batch, Codec, Format};
 use pilgrimage::storage::StdDisk;
 use pilgrimage::storage::inspect::{self, SegmentReport};
 use serde::Serialize;
@@ -21,7 +22,7 @@ pub(crate) struct LogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Check every checksum, the chain of batches and every position. Damage ends with exit code 1.
+    /// Check every checksum, the chain of batches and every position; needs no key. Damage ends with exit code 1.
     Verify {
         /// A segment file, a partition's directory, or any directory above: a whole storage.
         #[arg(required = true)]
@@ -38,6 +39,14 @@ enum Action {
         /// Ends after so many batches.
         #[arg(long, short = 'n', value_name = "BATCHES")]
         limit: Option<u64>,
+        /// Decrypts records with this master key and the data keys in the storage's metadata.db.
+        #[arg(
+            long,
+            value_name = "FILE",
+            env = "PILGRIMAGE_MASTER_KEY_FILE",
+            hide_env_values = true
+        )]
+        master_key_file: Option<PathBuf>,
     },
 }
 
@@ -82,14 +91,19 @@ impl Segment {
 }
 
 /// Runs `log`.
-pub(crate) fn run(args: LogArgs, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(args: LogArgs, output: Output) -> Result<(), Failure> {
     match args.action {
         Action::Verify { paths } => verify(&paths, output),
         Action::Dump {
             paths,
             headers,
             limit,
-        } => dump(&paths, !headers, limit.unwrap_or(u64::MAX), output),
+            master_key_file,
+        } => {
+            let masters = master_key_file.filter(|_| !headers).map(MasterKeys::read);
+            let (masters, limit) = (masters.transpose()?, limit.unwrap_or(u64::MAX));
+            dump(&paths, !headers, limit, masters, output).await
+        }
     }
 }
 
@@ -217,6 +231,8 @@ struct DumpedBatch<'a> {
     codec: &'static str,
     bytes: u32,
     records: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_key: Option<u32>,
 }
 
 #[derive(Debug, Serialize)]
@@ -253,17 +269,86 @@ impl Serialize for Shown<'_> {
     }
 }
 
-fn dump(paths: &[PathBuf], with_records: bool, limit: u64, output: Output) -> Result<(), Failure> {
+/// The metadata of the storage that holds `log`.
+fn metadata_above(log: &Path) -> Option<PathBuf> {
+    let log = log.canonicalize().ok()?;
+    let mut candidates = log.ancestors().map(|dir| dir.join("metadata.db"));
+    candidates.find(|path| path.is_file())
+}
+
+/// Reads a copy of the database, which a running node locks and opening would change.
+async fn data_keys(database: &Path, masters: MasterKeys) -> Result<DataKeys, Failure> {
+    let failed = |why: String| Failure::failed(format!("{}: {why}", database.display()));
+    let dir = tempfile::tempdir()?;
+    let copy = dir.path().join("metadata.db");
+    for extension in ["db", "db-wal"] {
+        match std::fs::copy(
+            database.with_extension(extension),
+            copy.with_extension(extension),
+        ) {
+            Ok(_) => {
+                // That of a read-only backup would be read-only too.
+                let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+                std::fs::set_permissions(copy.with_extension(extension), mode)?;
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => return Err(failed(error.to_string())),
+        }
+    }
+    let read = DataKeys::read(&copy, masters).await;
+    read.map_err(|error| failed(error.to_string()))
+}
+
+async fn dump(
+    paths: &[PathBuf],
+    with_records: bool,
+    limit: u64,
+    masters: Option<MasterKeys>,
+    output: Output,
+) -> Result<(), Failure> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let mut left = limit;
     let (mut failed, mut damaged) = (None, 0);
+    let mut keys_of = std::collections::BTreeMap::new();
+    let mut undecrypted = None;
     for log in all_logs(paths)? {
+        let database = metadata_above(&log);
+        if let (Some(database), Some(masters)) = (&database, &masters)
+            && !keys_of.contains_key(database)
+        {
+            keys_of.insert(
+                database.clone(),
+                data_keys(database, masters.clone()).await?,
+            );
+        }
+        let keys = database.and_then(|database| keys_of.get(&database));
+        let decrypt = |batch: &Batch| match (keys, &masters) {
+            _ if batch.header.key_id == 0 => Ok(batch.clone()),
+            (Some(keys), _) => keys.decrypt(batch).map_err(|error| error.to_string()),
+            (None, Some(_)) => {
+                Err("no directory above it has the metadata.db with its data keys".into())
+            }
+            (None, None) => Err("give --master-key-file, or --headers".to_owned()),
+        };
         let see = |seen: inspect::Seen<'_>| {
             if left == 0 {
                 return false;
             }
             left -= 1;
-            match put(&mut out, &seen, with_records, output) {
+            let mut written = put_batch(&mut out, &seen, output);
+            match with_records.then(|| decrypt(seen.batch)) {
+                Some(Ok(batch)) => {
+                    written = written.and_then(|()| put_records(&mut out, &batch, output))
+                }
+                Some(Err(why)) if undecrypted.is_none() => {
+                    undecrypted = Some(format!(
+                        "encrypted records in {} are not shown: {why}",
+                        log.display()
+                    ));
+                }
+                _ => {}
+            }
+            match written {
                 Ok(()) => left != 0,
                 Err(failure) => {
                     failed = Some(failure);
@@ -292,13 +377,12 @@ fn dump(paths: &[PathBuf], with_records: bool, limit: u64, output: Output) -> Re
         }
     }
     out.flush()?;
-    not_intact(damaged)
+    undecrypted.map_or_else(|| not_intact(damaged), |why| Err(Failure::failed(why)))
 }
 
-fn put(
+fn put_batch(
     out: &mut impl Write,
     seen: &inspect::Seen<'_>,
-    with_records: bool,
     output: Output,
 ) -> Result<(), Failure> {
     let header = &seen.batch.header;
@@ -315,11 +399,13 @@ fn put(
         },
         bytes: header.batch_len,
         records: header.record_count,
+        data_key: (header.key_id != 0).then_some(header.key_id),
     };
     if output == Output::Table {
+        let key = batch.data_key.map(|id| format!(", data key {id}"));
         writeln!(
             out,
-            "{} at byte {}: offsets {} to {}, {} records in {} bytes, codec {}, epoch {}, appended {}",
+            "{} at byte {}: offsets {} to {}, {} records in {} bytes, codec {}, epoch {}, appended {}{}",
             batch.segment.display(),
             batch.position,
             batch.base_offset,
@@ -329,16 +415,19 @@ fn put(
             batch.codec,
             batch.leader_epoch,
             output::time(batch.append_time),
+            key.unwrap_or_default(),
         )?;
     } else {
         put_one(out, &batch, output)?;
     }
-    if !with_records {
-        return Ok(());
-    }
+    Ok(())
+}
+
+fn put_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), Failure> {
+    let header = &batch.header;
     let damaged =
         |error| Failure::failed(format!("batch at offset {}: {error}", header.base_offset));
-    let unpacked = seen.batch.unpack().map_err(damaged)?;
+    let unpacked = batch.unpack().map_err(damaged)?;
     for record in unpacked.records() {
         let record = record.map_err(damaged)?;
         let dumped = DumpedRecord {

@@ -17,6 +17,8 @@ use crate::types::{Code, Secret, Timestamp};
 pub(crate) const PREFIX: &str = "auth/";
 /// The entry that every change replaces, and that it expects to be as it saw it.
 pub(crate) const REVISION: &str = "auth/revision";
+/// The entry with the key that signs sessions, until encryption at rest replaces it.
+pub(crate) const SIGNING_KEY: &str = "auth/signing-key";
 /// What API keys start with, so that people and secret scanners recognise them.
 pub(crate) const KEY_PREFIX: &str = "pgk_";
 

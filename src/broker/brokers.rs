@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Broker, ClusterError};
 use crate::metadata::View;
-use crate::node::{OpenError, Options};
+use crate::node::{ExtraOptions, OpenError, Options};
 use crate::tasks::Tasks;
 use crate::types::BrokerId;
 
@@ -282,7 +282,13 @@ impl Owner {
         open.defaults.partitions = options.partitions;
         open.defaults.replication_factor = options.replication;
         open.cluster = self.own.parts.membership.company();
-        let opened = self.closing.run_until_cancelled(Broker::open(open)).await;
+        let masters = self.own.node().keyring().masters();
+        let extra = ExtraOptions {
+            master_keys: masters.as_deref().cloned(),
+            ..ExtraOptions::default()
+        };
+        let opening = Broker::open_with(open, extra);
+        let opened = self.closing.run_until_cancelled(opening).await;
         let broker = opened.ok_or(BrokerError::Closing)??;
         self.heed(&broker);
         let mut running = BTreeMap::clone(&running);

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteRow};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row, query, raw_sql};
 use tokio::sync::{mpsc, oneshot};
 
 use super::fold::{Held, Kept, Subject};
 use crate::group::Topics;
+use crate::metadata::MasterKeys;
 use crate::tasks::Tasks;
 use crate::types::{Offset, Partition, TopicId};
 
@@ -73,6 +75,15 @@ impl Table {
     /// Starts the owner of the file in `storage`, which comes into being with the first note. Without
     /// it coordinators work all the same.
     pub fn start(storage: &Path, tasks: &Tasks) -> Self {
+        Self::start_with(storage, None, tasks)
+    }
+
+    /// As [`start`](Self::start); with master keys, states that hold contents of records are encrypted.
+    pub(crate) fn start_with(
+        storage: &Path,
+        masters: Option<Arc<ArcSwap<MasterKeys>>>,
+        tasks: &Tasks,
+    ) -> Self {
         let (messages, mailbox) = mpsc::channel(WAITING);
         let (path, stop) = (storage.join(FILE), tasks.stopping());
         let files = Arc::new(AtomicU64::new(0));
@@ -81,6 +92,7 @@ impl Table {
             let mut file = File {
                 path,
                 removed,
+                masters,
                 open: None,
                 topics: Arc::default(),
             };
@@ -123,6 +135,7 @@ struct File {
     path: PathBuf,
     /// How many were lost or damaged before it.
     removed: Arc<AtomicU64>,
+    masters: Option<Arc<ArcSwap<MasterKeys>>>,
     open: Option<SqliteConnection>,
     /// Those whose names are written down.
     topics: Arc<Topics>,
@@ -208,6 +221,7 @@ impl File {
 
     async fn note(&mut self, note: Note) -> Result<(), sqlx::Error> {
         let begun = Instant::now();
+        let masters = self.masters.as_ref().map(|masters| masters.load_full());
         self.file(true).await?;
         let names = (!Arc::ptr_eq(&self.topics, &note.topics)).then(|| note.topics.clone());
         let same = note.file == self.removed.load(Ordering::Relaxed);
@@ -240,8 +254,7 @@ impl File {
                 gone.execute(&mut *change).await?;
                 continue;
             };
-            let state = serde_json::to_string(&kept.held)
-                .map_err(|error| sqlx::Error::Encode(error.into()))?;
+            let state = encode(&subject, &kept.held, masters.as_deref())?;
             let whole = kept.whole.map(|whole| whole.0.cast_signed());
             let crc = checksum(&subject, &state, whole);
             let put = query(
@@ -267,6 +280,7 @@ impl File {
     }
 
     async fn load(&mut self, partition: Partition) -> Result<Option<Known>, sqlx::Error> {
+        let masters = self.masters.as_ref().map(|masters| masters.load_full());
         let Some(open) = self.file(false).await? else {
             return Ok(None);
         };
@@ -274,7 +288,8 @@ impl File {
             query("SELECT topic_id, position, header_crc FROM coordinators WHERE partition = ?");
         let place = place.bind(partition.0).fetch_optional(&mut *open).await?;
         let Some(place) = place else { return Ok(None) };
-        let damaged = || sqlx::Error::Decode("a row does not match its checksum".into());
+        let damaged =
+            || sqlx::Error::Decode("a row is corrupt, or under a former master key".into());
         let topic: String = place.try_get("topic_id")?;
         let position = Position {
             topic: TopicId(topic.parse().map_err(|_| damaged())?),
@@ -284,7 +299,9 @@ impl File {
         };
         let rows = query("SELECT subject, state, whole_at, crc FROM subjects WHERE partition = ?");
         let rows = rows.bind(partition.0).fetch_all(open).await?;
-        let subjects = rows.iter().map(|row| kept(row)?.ok_or_else(damaged));
+        let subjects = rows
+            .iter()
+            .map(|row| kept(row, masters.as_deref())?.ok_or_else(damaged));
         Ok(Some((position, subjects.collect::<Result<_, _>>()?)))
     }
 
@@ -313,14 +330,36 @@ async fn empty(open: &mut SqliteConnection) -> Result<(), sqlx::Error> {
     change.commit().await
 }
 
+/// A state as JSON. Queues hold keys of records and transactions whole records, so these are encrypted into a JSON
+/// string. Groups hold only offsets and members, and stay open to SQL.
+fn encode(subject: &str, held: &Held, masters: Option<&MasterKeys>) -> Result<String, sqlx::Error> {
+    let json = serde_json::to_string(held).map_err(|error| sqlx::Error::Encode(error.into()))?;
+    match masters.filter(|_| !matches!(held, Held::Group(_))) {
+        None => Ok(json),
+        Some(masters) => masters
+            .wrap(None, json.as_bytes(), subject)
+            .ok_or_else(|| sqlx::Error::Encode("a state cannot be encrypted".into())),
+    }
+}
+
+fn decode(subject: &str, state: &str, masters: Option<&MasterKeys>) -> Option<Held> {
+    match state.starts_with('"') {
+        true => serde_json::from_slice(&masters?.open(state, subject)?).ok(),
+        false => serde_json::from_str(state).ok(),
+    }
+}
+
 /// The subject of a row; none if it is not what was written.
-fn kept(row: &SqliteRow) -> Result<Option<(Subject, Kept)>, sqlx::Error> {
+fn kept(
+    row: &SqliteRow,
+    masters: Option<&MasterKeys>,
+) -> Result<Option<(Subject, Kept)>, sqlx::Error> {
     let (subject, state): (String, String) = (row.try_get("subject")?, row.try_get("state")?);
     let whole: Option<i64> = row.try_get("whole_at")?;
     if row.try_get::<u32, _>("crc")? != checksum(&subject, &state, whole) {
         return Ok(None);
     }
-    let (Ok(subject), Ok(held)) = (subject.parse(), serde_json::from_str::<Held>(&state)) else {
+    let (Ok(subject), Some(held)) = (subject.parse(), decode(&subject, &state, masters)) else {
         return Ok(None);
     };
     let whole = whole.map(|whole| Offset(whole.cast_unsigned()));

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::Membership;
 use super::founding::{Round, Step};
 use crate::cluster::{Peers, Probe};
+use crate::metadata::data_keys::check_master_keys;
 use crate::metadata::{FollowRequest, KEEP_STORAGE, NodeEntry, NodeStatus};
 use crate::node::OpenError;
 use crate::node::rpc::{AskError, ask, ask_at};
@@ -36,6 +37,9 @@ pub(crate) struct Join {
     /// The cluster that the operator told it to follow, if `origin` need not be its parent.
     #[serde(default)]
     pub(crate) target: Option<Uuid>,
+    /// The ids of its master keys.
+    #[serde(default)]
+    pub(crate) master_keys: Vec<String>,
 }
 
 ask!(Join, "/cluster/join", Control, Joined);
@@ -270,6 +274,9 @@ impl Membership {
             };
         }
         let view = local.view();
+        if let Err(reason) = check_master_keys(&view.catalog, &join.master_keys) {
+            return Joined::Refused(reason);
+        }
         let namesake = view.node_by_name(&join.name);
         let holds_name =
             |node: &&Arc<NodeEntry>| node.id != join.id && node.status != NodeStatus::Fenced;

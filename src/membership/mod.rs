@@ -91,6 +91,7 @@ impl Membership {
         };
         self.register(identity.disk_id, loss).await?;
         logs.loss_is_known(lossy).await;
+        self.node.start_encryption().await?;
         self.activate().await;
         logs.start().await;
         Ok(())
@@ -105,6 +106,7 @@ impl Membership {
             follows,
             origin: requested.map(|request| request.origin),
             target: requested.and_then(|request| request.target),
+            master_keys: self.node.keyring().ids(),
         }
     }
 

@@ -224,6 +224,8 @@ pub(super) fn options(path: &Path) -> SqliteConnectOptions {
         .foreign_keys(true)
         .pragma("cell_size_check", "ON")
         .pragma("journal_size_limit", "4194304")
+        // A deleted topic's data keys must not stay in free pages.
+        .pragma("secure_delete", "ON")
         .pragma("trusted_schema", "OFF")
         .disable_statement_logging()
 }

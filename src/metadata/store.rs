@@ -29,6 +29,7 @@ use super::raft::{
     RaftLog, RaftRpc, RaftTransport, Snapshots, Types,
 };
 use super::state::State;
+use super::stopped::Stopped;
 use super::view::View;
 use crate::storage::{Disk, StdDisk};
 use crate::types::{BrokerId, Code, NodeId, Offset, Partition, TopicId};
@@ -217,15 +218,21 @@ impl Store {
         sqlite: SqliteConnectOptions,
         options: StoreOptions,
     ) -> Result<Self, OpenError> {
-        if !path.exists() && path.with_file_name("raft").join(raft::GUARD).exists() {
-            return Err(OpenError::Missing { path: path.into() });
-        }
+        Stopped::open_with(path, sqlite).await?.start(options).await
+    }
+
+    /// Starts Raft on the open database at `path`.
+    pub(super) async fn start(
+        path: &Path,
+        database: Database,
+        options: StoreOptions,
+    ) -> Result<Self, OpenError> {
         let Database {
             mut conn,
             identity,
             state,
             progress,
-        } = database::open(path, sqlite).await?;
+        } = database;
         let node = identity.node();
         let raft_id = u64::from(node.0);
         let dir = path.with_file_name("raft");

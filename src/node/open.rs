@@ -16,6 +16,7 @@ use super::cluster_time::ClusterTime;
 use super::dir_lock::{Claimed, claim};
 use super::disk_space::{self, Space};
 use super::error::OpenError;
+use super::keyring::Keyring;
 use super::options::{ClusterOptions, Options};
 use super::rpc::{Peering, Wires};
 use super::{Node, read_index};
@@ -23,7 +24,8 @@ use crate::cluster::{
     ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
     SecretError, reachable,
 };
-use crate::metadata::{Store, StoreOptions, View};
+use crate::metadata::data_keys::check_master_keys;
+use crate::metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
 use crate::partition;
 use crate::storage::{FileCache, StdDisk};
 use crate::tasks::Tasks;
@@ -43,6 +45,7 @@ pub(crate) struct Opened {
     pub(crate) endpoint: Endpoint,
     /// Whether the directory belongs to a cluster already.
     pub(crate) is_member: bool,
+    master_keys: Option<MasterKeys>,
     listener: Option<TcpListener>,
     started_at: Timestamp,
     hello: watch::Sender<Hello>,
@@ -91,8 +94,18 @@ impl Background {
 }
 
 impl Opened {
-    pub(crate) async fn new(options: Options) -> Result<Self, OpenError> {
+    pub(crate) async fn new(
+        options: Options,
+        master_keys: Option<MasterKeys>,
+    ) -> Result<Self, OpenError> {
         options.defaults.with(&TopicPatch::default())?;
+        if let Some(keys) = &master_keys {
+            let checked = keys.check_outside(&options.storage);
+            checked.map_err(|error| unusable(&options, error.to_string()))?;
+            if let Some(file) = keys.exposed_file() {
+                tracing::warn!(file = %file.display(), "every local user can read the master key: run `chmod 600` on it");
+            }
+        }
         let until = Instant::now() + CLAIM;
         let lock = loop {
             let storage = options.storage.clone();
@@ -107,7 +120,7 @@ impl Opened {
 
         let (listener, address) = listen(&options.cluster).await?;
         let wires = Arc::new(Wires::default());
-        let store = open_store(&options, wires.clone(), &address).await?;
+        let store = open_store(&options, master_keys.as_ref(), wires.clone(), &address).await?;
         let secret = match &options.cluster.secret {
             Some(secret) => secret.clone(),
             None => own_secret(&options.storage, &store).await?,
@@ -133,6 +146,7 @@ impl Opened {
             options,
             store,
             is_member,
+            master_keys,
             listener,
             started_at,
             hello,
@@ -164,6 +178,7 @@ impl Opened {
             clock,
             stats: Arc::default(),
             hello: self.hello,
+            keyring: Arc::new(Keyring::new(self.master_keys, self.store.view())),
             store: self.store,
             peering,
             gossip,
@@ -217,12 +232,28 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
 }
 
+fn unusable(options: &Options, reason: String) -> OpenError {
+    let path = options.storage.clone();
+    OpenError::Unusable { path, reason }
+}
+
 async fn open_store(
     options: &Options,
+    master_keys: Option<&MasterKeys>,
     wires: Arc<Wires>,
     address: &str,
 ) -> Result<Store, OpenError> {
     let path = options.storage.join("metadata.db");
+    let failed = |error: crate::metadata::OpenError| OpenError::Metadata {
+        path: path.clone(),
+        reason: partition::chain(&error),
+    };
+    let stopped = Stopped::open(&path).await.map_err(failed)?;
+    let ids = master_keys.map(MasterKeys::ids).unwrap_or_default();
+    if let Err(reason) = check_master_keys(&stopped.catalog(), &ids) {
+        stopped.close().await;
+        return Err(unusable(options, reason));
+    }
     let options = StoreOptions {
         transport: wires,
         address: address.to_owned(),
@@ -230,11 +261,7 @@ async fn open_store(
         lease: 4 * options.cluster.round_trip.get(),
         ..StoreOptions::default()
     };
-    let opened = Store::open_member(&path, options).await;
-    opened.map_err(|error| OpenError::Metadata {
-        path,
-        reason: partition::chain(&error),
-    })
+    stopped.start(options).await.map_err(failed)
 }
 
 /// The secret in the node's directory. One is drawn there for a node that has never met another one: the

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use super::encrypt::{self, Unmasked};
 use super::{AppendError, MaintainError};
 use crate::producer::Original;
 use crate::record::{Header, PartOf};
@@ -144,6 +145,7 @@ pub(super) type Reply<T, E> = oneshot::Sender<Result<T, E>>;
 pub(super) enum Message {
     Append {
         request: AppendRequest,
+        unmasked: Option<Unmasked>,
         acks: Acks,
         reply: Reply<Vec<Appended>, AppendError>,
         room: OwnedSemaphorePermit,
@@ -363,7 +365,7 @@ impl PartitionHandle {
 
     fn send_append(
         &self,
-        request: AppendRequest,
+        mut request: AppendRequest,
         acks: Acks,
         reply: Reply<Vec<Appended>, AppendError>,
     ) -> Result<(), AppendError> {
@@ -387,9 +389,11 @@ impl PartitionHandle {
                 waiting: limits::PARTITION_QUEUE_BYTES,
             });
         };
+        let unmasked = encrypt::early(&self.shared.reader, &mut request, bytes as usize);
         self.mailbox
             .send(Message::Append {
                 request,
+                unmasked,
                 acks,
                 reply,
                 room,

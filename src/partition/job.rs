@@ -7,11 +7,13 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::encrypt::{self, Unmasked};
 use super::handle::{AppendRequest, Appended, Message, Reply};
 use super::once::{self, Plan, Planned};
 use super::sought::OVERTAKEN;
 use super::{AppendError, MaintainError, SequenceError, chain};
 use crate::producer::Draft;
+use crate::record::{Header, Mark};
 use crate::storage::{self, PartitionLog, ReplicaBatches, StorageError};
 use crate::telemetry::Stats;
 use crate::types::{Acks, Durability, LeaderEpoch, Offset, Timestamp, TopicPartition};
@@ -19,6 +21,8 @@ use crate::types::{Acks, Durability, LeaderEpoch, Offset, Timestamp, TopicPartit
 /// A producer that waits, and what it waits for.
 pub(super) struct Waiting {
     pub(super) request: AppendRequest,
+    /// Present once the request is encrypted.
+    pub(super) unmasked: Option<Unmasked>,
     pub(super) acks: Acks,
     pub(super) reply: Reply<Vec<Appended>, AppendError>,
     pub(super) room: OwnedSemaphorePermit,
@@ -31,6 +35,16 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn bytes(&self) -> usize {
         self.request.batches.iter().map(BytesMut::len).sum()
+    }
+
+    /// The mark with which one of its batches was sent, before any masking.
+    pub(super) fn sent_mark(&self, index: usize) -> Option<Mark> {
+        if let Some(marks) = &self.unmasked {
+            let at = marks.binary_search_by_key(&index, |(at, _)| *at).ok()?;
+            return marks.get(at).map(|(_, mark)| *mark);
+        }
+        let batch = self.request.batches.get(index)?;
+        Mark::of(&Header::parse(batch).ok()?, batch).ok()?
     }
 
     /// Whether any of its batches is known when it is sent again.
@@ -378,22 +392,30 @@ impl Commit {
         }
     }
 
-    /// Judges the group. If what is known of producers cannot be read, nothing of it is appended.
-    fn plan(self, log: &mut PartitionLog, around: &Surroundings) -> Result<Planned, Vec<Answer>> {
+    /// Refuses the whole group.
+    fn refuse(self, around: &Surroundings, reason: String) -> Vec<Answer> {
+        let partition = around.name.clone();
+        let error = AppendError::Write { partition, reason };
+        let answer = |waiting: Waiting| (waiting.reply, Err(error.clone()));
+        self.group.into_iter().map(answer).collect()
+    }
+
+    /// Encrypts and judges the group. Without the data key, or the state of its producers, none of it is appended.
+    fn plan(
+        mut self,
+        log: &mut PartitionLog,
+        around: &Surroundings,
+    ) -> Result<Planned, Vec<Answer>> {
         let (end, now) = (log.log_end(), log.append_time(around.now));
         let reader = log.reader();
+        if let Err(error) = encrypt::group(&reader, &mut self.group) {
+            return Err(self.refuse(around, error.to_string()));
+        }
         let draft = match once::is_marked(&self.group) {
             false => None,
             true => match log.producers() {
                 Ok(producers) => Some(Draft::new(producers, now)),
-                Err(error) => {
-                    let error = AppendError::Write {
-                        partition: around.name.clone(),
-                        reason: chain(&error),
-                    };
-                    let answer = |waiting: Waiting| (waiting.reply, Err(error.clone()));
-                    return Err(self.group.into_iter().map(answer).collect());
-                }
+                Err(error) => return Err(self.refuse(around, chain(&error))),
             },
         };
         let mut plan = Plan::new(&around.name, reader, end, draft);
@@ -409,7 +431,7 @@ fn append(
     batches: Vec<bytes::BytesMut>,
     epoch: LeaderEpoch,
     around: &mut Surroundings,
-) -> Result<Vec<crate::record::Header>, AppendError> {
+) -> Result<Vec<Header>, AppendError> {
     let name = around.name.clone();
     let partition = || name.clone();
     let headers = log

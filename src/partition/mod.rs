@@ -9,6 +9,7 @@
 //! that holds the log meanwhile; the task goes on hearing followers, so that they copy what the
 //! leader is still syncing (PROTOCOL A5).
 
+mod encrypt;
 mod follow;
 mod handle;
 mod job;

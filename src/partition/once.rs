@@ -217,14 +217,22 @@ impl<'a> Plan<'a> {
             _ => Cow::Owned(draft.clone()),
         };
         let mut places = Vec::with_capacity(batches.len());
-        for batch in batches {
+        for (index, batch) in batches.iter().enumerate() {
             let mark = Header::parse(batch).and_then(|header| Mark::of(&header, batch));
             let Ok(Some(mark)) = mark else {
                 places.push(None);
                 continue;
             };
             let sequence = mark.producer.map_or(0, |producer| producer.base_sequence);
-            let refused = match ahead.judge(&mark) {
+            let mut verdict = ahead.judge(&mark);
+            // The original may be from before encryption was on, with an unmasked fingerprint.
+            if matches!(verdict, Verdict::SequenceReused | Verdict::KeyReused)
+                && let Some(sent) = waiting.sent_mark(index)
+                && let again @ Verdict::Again(_) = ahead.judge(&sent)
+            {
+                verdict = again;
+            }
+            let refused = match verdict {
                 Verdict::Fresh => {
                     let place = self.open_part(&mark);
                     if let (None, Cow::Owned(ahead)) = (&place, &mut ahead) {

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::AppendRequest;
-use crate::record::{Header, Mark};
+use super::job::Waiting;
 use crate::types::Offset;
 
 /// No log ends here: an append that expects it is a question, answered with what was appended before.
@@ -39,7 +38,8 @@ pub(super) struct Sought {
 impl Sought {
     /// Takes note of what is forbidden: a request that comes all the same is answered if it was appended
     /// before, and refused if not.
-    pub(super) fn pass(&mut self, request: &mut AppendRequest) {
+    pub(super) fn pass(&mut self, waiting: &mut Waiting) {
+        let request = &waiting.request;
         let (forbids, allows) = (
             request.expected == Some(FORBIDS),
             request.expected == Some(ALLOWS),
@@ -54,16 +54,15 @@ impl Sought {
             self.all.remove(id);
             self.asked.pop_front();
         }
-        for batch in &request.batches {
-            let mark = Header::parse(batch).and_then(|header| Mark::of(&header, batch));
-            let Some(key) = mark.ok().flatten().and_then(|mark| mark.key) else {
+        for index in 0..request.batches.len() {
+            let Some(key) = waiting.sent_mark(index).and_then(|mark| mark.key) else {
                 continue;
             };
             let id = (key.hash, key.fingerprint);
             if allows {
                 self.all.remove(&id);
             } else if !forbids && self.all.contains(&id) {
-                request.expected = Some(OVERTAKEN);
+                waiting.request.expected = Some(OVERTAKEN);
             } else if forbids && self.all.insert(id) {
                 self.asked.push_back((now, id));
             }

@@ -63,7 +63,7 @@ impl Batch {
     pub fn take(from: &mut Bytes) -> Result<Self, BatchError> {
         let header = Header::parse(from)?;
         let want = header.batch_len as usize;
-        if limits::BATCH_BYTES < want || limits::BATCH_BYTES < header.unpacked_len as usize {
+        if header.is_too_long() || limits::BATCH_BYTES < header.unpacked_len as usize {
             return Err(BatchError::TooLarge);
         }
         if from.len() < want {
@@ -98,8 +98,11 @@ impl Batch {
     /// the compressed frame says of itself.
     ///
     /// # Errors
-    /// [`BatchError::Unpack`].
+    /// [`BatchError::Unpack`]; [`BatchError::Header`] for an encrypted batch, which only log files hold.
     pub fn unpack(&self) -> Result<Unpacked<'_>, BatchError> {
+        if self.header.key_id != 0 {
+            return Err(HeaderError::Field("key_id").into());
+        }
         let payload = &self.bytes[HEADER_LEN + self.header.extension_len as usize..];
         let len = self.header.unpacked_len;
         let payload = match self.header.codec {
@@ -216,10 +219,15 @@ impl Batch {
         Ok((smaller.bytes.len() < self.bytes.len()).then_some(smaller))
     }
 
+    /// The extension as it is stored.
+    pub(crate) fn stored_extension(&self) -> Result<Extension, HeaderError> {
+        Extension::of(&self.header, &self.bytes)
+    }
+
     /// The extension, and in it what was sent, before the body's checksum changes: it is by that
     /// that a repetition is known.
     fn extension(&self) -> Result<Extension, BatchError> {
-        let mut extension = Extension::of(&self.header, &self.bytes)?;
+        let mut extension = self.stored_extension()?;
         if self.header.producer_id != 0 && extension.sent.is_none() {
             extension.sent = Some(Sent {
                 fingerprint: self.header.body_crc.into(),
@@ -428,20 +436,20 @@ pub fn assign(bytes: &mut BytesMut, to: &Assignment) -> Result<Header, HeaderErr
     Ok(header)
 }
 
-fn write_header(header: &Header, bytes: &mut BytesMut) {
+fn write_header(header: &Header, bytes: &mut [u8]) {
     let mut raw = [0; HEADER_LEN];
     header.write(&mut raw);
     bytes[..HEADER_LEN].copy_from_slice(&raw);
 }
 
-fn write_assigned(header: &mut Header, bytes: &mut BytesMut) {
+pub(super) fn write_assigned(header: &mut Header, bytes: &mut [u8]) {
     write_header(header, bytes);
     header.header_crc = crc32c::crc32c(&bytes[8..HEADER_LEN]);
     bytes[4..8].copy_from_slice(&header.header_crc.to_le_bytes());
 }
 
 /// Writes the header, then sums the body zone and payload into it.
-pub(super) fn seal_body(header: &mut Header, bytes: &mut BytesMut) {
+pub(super) fn seal_body(header: &mut Header, bytes: &mut [u8]) {
     write_header(header, bytes);
     header.body_crc = crc32c::crc32c(&bytes[76..]);
     bytes[72..76].copy_from_slice(&header.body_crc.to_le_bytes());

@@ -4,7 +4,8 @@
 //! under `header_crc`; the *body* zone and the payload are written by the producer under `body_crc`.
 //! So the leader assigns offsets without touching, copying or summing the payload again.
 
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use super::cipher::MAX_GROWTH;
+use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, limits};
 
 use uuid::Uuid;
 
@@ -74,7 +75,7 @@ pub struct Header {
     pub producer_epoch: u16,
     /// Sequence number of the first record.
     pub base_sequence: u32,
-    /// The data key that sealed the payload; 0 = not sealed.
+    /// The data key that encrypted the payload; 0 = not encrypted.
     pub key_id: u32,
     /// Length of the extension area before the records.
     pub extension_len: u16,
@@ -116,6 +117,12 @@ impl Header {
                 .saturating_add(u64::from(self.last_offset_delta))
                 .saturating_add(1),
         )
+    }
+
+    /// Whether the batch is longer than a log takes.
+    pub(crate) fn is_too_long(&self) -> bool {
+        let growth = if self.key_id == 0 { 0 } else { MAX_GROWTH };
+        limits::BATCH_BYTES + growth < self.batch_len as usize
     }
 
     /// Takes a header apart. Checks form and field values, no checksum.
@@ -175,7 +182,6 @@ impl Header {
                 "last_offset_delta",
                 header.last_offset_delta < header.record_count.saturating_sub(1),
             ),
-            ("key_id", header.key_id != 0),
         ] {
             if wrong {
                 return Err(HeaderError::Field(field));

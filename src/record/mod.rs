@@ -5,6 +5,7 @@
 
 mod batch;
 mod builder;
+pub(crate) mod cipher;
 mod due;
 mod header;
 mod json;

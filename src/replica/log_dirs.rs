@@ -9,7 +9,9 @@ use super::repair::{DamageState, Discovery};
 use crate::metadata::{TopicEntry, View};
 use crate::node::{OpenError, Topic};
 use crate::partition::{self, Hosted, PartitionHandle, Proposal};
-use crate::storage::{self, Disk, FileCache, KnownKeys, LogOptions, PartitionLog, Recovery};
+use crate::storage::{
+    self, Disk, FileCache, KeySource, KnownKeys, LogOptions, PartitionLog, Recovery,
+};
 use crate::tasks::Tasks;
 use crate::telemetry::Stats;
 use crate::types::{
@@ -34,6 +36,7 @@ pub(super) struct Host {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Arc<FileCache>,
     pub(super) keys: Arc<KnownKeys>,
+    pub(super) key_source: Option<Arc<dyn KeySource>>,
     pub(super) hosting: Hosting,
 }
 
@@ -103,6 +106,9 @@ impl Host {
         recovery: Recovery,
     ) -> PartitionHandle {
         log.share_keys(self.keys.clone());
+        if let Some(source) = &self.key_source {
+            log.set_key_source(source.clone());
+        }
         let hosted = Hosted {
             tasks: self.hosting.tasks.clone(),
             clock: self.hosting.clock.clone(),
@@ -224,6 +230,7 @@ mod tests {
             disk: Arc::new(disk.clone()),
             files: Arc::new(FileCache::new(1)),
             keys: Arc::default(),
+            key_source: None,
             hosting: Hosting {
                 tasks: Tasks::new(),
                 clock: Arc::new(SystemClock),

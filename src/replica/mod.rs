@@ -78,7 +78,7 @@ impl Replicas {
         let damaged = watch::Sender::default();
         let replicas = Arc::new(Self {
             node: node.clone(),
-            keys: Arc::default(),
+            keys: Arc::new(KnownKeys::with_key_source(node.keyring().clone())),
             discoveries: discoveries.clone(),
             damaged: damaged.subscribe(),
             copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
@@ -91,6 +91,7 @@ impl Replicas {
             disk: Arc::new(StdDisk),
             files: node.files().clone(),
             keys: replicas.keys.clone(),
+            key_source: Some(node.keyring().clone()),
             hosting: Hosting {
                 tasks: node.tasks().clone(),
                 clock: node.clock().clone(),

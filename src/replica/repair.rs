@@ -156,7 +156,7 @@ impl Replicas {
     pub(crate) fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
         let at = match error {
             ReadError::Corrupt { offset } => *offset,
-            ReadError::Io(_) => at,
+            ReadError::Io(_) if !error.lacks_key() => at,
             _ => return,
         };
         let reads = &self.node.stats().corrupt_reads;

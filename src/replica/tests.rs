@@ -12,6 +12,7 @@ pub(crate) async fn reconcile_once(local: &Node, view: View) {
         disk: Arc::new(StdDisk),
         files: Arc::new(FileCache::new(1)),
         keys: Arc::default(),
+        key_source: None,
         hosting: Hosting {
             tasks: tasks.clone(),
             clock: local.clock().clone(),

@@ -13,7 +13,7 @@ use super::log::{Active, Durable, LONG_AGO, PartitionLog, remove_if_there};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::Expect;
 use crate::record::{Assignment, BatchError, Header, Mark, assign};
-use crate::types::{LeaderEpoch, Timestamp, limits};
+use crate::types::{LeaderEpoch, Timestamp};
 
 /// Disk space is reserved in steps that double from the smaller to the larger of these: writing
 /// into reserved space makes fdatasync two to four times faster than extending the file.
@@ -404,7 +404,7 @@ impl PartitionLog {
 fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
     let header = Header::parse(bytes)?;
     let want = header.batch_len as usize;
-    if limits::BATCH_BYTES < want {
+    if header.is_too_long() {
         return Err(BatchError::TooLarge);
     }
     if bytes.len() != want {

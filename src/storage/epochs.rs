@@ -100,7 +100,8 @@ impl PartitionLog {
             let mut known = first.leader_epoch;
             // Nothing begins within the segment when what follows it is of the same epoch.
             while known < last {
-                let Some(header) = first_above(place, segment, known)? else {
+                let is_later = |header: &Header| known < header.leader_epoch;
+                let Some(header) = first_where(place, segment, is_later)? else {
                     break;
                 };
                 note(&mut epochs, header.leader_epoch, header.base_offset);
@@ -130,7 +131,7 @@ fn note(epochs: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, at: Offset)
 }
 
 /// The first batch at or after `position`, where one with `offset` should stand, and its position.
-fn batch_from(
+pub(super) fn batch_from(
     place: &Place,
     segment: &Segment,
     position: u64,
@@ -154,11 +155,11 @@ pub(super) fn next(
     }
 }
 
-/// The first batch of `segment` whose epoch is above `epoch`, which that of its first batch is not.
-fn first_above(
+/// The first batch of `segment` for which `holds` is true; it must then be true for all later ones.
+pub(super) fn first_where(
     place: &Place,
     segment: &Segment,
-    epoch: LeaderEpoch,
+    holds: impl Fn(&Header) -> bool,
 ) -> Result<Option<Header>, StorageError> {
     let points = segment.with_points(place, <[Entry]>::to_vec)?;
     let (mut low, mut high) = (0, points.len());
@@ -168,7 +169,7 @@ fn first_above(
             break;
         };
         match batch_from(place, segment, point.position, point.offset)? {
-            Some((_, header)) if header.leader_epoch <= epoch => low = middle + 1,
+            Some((_, header)) if !holds(&header) => low = middle + 1,
             _ => high = middle,
         }
     }
@@ -182,7 +183,7 @@ fn first_above(
     while let Some((at, header)) =
         next(&mut walk, position, &expect).attempt("read", &segment.path)?
     {
-        if epoch < header.leader_epoch {
+        if holds(&header) {
             return Ok(Some(header));
         }
         expect.advance(&header);

@@ -331,8 +331,10 @@ impl<'a> Scan<'a> {
     }
 }
 
+/// An encrypted payload is checked only against its checksum.
 fn records_are_sound(batch: &Batch) -> bool {
-    batch
-        .unpack()
-        .is_ok_and(|unpacked| unpacked.records().all(|record| record.is_ok()))
+    batch.header.key_id != 0
+        || batch
+            .unpack()
+            .is_ok_and(|unpacked| unpacked.records().all(|record| record.is_ok()))
 }

@@ -6,6 +6,7 @@ use foldhash::fast::RandomState;
 use quick_cache::UnitWeighter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 
+use super::encryption::KeySource;
 use super::log::PartitionLog;
 use crate::producer::{EXPIRE_KEYS_MS, Producers};
 use crate::record::{Key, Mark};
@@ -17,37 +18,65 @@ const KEYS: usize = 100_000;
 /// What was sent under the last idempotency keys, whichever partitions of a topic took it. Each log
 /// remembers its own keys for longer; only here it shows that a key was used for records of another
 /// partition.
-pub struct KnownKeys(Cache<(TopicId, [u8; 16]), Sent, UnitWeighter, RandomState>);
+pub struct KnownKeys {
+    sent: Cache<(TopicId, [u8; 16]), Sent, UnitWeighter, RandomState>,
+    /// Fingerprints that come from an encrypted log are masked.
+    key_source: Option<Arc<dyn KeySource>>,
+}
 
 /// The fingerprint of a request, and when it arrived.
 type Sent = ([u8; 16], Timestamp);
 
 impl Default for KnownKeys {
     fn default() -> Self {
-        Self(Cache::with(
+        let sent = Cache::with(
             KEYS,
             KEYS as u64,
             UnitWeighter,
             RandomState::default(),
             DefaultLifecycle::default(),
-        ))
+        );
+        Self {
+            sent,
+            key_source: None,
+        }
     }
 }
 
 impl KnownKeys {
+    pub(crate) fn with_key_source(source: Arc<dyn KeySource>) -> Self {
+        Self {
+            key_source: Some(source),
+            ..Self::default()
+        }
+    }
+
     /// Whether something else was sent under the key, to any partition of the topic.
     pub fn is_reused(&self, topic: TopicId, key: &Key) -> bool {
-        let known = self.0.get(&(topic, key.hash));
+        let known = self.sent.get(&(topic, key.hash));
         known.is_some_and(|(fingerprint, at)| {
             let age = key.arrived.0.saturating_sub(at.0);
-            !key.is_of_same_request(&fingerprint) && age <= EXPIRE_KEYS_MS
+            !key.is_of_same_request(&fingerprint)
+                && age <= EXPIRE_KEYS_MS
+                && !self.may_be_masked(topic, key, &fingerprint)
         })
+    }
+
+    /// Whether `fingerprint` may be the masked one of `key`. Without the data key, the partition's leader decides.
+    fn may_be_masked(&self, topic: TopicId, key: &Key, fingerprint: &[u8; 16]) -> bool {
+        let source = self.key_source.as_ref();
+        source
+            .filter(|source| source.is_enabled())
+            .is_some_and(|source| {
+                let masked = source.mask_key(topic).ok().map(|mask| mask.mask_key(*key));
+                masked.is_none_or(|masked| masked.is_of_same_request(fingerprint))
+            })
     }
 
     /// This was appended under the key, or may have been.
     pub fn note(&self, topic: TopicId, key: &Key) {
         let sent = (key.fingerprint, key.arrived);
-        self.0.insert((topic, key.hash), sent);
+        self.sent.insert((topic, key.hash), sent);
     }
 }
 

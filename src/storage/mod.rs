@@ -10,6 +10,7 @@
 mod append;
 mod checkpoint;
 mod disk;
+mod encryption;
 mod epochs;
 mod error;
 mod files;
@@ -34,6 +35,7 @@ mod walk;
 
 pub(crate) use disk::create_dirs;
 pub use disk::{Disk, DiskDir, DiskFile, OpenMode, StdDisk};
+pub(crate) use encryption::KeySource;
 pub use error::{AppendError, OpenError, ReadError, ReplicateError, StorageError};
 pub use files::FileCache;
 pub use keys::KnownKeys;

@@ -1,13 +1,14 @@
 //! Reading a log, beside its writer and without waiting for it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::disk::read_readable;
+use super::encryption::KeySource;
 use super::error::{Attempt, ReadError};
 use super::index::{self, Entry};
 use super::parts::OpenParts;
@@ -36,6 +37,7 @@ pub(super) struct Shared {
     pub(super) ended: AtomicBool,
     /// The log is being deleted, or was.
     pub(super) gone: AtomicBool,
+    pub(super) key_source: OnceLock<Arc<dyn KeySource>>,
 }
 
 impl Shared {
@@ -57,6 +59,7 @@ impl Shared {
             version: AtomicU64::new(0),
             ended: AtomicBool::new(false),
             gone: AtomicBool::new(false),
+            key_source: OnceLock::new(),
         }
     }
 
@@ -222,15 +225,15 @@ impl LogReader {
     /// Whole batches without a gap between them, beginning with the one that *contains* `from`;
     /// about `max_bytes` of them, but at least one. Empty only when `from` is the [last stable
     /// offset](LogReader::last_stable_offset), or between that and the high watermark. All of them
-    /// match their checksums. Blocking.
+    /// match their checksums, and are decrypted. Blocking.
     ///
     /// # Errors
     /// When there is no answer at `from`, see [`ReadError`].
     pub fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
-        self.read_below(Self::last_stable_offset, from, max_bytes)
+        self.decrypt(self.read_below(Self::last_stable_offset, from, max_bytes)?)
     }
 
-    /// As [`LogReader::read`], up to the high watermark or what `end` says below it.
+    /// As [`LogReader::read`], but as stored, and up to the high watermark or what `end` says below it.
     pub(super) fn read_below(
         &self,
         end: impl Fn(&Self) -> Offset,
@@ -479,6 +482,7 @@ impl LogReader {
                 let batch =
                     Batch::take(&mut Bytes::copy_from_slice(bytes)).map_err(|_| corrupt())?;
                 batch.verify().map_err(|_| corrupt())?;
+                let batch = self.decrypt_batch(batch)?;
                 let unpacked = batch.unpack().map_err(|_| corrupt())?;
                 for record in unpacked.records() {
                     let record = record.map_err(|_| corrupt())?;

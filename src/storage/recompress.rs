@@ -14,10 +14,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::disk::{DiskFile, OpenMode};
-use super::error::{Attempt, StorageError};
+use super::error::{Attempt, ReadError, StorageError};
 use super::index::{self, Entry};
 use super::log::{PartitionLog, remove_if_there};
-use super::reader::Shared;
+use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::{Expect, Walk};
 use crate::record::{Batch, HEADER_LEN, StoredRecord};
@@ -115,16 +115,12 @@ impl Recompression {
                     .iter()
                     .map(|batch| batch.header.unpacked_len as usize)
                     .sum();
-            let joins = next
-                .as_ref()
-                .zip(run.last())
-                .is_some_and(|(next, last)| last.may_merge(next));
+            let joins = next.as_ref().zip(run.last()).is_some_and(|(next, last)| {
+                last.may_merge(next) && (last.header.key_id == 0) == (next.header.key_id == 0)
+            });
             if !run.is_empty() && (full || !joins) {
-                let merged = Batch::merged(&run, LEVEL).map_err(|_| self.damaged(position))?;
+                let merged = self.merged(&run, position)?;
                 let written = merged.as_ref().map_or(run.as_slice(), std::slice::from_ref);
-                if !same_records(&run, written) {
-                    return Err(self.damaged(position));
-                }
                 for batch in written {
                     let batch = batch.rechained(chain);
                     to.write_all_at(&mut [IoSlice::new(batch.bytes())], len)
@@ -156,6 +152,33 @@ impl Recompression {
         };
         self.read_back(to.as_ref(), &new)?;
         Ok(Some(new))
+    }
+
+    /// One smaller batch with the records of `run`, encrypted if they were.
+    fn merged(&self, run: &[Batch], position: u64) -> Result<Option<Batch>, StorageError> {
+        let reader = LogReader::new(self.shared.clone());
+        let damaged = || self.damaged(position);
+        let decrypt = |batch: &Batch| match reader.decrypt_batch(batch.clone()) {
+            Err(ReadError::Io(error)) => Err(error),
+            decrypted => decrypted.map_err(|_| damaged()),
+        };
+        let plain = run.iter().map(decrypt).collect::<Result<Vec<_>, _>>()?;
+        let Some(mut merged) = Batch::merged(&plain, LEVEL).map_err(|_| damaged())? else {
+            return Ok(None);
+        };
+        if let Some(first) = run.first().filter(|first| first.header.key_id != 0) {
+            let encryptor = reader.encryptor();
+            let encryptor = encryptor.map_err(|error| reader.key_failure(error))?;
+            // A batch with an extension is merged with no other.
+            let extension = first.stored_extension().map_err(|_| damaged())?;
+            let encrypted = encryptor.encrypt(merged.bytes(), extension);
+            let encrypted = encrypted.and_then(|bytes| Batch::take(&mut bytes.freeze()));
+            merged = encrypted.map_err(|_| damaged())?;
+        }
+        match same_records(&plain, &[decrypt(&merged)?]) {
+            true => Ok(Some(merged)),
+            false => Err(damaged()),
+        }
     }
 
     fn batch_at(

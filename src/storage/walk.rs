@@ -4,7 +4,7 @@ use std::io::{self, BufRead};
 
 use super::disk::{DiskFile, read_full, read_readable};
 use crate::record::{HEADER_LEN, Header, MAGIC};
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, limits};
+use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// Bytes of the first read, which is all that a clean log needs, and of later ones.
 const SMALL: usize = 4 * 1024;
@@ -53,7 +53,7 @@ impl Expect {
             && self.epoch <= header.leader_epoch
             && self.append_time <= header.append_time
             && header.durable_at_append <= header.base_offset
-            && header.batch_len as usize <= limits::BATCH_BYTES
+            && !header.is_too_long()
             && header.base_offset < header.end_offset()
     }
 

@@ -1,4 +1,4 @@
-//! The flags of `start` for authentication and TLS.
+//! The flags of `start` for authentication, TLS and encryption at rest.
 
 use std::env::VarError;
 use std::path::PathBuf;
@@ -38,6 +38,14 @@ pub(super) struct SecurityArgs {
     /// How long a login session lasts, 1s to 365d [default: 12h].
     #[arg(long, value_name = "DURATION", env = "PILGRIMAGE_SESSION_TTL", hide_env_values = true, value_parser = input::span)]
     session_ttl: Option<Duration>,
+    /// Encrypts new records at rest with the master key in this file (`pilgrimage keys generate`).
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "PILGRIMAGE_MASTER_KEY_FILE",
+        hide_env_values = true
+    )]
+    master_key_file: Option<PathBuf>,
     /// Serves HTTPS with this certificate chain (PEM); reloaded when the file changes.
     #[arg(
         long,
@@ -104,6 +112,7 @@ impl SecurityArgs {
         options.admin_password_file = self.admin_password_file.clone();
         options.reset_admin_password = self.reset_admin_password;
         options.session_ttl = self.session_ttl;
+        options.master_key_file = self.master_key_file.clone();
         options.tls_cert = self.tls_cert.clone();
         options.tls_key = self.tls_key.clone();
         options.tls_client_ca = self.tls_client_ca.clone();

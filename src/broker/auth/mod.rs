@@ -29,6 +29,7 @@ pub use self::user_broker::{AccessError, UserBroker};
 use super::{Broker, TopicError};
 use crate::auth::directory::{self, Write};
 use crate::auth::{AuthError, Directory};
+use crate::metadata::data_keys::SESSION_KEY;
 use crate::metadata::{ApplyError, Catalog};
 use crate::node::CatalogError;
 
@@ -106,19 +107,25 @@ impl Broker {
         if Arc::ptr_eq(&known.0, catalog) {
             return known.1.clone();
         }
-        if known.0.get(directory::REVISION) == catalog.get(directory::REVISION) {
+        let is_unchanged = |key| known.0.get(key) == catalog.get(key);
+        if is_unchanged(directory::REVISION) && is_unchanged(SESSION_KEY) {
             cached.store(Arc::new((catalog.clone(), known.1.clone())));
             return known.1.clone();
         }
-        let directory = Directory::read(catalog.under(directory::PREFIX)).unwrap_or_else(|error| {
-            // Going on without one entry could drop a deny. The error may quote a secret.
-            let category = error.classify();
-            tracing::error!(
-                ?category,
-                "users and ACLs cannot be read; no user can authenticate"
-            );
-            Directory::default()
-        });
+        let mut directory =
+            Directory::read(catalog.under(directory::PREFIX)).unwrap_or_else(|error| {
+                // Going on without one entry could drop a deny. The error may quote a secret.
+                let category = error.classify();
+                tracing::error!(
+                    ?category,
+                    "users and ACLs cannot be read; no user can authenticate"
+                );
+                Directory::default()
+            });
+        if catalog.get(SESSION_KEY).is_some() {
+            let key = self.node().keyring().session_key(catalog);
+            directory.signing_key = key.map(|key| directory::hex(&key).into());
+        }
         let directory = Arc::new(directory);
         cached.store(Arc::new((catalog.clone(), directory.clone())));
         directory
@@ -148,11 +155,11 @@ impl Broker {
         decide: impl Fn(&Directory) -> Result<(Vec<Write>, T), AuthError>,
     ) -> Result<T, AuthError> {
         let _turn = self.parts.auth.editing.acquire().await;
-        let decide = |catalog| {
+        let decide = |catalog: Arc<Catalog>| {
             let directory = self.directory_of(&catalog);
             std::future::ready(decide(&directory).map(|(mut writes, result)| {
                 if !writes.is_empty() {
-                    if directory.revision.is_none() {
+                    if directory.revision.is_none() && catalog.get(SESSION_KEY).is_none() {
                         writes.push(directory::put("signing-key", &random_hex::<32>()));
                     }
                     writes.push(directory::put("revision", &Uuid::new_v4()));

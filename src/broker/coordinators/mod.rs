@@ -41,9 +41,10 @@ pub(super) struct Coordinators {
 
 impl Coordinators {
     pub(super) fn start(node: &Node) -> Self {
+        let (storage, masters) = (&node.options().storage, node.keyring().shared());
         Self {
             hosted: ArcSwap::default(),
-            table: coordinator::Table::start(&node.options().storage, node.tasks()),
+            table: coordinator::Table::start_with(storage, masters, node.tasks()),
         }
     }
 

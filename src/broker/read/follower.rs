@@ -2,7 +2,8 @@
 //!
 //! A follower serves what is below its own high watermark. That is committed but may not be everything,
 //! so a follower never reports the partition's end or an offset as out of range. Records that it should
-//! have but cannot serve, because they are deleted or corrupt, are fetched from the leader.
+//! have but cannot serve, because they are deleted or corrupt or their data key has not arrived yet, are
+//! fetched from the leader.
 
 use std::time::Duration;
 

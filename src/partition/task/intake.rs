@@ -11,11 +11,13 @@ impl Task {
         match message {
             Message::Append {
                 request,
+                unmasked,
                 acks,
                 reply,
                 room,
             } => self.admit(Waiting {
                 request,
+                unmasked,
                 acks,
                 reply,
                 room,
@@ -130,7 +132,7 @@ impl Task {
 
     /// A1: what cannot be appended is refused before it touches the log.
     fn admit(&mut self, mut waiting: Waiting) {
-        self.sought.pass(&mut waiting.request);
+        self.sought.pass(&mut waiting);
         let partition = || self.shared.name.clone();
         let refused = match &self.role {
             Role::None | Role::Follow(_) => Some(AppendError::NotLeader {

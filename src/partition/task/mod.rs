@@ -329,7 +329,9 @@ impl Task {
             written: tell,
         };
         let writers = self.hosted.writers.clone();
+        let key = matches!(job, Job::Commit(_)).then(|| self.shared.reader.pending_key());
         self.running = Some(Box::pin(async move {
+            futures_util::future::OptionFuture::from(key.flatten()).await;
             let turn = writers.acquire_owned().await.ok();
             let work = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
