@@ -33,7 +33,7 @@ impl Encoding {
 
 /// An incremental decoder. Invalid UTF-16 is an error, never a replacement character.
 #[derive(Debug, Default)]
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     encoding: Option<Encoding>,
     /// Bytes that do not make a whole character yet.
     pending: Vec<u8>,
@@ -42,7 +42,7 @@ pub(super) struct Decoder {
 
 impl Decoder {
     /// Decodes the next chunk. An empty chunk is the end of the input.
-    pub(super) fn decode(&mut self, chunk: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn decode(&mut self, chunk: &[u8]) -> Result<Vec<u8>, Failure> {
         let is_end = chunk.is_empty();
         self.pending.extend_from_slice(chunk);
         if self.encoding.is_none() {

@@ -1,7 +1,7 @@
 //! `produce`: values from arguments, lines, JSON, CSV or a file into a topic.
 
 mod csv;
-mod encoding;
+pub(crate) mod encoding;
 mod json_array;
 mod lines;
 mod lookalike;
