@@ -31,7 +31,6 @@ pub mod server;
 pub mod storage;
 pub mod tasks;
 pub mod telemetry;
-#[cfg(feature = "server")]
 mod text_file;
 mod tls;
 pub mod types;

@@ -123,6 +123,7 @@ impl Running {
             bootstrap_expect,
             auth,
             tls,
+            master_keys,
         } = config;
         let tls = match tls {
             Some(files) => Some(Tls::load(files).await?),
@@ -143,7 +144,10 @@ impl Running {
         };
         Self::launch(
             base,
-            ExtraOptions { bootstrap_expect },
+            ExtraOptions {
+                bootstrap_expect,
+                master_keys,
+            },
             tls,
             is_secured,
             enable_auth,

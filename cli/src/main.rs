@@ -18,6 +18,7 @@ mod groups;
 mod input;
 mod json;
 mod json_filter;
+mod keys;
 mod local_cluster;
 mod log;
 mod login;
@@ -97,6 +98,7 @@ enum Command {
     ApiKey(api_keys::ApiKeyArgs),
     Acl(acls::AclArgs),
     Tls(tls::TlsArgs),
+    Keys(keys::KeysArgs),
     Log(log::LogArgs),
     Bench(Box<bench::BenchArgs>),
     Completions(completions::CompletionsArgs),
@@ -131,7 +133,8 @@ impl Cli {
             Command::ApiKey(args) => api_keys::run(args, &target, output).await,
             Command::Acl(args) => acls::run(args, &target, output).await,
             Command::Tls(args) => tls::run(args),
-            Command::Log(args) => log::run(args, output),
+            Command::Keys(args) => keys::run(args, &target, output).await,
+            Command::Log(args) => log::run(args, output).await,
             Command::Bench(args) => bench::run(*args, &target, output).await,
             Command::Completions(args) => completions::run(args, &mut Cli::command()),
         }

@@ -315,6 +315,11 @@ impl From<ServerError> for Failure {
             }
             // These say themselves what to do.
             ServerError::Open(OpenError::Join { .. }) => failure,
+            ServerError::Open(OpenError::Unusable { reason, .. })
+                if reason.contains("master key") =>
+            {
+                failure
+            }
             ServerError::Open(_) => failure.hint("--storage names another directory"),
             _ => failure,
         }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{PartitionInfo, Topic, TopicSummary};
+use pilgrimage::api::v1::{PartitionInfo, Topic, TopicEncryption, TopicSummary};
 use pilgrimage::client::Creation;
 use pilgrimage::types::{
     Compression, Durability, Offset, Partition, TimestampType, TopicName, TopicPatch,
@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{self, Output, bytes, millis};
 use crate::target::Target;
-use crate::{input, node};
+use crate::{input, keys, node};
 
 /// Create, list, describe, alter, delete, trim and recover topics.
 #[derive(Debug, Args)]
@@ -209,6 +209,8 @@ struct Described<'a> {
     #[serde(flatten)]
     topic: &'a Topic,
     partition_list: &'a [PartitionInfo],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption: Option<&'a TopicEncryption>,
 }
 
 #[derive(Debug, Serialize)]
@@ -241,14 +243,17 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 Err(error) if error.status() == Some(403) => Vec::new(),
                 nodes => nodes?.nodes,
             };
+            let encryption = keys::of_topic(&client, &name).await?;
             let damage = node::damage(&nodes, |range| range.topic == name.as_str());
             output.one(
                 &Described {
                     topic: &topic,
                     partition_list: &partitions,
+                    encryption: encryption.as_ref(),
                 },
                 || {
-                    let partitions = list_partitions(&partitions);
+                    let partitions = list_partitions(&partitions)
+                        + &keys::describe(encryption.as_ref(), topic.partitions);
                     format!("{}\n\n{partitions}{damage}", describe(&topic))
                 },
             )

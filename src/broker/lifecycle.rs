@@ -44,7 +44,7 @@ impl Broker {
     pub async fn open_with(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
         crate::tls::install_provider();
         follow_recovered(&options).await?;
-        let opened = Opened::new(options).await?;
+        let opened = Opened::new(options, extra.master_keys.clone()).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
         if is_member {
             check_identity(&opened).await?;

@@ -7,6 +7,7 @@ mod brokers;
 mod coordinator_host;
 mod coordinators;
 mod embedded;
+mod encryption;
 mod error;
 mod groups;
 mod lifecycle;
@@ -21,6 +22,7 @@ mod transactions;
 mod write;
 
 pub use crate::auth::{AuthError, OidcOptions};
+pub use crate::metadata::{EncryptionError, MasterKeys};
 pub use crate::node::{
     ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
     UnknownPartition,

@@ -11,6 +11,7 @@ use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
 use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
+use super::encryption::DescribeEncryption;
 use super::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::peer::{Bounds, Fetch, Resolve};
@@ -25,8 +26,8 @@ use crate::cluster::{Body, Handler, collect, full};
 use crate::controller::{Greet, Heartbeat};
 use crate::membership::{Join, Latest};
 use crate::metadata::RaftRpc;
-use crate::node::KnowsCatalog;
 use crate::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
+use crate::node::{KnowsCatalog, ListMasterKeys};
 use crate::replica::{AskExtent, Compare, FollowerEnds, Lacking, REPLICATE};
 use crate::types::limits;
 
@@ -112,6 +113,8 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
             .await
         }
         KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
+        ListMasterKeys::PATH => plain(bytes, |ask| node.list_master_keys(ask)).await,
+        DescribeEncryption::PATH => plain(bytes, |ask| broker.serve_describe_encryption(ask)).await,
         Greet::PATH => plain(bytes, |_: Greet| async {}).await,
         path => match serve_coordinator(broker, path, bytes).await {
             Some(response) => response,

@@ -12,6 +12,7 @@ use toml::de::{DeTable, Deserializer};
 use super::{Config, ConfigError, Options, security, units};
 use crate::broker::AuthOptions;
 use crate::http::TlsFiles;
+use crate::metadata::{EncryptionError, MasterKeys};
 use crate::types::Secret;
 
 /// All settings as they were given; an absent one has its default. The file has them all at its top level.
@@ -38,6 +39,8 @@ pub struct NodeOptions {
     /// How long a login session lasts, from one second to 365 days. Default 12 hours.
     #[serde(default, deserialize_with = "units::duration")]
     pub session_ttl: Option<Duration>,
+    /// File with the master key. Switches encryption at rest on.
+    pub master_key_file: Option<PathBuf>,
     /// PEM file with the server's certificate chain, leaf first. Turns TLS on.
     pub tls_cert: Option<PathBuf>,
     /// PEM file with the certificate's private key.
@@ -62,6 +65,7 @@ const OWN_KEYS: &[&str] = &[
     "admin_password_file",
     "reset_admin_password",
     "session_ttl",
+    "master_key_file",
     "tls_cert",
     "tls_key",
     "tls_client_ca",
@@ -102,6 +106,9 @@ pub enum NodeConfigError {
          or --allow-anonymous to let everybody read and write"
     )]
     Plaintext(SocketAddr),
+    /// The master key file cannot be used.
+    #[error(transparent)]
+    MasterKey(#[from] EncryptionError),
     /// The admin password cannot be read from its file.
     #[error("admin_password_file {}: {source}", .path.display())]
     PasswordFile {
@@ -127,6 +134,7 @@ impl NodeOptions {
             admin_password_file: self.admin_password_file.or(below_password_file),
             reset_admin_password: self.reset_admin_password.or(below.reset_admin_password),
             session_ttl: self.session_ttl.or(below.session_ttl),
+            master_key_file: self.master_key_file.or(below.master_key_file),
             tls_cert: self.tls_cert.or(below.tls_cert),
             tls_key: self.tls_key.or(below.tls_key),
             tls_client_ca: self.tls_client_ca.or(below.tls_client_ca),
@@ -201,6 +209,8 @@ pub struct NodeConfig {
     pub auth: Option<AuthOptions>,
     /// The listener's certificate; none for plain HTTP.
     pub tls: Option<TlsFiles>,
+    /// The master keys; none without encryption at rest.
+    pub master_keys: Option<MasterKeys>,
 }
 
 impl NodeConfig {
@@ -216,7 +226,13 @@ impl NodeConfig {
         if let Some(expected) = options.bootstrap_expect {
             check_bootstrap_expect(expected, &base)?;
         }
+        let master_keys = options.master_key_file.as_ref().map(MasterKeys::read);
+        let master_keys = master_keys.transpose()?;
+        if let Some(keys) = &master_keys {
+            keys.check_outside(&base.storage)?;
+        }
         Ok(Self {
+            master_keys,
             bootstrap_expect: options.bootstrap_expect,
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base)?,
@@ -255,6 +271,7 @@ impl From<Config> for NodeConfig {
             bootstrap_expect: None,
             auth: None,
             tls: None,
+            master_keys: None,
         }
     }
 }

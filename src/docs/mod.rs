@@ -33,6 +33,9 @@ pub mod operations {}
 #[doc = include_str!("security.md")]
 pub mod security {}
 
+#[doc = include_str!("encryption.md")]
+pub mod encryption {}
+
 #[doc = include_str!("tls.md")]
 pub mod tls {}
 

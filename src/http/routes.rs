@@ -13,7 +13,7 @@ use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
-use super::admin::{cluster, lag, legacy, node, topics};
+use super::admin::{cluster, encryption, lag, legacy, node, topics};
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
@@ -47,6 +47,7 @@ use crate::broker::Broker;
         (name = "Node", description = "The node, its health and its load"),
         (name = "Authentication", description = "Logging in and out"),
         (name = "Users and ACLs", description = "Users, API keys and access rules; for admins. A node without authentication refuses changes with 409"),
+        (name = "Encryption", description = "Encryption at rest: its state, and the rotation of keys"),
         (name = "Console routes", description = "The first release's routes, kept as they were"),
     )
 )]
@@ -111,6 +112,17 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Admin, On::Topic), routes!(cluster::cancel_reassign))
         .on(on(Admin, On::Topic), routes!(cluster::elect))
         .on(on(Admin, On::Topic), routes!(cluster::recover_topic))
+        .on(on(Describe, On::Node), routes!(encryption::get_encryption))
+        .on(on(Admin, On::Node), routes!(encryption::rotate_data_keys))
+        .on(on(Admin, On::Node), routes!(encryption::rewrap_data_keys))
+        .on(
+            on(Describe, On::Topic),
+            routes!(encryption::get_topic_encryption),
+        )
+        .on(
+            on(Admin, On::Topic),
+            routes!(encryption::rotate_topic_data_key),
+        )
         .on(on(Describe, On::Node), routes!(node::get_node))
         .on(on(Describe, On::Any), routes!(node::metrics))
         .on(on(Read, On::Public), routes!(node::healthz))

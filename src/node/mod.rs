@@ -5,8 +5,10 @@ mod catalog;
 mod cluster_time;
 mod dir_lock;
 mod disk_space;
+mod encryption;
 mod error;
 mod fatal;
+mod keyring;
 mod open;
 mod options;
 mod others;
@@ -19,6 +21,7 @@ mod topics;
 pub(crate) use catalog::{CatalogError, KnowsCatalog};
 pub(crate) use cluster_time::ClusterClocks;
 pub(crate) use disk_space::{Space, kept_free};
+pub(crate) use encryption::ListMasterKeys;
 pub use error::{OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
 pub(crate) use open::{Endpoint, Opened, blocking, has_copies, topics_dir};
@@ -39,6 +42,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::cluster_time::ClusterTime;
+use self::keyring::Keyring;
 use self::rpc::Peering;
 use crate::cluster::{Gossip, Hello};
 use crate::metadata::{Store, View};
@@ -58,6 +62,7 @@ pub(crate) struct Node {
     stats: Arc<Stats>,
     hello: watch::Sender<Hello>,
     store: Store,
+    keyring: Arc<Keyring>,
     peering: Peering,
     gossip: Option<Gossip>,
     topics: Arc<ArcSwap<TopicMap>>,
@@ -107,6 +112,10 @@ impl Node {
 
     pub(crate) fn store(&self) -> &Store {
         &self.store
+    }
+
+    pub(crate) fn keyring(&self) -> &Arc<Keyring> {
+        &self.keyring
     }
 
     /// The newest metadata that this node has applied.

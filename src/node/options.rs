@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::ClusterSecret;
+use crate::metadata::MasterKeys;
 use crate::types::{BrokerId, RoundTrip, TopicSettings};
 
 /// How a broker is opened.
@@ -60,6 +61,8 @@ pub struct ExtraOptions {
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
     /// The broker waits for them without a deadline.
     pub bootstrap_expect: Option<u32>,
+    /// Switches [encryption at rest](crate::docs::encryption) on. Once it is on, the broker does not open without them.
+    pub master_keys: Option<MasterKeys>,
 }
 
 /// How a broker meets other nodes.

@@ -118,6 +118,11 @@ export async function deleteTopic(name) {
   await json("DELETE", topicPath(name));
 }
 
+/** What is encrypted of a topic. */
+export async function topicEncryption(name, signal) {
+  return (await json("GET", `${topicPath(name)}/encryption`, { signal })).body;
+}
+
 /** The partitions of a topic. */
 export async function partitions(name, signal) {
   return (await json("GET", `${topicPath(name)}/partitions`, { signal })).body.partitions;

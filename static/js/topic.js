@@ -5,6 +5,7 @@ import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
 import { formDialog } from "./dialog.js";
 import { button, failure, h, iconButton, notice, pagedTable, poll, setText, toast } from "./dom.js";
+import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
 import { isDenied } from "./monitor.js";
 import { copiesOf, leaderDialog, reassignDialog } from "./placement.js";
@@ -21,7 +22,7 @@ const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
 const known = (format, field) => (partition) => (isOnline(partition) ? format(partition[field]) : "?");
 
 /** The list of partitions; `nodes()` are those of the cluster, where there are several to choose from. */
-function partitionsTab(root, topic, nodes, reload) {
+function partitionsTab(root, topic, nodes, encryption, reload) {
   const current = (row) => rows.find((p) => p.partition === row.partition) ?? row;
   const action = (label, icon, dialog) => (row) => iconButton(`${label} of ${topic}/${row.partition}`, icon, {
     onclick: () => dialog(topic, current(row), nodes(), reload),
@@ -40,6 +41,7 @@ function partitionsTab(root, topic, nodes, reload) {
     { label: "Segments", align: "end", text: known(count, "segments") },
     { label: "Size", align: "end", text: known(bytes, "bytes") },
     { label: "Saved", align: "end", text: (p) => percent(Math.max(0, p.unpacked_bytes - p.bytes), p.unpacked_bytes) },
+    { label: "Encrypted", text: encryption.ofPartition },
     ...(1 < nodes().length && isAdmin() ? [{ label: "Change", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
   ], (p) => p.partition);
   let rows = [];
@@ -99,8 +101,9 @@ export async function topic(root, signal, name, tab) {
   let found;
   let partitions;
   let nodes = [];
+  const encryption = encryptionOf(name, signal);
   try {
-    [found, partitions, nodes] = await Promise.all([api.topic(name, signal), api.partitions(name, signal), nodesFor(tab, signal)]);
+    [found, partitions, nodes] = await Promise.all([api.topic(name, signal), api.partitions(name, signal), nodesFor(tab, signal), encryption.load()]);
   } catch (error) {
     if (signal.aborted) return;
     const missing = error.code === "topic_not_found";
@@ -111,7 +114,7 @@ export async function topic(root, signal, name, tab) {
     return;
   }
 
-  const figures = Object.fromEntries(["Records", "Rate", "Size", "Saved", "Partitions", "Created"].map((label) => [label, figure(label)]));
+  const figures = Object.fromEntries(["Records", "Rate", "Size", "Saved", "Partitions", "Encryption", "Created"].map((label) => [label, figure(label)]));
   figures.Created.set(time(Date.parse(found.created_at)).slice(0, 16));
   const errors = h("div", {});
   const panel = h("div", {});
@@ -127,7 +130,7 @@ export async function topic(root, signal, name, tab) {
 
   let updateTab = () => {};
   if (tab === "messages") messages(panel, signal, found, () => partitions);
-  else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, refresh);
+  else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, encryption, refresh);
   else if (tab === "settings") {
     settingsTab(panel, found, () => {
       if (signal.aborted) return;
@@ -151,6 +154,7 @@ export async function topic(root, signal, name, tab) {
     figures.Size.set(bytes(stored) + unknown);
     figures.Saved.set(percent(Math.max(0, appended - stored), appended));
     figures.Partitions.set(count(partitions.length));
+    figures.Encryption.set(encryption.summary());
     if (0 < offline.length) {
       errors.replaceChildren(notice("error", `${plural(offline.length, "partition")} not online`, offline.slice(0, 5).map((p) => `${p.partition}: ${p.state}`).join("; ")));
     } else errors.replaceChildren();
@@ -158,7 +162,7 @@ export async function topic(root, signal, name, tab) {
   }
   async function refresh() {
     try {
-      [partitions, nodes] = await Promise.all([api.partitions(name, signal), nodesFor(tab, signal)]);
+      [partitions, nodes] = await Promise.all([api.partitions(name, signal), nodesFor(tab, signal), encryption.load()]);
       paint();
     } catch (error) {
       if (signal.aborted) return;

@@ -21,6 +21,7 @@ const ROWS: &[(&str, u8)] = &[
     ("brokers", TOP),
     ("coordinator_host", TOP),
     ("embedded", TOP),
+    ("encryption", TOP),
     ("lifecycle", TOP),
     ("peer_server", TOP),
 ];

@@ -1,6 +1,7 @@
 //! The routes that describe and change topics, the node and the cluster.
 
 pub(super) mod cluster;
+pub(super) mod encryption;
 pub(super) mod lag;
 pub(super) mod legacy;
 mod metrics_help;
