@@ -1,0 +1,153 @@
+//! Binds topics to subjects. A binding is an entry of the catalog that is deleted with its topic.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::Part;
+use crate::broker::Broker;
+use crate::broker::schemas::{REVISION, TOPIC_SCHEMA, registry};
+use crate::metadata::{Catalog, CatalogEntry};
+use crate::node::{CatalogError, TopicError};
+use crate::schema::{SubjectName, TopicSchema};
+use crate::types::{Code, TopicId, TopicName};
+
+/// Why the schema of a topic could not be read or changed.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct TopicSchemaError {
+    code: Code,
+    message: String,
+}
+
+impl TopicSchemaError {
+    fn new(code: Code, message: impl ToString) -> Self {
+        let message = message.to_string();
+        Self { code, message }
+    }
+
+    /// The code on the wire: `invalid_settings` if a subject is not valid or has no version.
+    pub fn code(&self) -> Code {
+        self.code
+    }
+}
+
+impl From<TopicError> for TopicSchemaError {
+    fn from(error: TopicError) -> Self {
+        Self::new(error.code(), error)
+    }
+}
+
+impl From<CatalogError> for TopicSchemaError {
+    fn from(error: CatalogError) -> Self {
+        Self::new(error.code(), error)
+    }
+}
+
+/// The binding of a topic; empty if it has none.
+pub(super) fn binding(catalog: &Catalog, topic: TopicId) -> TopicSchema {
+    let entry = catalog.get(&Catalog::topic_key(topic, TOPIC_SCHEMA));
+    let parsed = entry.and_then(|json| serde_json::from_str(json).ok());
+    parsed.unwrap_or_default()
+}
+
+/// The subject that `schema` names for keys or values.
+pub(super) fn subject(schema: &TopicSchema, part: Part) -> Option<SubjectName> {
+    let bound = match part {
+        Part::Key => &schema.key,
+        Part::Value => &schema.value,
+    };
+    SubjectName::parse(&bound.as_ref()?.subject).ok()
+}
+
+/// The entry to store for `wanted`, whose subjects must have a version.
+fn entry(catalog: &Catalog, wanted: &TopicSchema) -> Result<Arc<str>, TopicSchemaError> {
+    let invalid = |message: String| TopicSchemaError::new(Code::InvalidSettings, message);
+    if *wanted == TopicSchema::default() {
+        let message = r#"name a subject for the value or the key: {"value":{"subject":"NAME"}}"#;
+        return Err(invalid(message.into()));
+    }
+    let mut stored = wanted.clone();
+    for bound in stored.key.iter_mut().chain(&mut stored.value) {
+        let name = SubjectName::parse(&bound.subject).map_err(|error| invalid(error.message))?;
+        if registry(catalog).latest_id(&name).is_none() {
+            return Err(invalid(format!(
+                "there is no subject {:?}; register a schema under it first",
+                name.as_str()
+            )));
+        }
+        name.as_str().clone_into(&mut bound.subject);
+    }
+    let json = serde_json::to_string(&stored);
+    Ok(json.map_err(|error| invalid(error.to_string()))?.into())
+}
+
+impl Broker {
+    /// The subjects that a topic's records must conform to; empty if it has none.
+    ///
+    /// # Errors
+    /// If there is no such topic.
+    pub async fn topic_schema(&self, topic: &TopicName) -> Result<TopicSchema, TopicSchemaError> {
+        let id = self.node().existing_topic(topic).await?.entry.id;
+        Ok(binding(&*self.node().latest_catalog().await, id))
+    }
+
+    /// Binds a topic to subjects, in place of those that it had. When this returns, every node that is online
+    /// checks the records that are produced to the topic. Stored records are not checked.
+    ///
+    /// # Errors
+    /// If the topic or a subject does not exist, or the metadata cannot be written.
+    pub async fn set_topic_schema(
+        &self,
+        topic: &TopicName,
+        schema: &TopicSchema,
+    ) -> Result<(), TopicSchemaError> {
+        self.bind(topic, Some(schema)).await
+    }
+
+    /// Stops checking the records of a topic. It is no error if the topic has no schema.
+    ///
+    /// # Errors
+    /// If there is no such topic, or the metadata cannot be written.
+    pub async fn delete_topic_schema(&self, topic: &TopicName) -> Result<(), TopicSchemaError> {
+        self.bind(topic, None).await
+    }
+
+    async fn bind(
+        &self,
+        topic: &TopicName,
+        schema: Option<&TopicSchema>,
+    ) -> Result<(), TopicSchemaError> {
+        if topic.is_internal() {
+            return Err(TopicError::Reserved(topic.clone()).into());
+        }
+        let id = self.node().existing_topic(topic).await?.entry.id;
+        let writes = |catalog: &Catalog| -> Result<Vec<CatalogEntry>, TopicSchemaError> {
+            let key = Catalog::topic_key(id, TOPIC_SCHEMA);
+            let entry = schema.map(|schema| entry(catalog, schema)).transpose()?;
+            if catalog.get(&key) == entry.as_ref() {
+                return Ok(Vec::new());
+            }
+            let revision = Some(Uuid::new_v4().to_string().into());
+            Ok(vec![(key, entry), (REVISION.to_owned(), revision)])
+        };
+        let decide =
+            |catalog: Arc<Catalog>| std::future::ready(writes(&catalog).map(|writes| (writes, ())));
+        self.node().edit_catalog(REVISION, decide).await?;
+        // Writes read the local catalog, so that they need no read barrier.
+        self.node().catch_up_all().await.map_err(|node| {
+            let message = format!("the change is stored, but node {node} has not confirmed it");
+            TopicSchemaError::new(Code::AckTimeout, message)
+        })
+    }
+
+    /// Whether a topic is bound to a subject, as far as this node knows.
+    pub(in crate::broker) fn has_schema(&self, topic: TopicId) -> bool {
+        let catalog = self.node().store().catalog();
+        !catalog.is_empty()
+            && catalog
+                .get(&Catalog::topic_key(topic, TOPIC_SCHEMA))
+                .is_some()
+    }
+}

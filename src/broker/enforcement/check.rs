@@ -1,0 +1,326 @@
+//! Checks records against the schema of their topic, and encodes JSON in the wire format.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+
+use super::binding::{binding, subject};
+use super::lookup::{Resolver, Schemas};
+use super::{Part, headers_of};
+use crate::api::v1::Addressed;
+use crate::broker::schemas::registry;
+use crate::broker::{Broker, ProduceError};
+use crate::metadata::TopicEntry;
+use crate::node::TopicError;
+use crate::record::{Batch, Fingerprint, Format, InvalidRecord, Record};
+use crate::schema::wire::{self, Framed, SchemaKey};
+use crate::schema::{SubjectName, TopicSchema, Violation};
+use crate::types::{Partition, TopicName, TopicPartition, limits};
+
+/// Bytes and records of a request up to which it is checked on the async thread.
+const INLINE_BYTES: usize = 4096;
+const INLINE_RECORDS: usize = 4;
+
+/// The records of a request after the check.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    /// As they are to be stored, unless there is a `refusal`.
+    pub(in crate::broker) records: Vec<Addressed>,
+    /// With encoding, the request's fingerprint. It covers the values as they were sent, so a retry is recognised
+    /// after the subject has got a new version.
+    pub(in crate::broker) fingerprint: Option<[u8; 16]>,
+    /// Why the records must not be appended. A retry may still find them in the log, from before the schema
+    /// changed.
+    pub(crate) refusal: Option<ProduceError>,
+}
+
+impl Checked {
+    /// Records that need no check.
+    pub(in crate::broker) fn exempt(records: Vec<Addressed>) -> Self {
+        Self {
+            records,
+            fingerprint: None,
+            refusal: None,
+        }
+    }
+}
+
+/// The released enums cannot gain a variant, so the message travels in the one that has a text.
+fn refusal(index: usize, message: String) -> ProduceError {
+    let source = InvalidRecord::Due { header: message };
+    ProduceError::Record { index, source }
+}
+
+/// The check of a topic's keys or values.
+struct Rule<'a> {
+    topic: &'a TopicName,
+    part: Part,
+    subject: SubjectName,
+    latest: Option<u32>,
+    resolver: Resolver,
+}
+
+impl<'a> Rule<'a> {
+    /// None if `part` is not bound.
+    fn new(
+        schemas: &Schemas,
+        topic: &'a TopicName,
+        bound: &TopicSchema,
+        part: Part,
+    ) -> Option<Self> {
+        let subject = subject(bound, part)?;
+        Some(Self {
+            topic,
+            part,
+            latest: registry(&schemas.catalog).latest_id(&subject),
+            resolver: Resolver::of_subject(subject.clone()),
+            subject,
+        })
+    }
+
+    /// Checks a key or value. With `encode`, returns plain JSON in the wire format.
+    fn check<'r>(
+        &mut self,
+        schemas: &mut Schemas,
+        (key, value, format): (Option<&'r [u8]>, Option<&'r [u8]>, Format),
+        headers: impl Iterator<Item = (&'r str, &'r [u8])>,
+        encode: bool,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let (data, format) = match self.part {
+            Part::Key => (key, Format::Text),
+            Part::Value => (value, format),
+        };
+        let Some(data) = data else { return Ok(None) };
+        let header = self.part.header(headers);
+        let checked = self.check_data(schemas, data, format, header, encode);
+        checked.map_err(|why| {
+            schemas.may_be_stale = true;
+            let (part, subject, topic) = (self.part.name(), self.subject.as_str(), self.topic);
+            format!("the {part} does not match subject {subject:?} of topic {topic}: {why}")
+        })
+    }
+
+    fn check_data(
+        &mut self,
+        schemas: &mut Schemas,
+        data: &[u8],
+        format: Format,
+        header: Option<&[u8]>,
+        encode: bool,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let framed = Framed::parse(data, header).map_err(|why| why.to_string())?;
+        let key = framed.map(|framed| framed.schema);
+        let key = key.or(self.latest.map(SchemaKey::Id));
+        let key = key.ok_or("the subject has no version")?;
+        let (id, schema) = self.resolver.resolve(schemas, key)?;
+        let checked = match framed {
+            Some(framed) => framed.check(schema).map(|()| None),
+            None if encode => {
+                as_json(data, format, |json| wire::encode(*id, schema, json)).map(Some)
+            }
+            None => as_json(data, format, |json| schema.check_json(json)).map(|()| None),
+        };
+        checked.map_err(|why| format!("{why} (schema id {id})"))
+    }
+
+    /// Checks this part of all records, and returns what was encoded, by the index of its record.
+    fn check_all(&mut self, schemas: &mut Schemas, records: &[Addressed], encode: bool) -> Encoded {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        for (index, (partition, record)) in records.iter().enumerate() {
+            let parts = (
+                record.key.as_deref(),
+                record.value.as_deref(),
+                record.format,
+            );
+            let checked = self.check(schemas, parts, headers_of(record), encode);
+            let Some(encoded) = checked.map_err(|message| refusal(index, message))? else {
+                continue;
+            };
+            // Defaults can make a small record arbitrarily large.
+            bytes += encoded.len();
+            if limits::BATCH_BYTES < bytes {
+                let partition = TopicPartition {
+                    topic: self.topic.clone(),
+                    partition: partition.unwrap_or(Partition(0)),
+                };
+                return Err(ProduceError::TooLarge { partition });
+            }
+            all.push((index, Bytes::from(encoded)));
+        }
+        Ok(all)
+    }
+}
+
+type Encoded = Result<Vec<(usize, Bytes)>, ProduceError>;
+
+/// Calls `check` with the JSON that `data` stands for. Text can be JSON (`curl -d`) or a string (`"value":"a"`).
+fn as_json<T>(
+    data: &[u8],
+    format: Format,
+    check: impl Fn(&[u8]) -> Result<T, Violation>,
+) -> Result<T, Violation> {
+    if format == Format::Json {
+        return check(data);
+    }
+    let Ok(text) = std::str::from_utf8(data) else {
+        return Err(Violation {
+            path: String::new(),
+            reason: "it is neither JSON nor in the wire format".into(),
+        });
+    };
+    let json = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if format == Format::Binary {
+        return check(json.as_bytes());
+    }
+    let is_json = || serde_json::from_str::<IgnoredAny>(json).is_ok();
+    let as_string = || check(serde_json::Value::from(text).to_string().as_bytes());
+    match json.trim_ascii_start().starts_with(['{', '[', '"']) {
+        // An invalid object must not pass as a string, which a JSON Schema without `type` accepts.
+        true => check(json.as_bytes()).or_else(|why| match is_json() {
+            true => Err(why),
+            false => as_string().map_err(|_| why),
+        }),
+        false => as_string().or_else(|why| match is_json() {
+            true => check(json.as_bytes()),
+            false => Err(why),
+        }),
+    }
+}
+
+/// Checks the keys and the values of records.
+fn check_parts(
+    schemas: &mut Schemas,
+    topic: &TopicEntry,
+    records: &[Addressed],
+    encode: bool,
+) -> [Encoded; 2] {
+    let bound = binding(&schemas.catalog, topic.id);
+    if encode && bound == TopicSchema::default() {
+        schemas.may_be_stale = true;
+        let message = format!(
+            "topic {0} has no schema to encode with; set one with PUT /v1/topics/{0}/schema",
+            topic.name
+        );
+        return [Ok(Vec::new()), Err(refusal(0, message))];
+    }
+    [Part::Key, Part::Value].map(|part| match Rule::new(schemas, &topic.name, &bound, part) {
+        Some(mut rule) => rule.check_all(schemas, records, encode),
+        None => Ok(Vec::new()),
+    })
+}
+
+/// Puts the encoded keys and values into their records.
+fn assemble(mut records: Vec<Addressed>, [keys, values]: [Encoded; 2], encode: bool) -> Checked {
+    for (index, key) in keys.iter().flatten() {
+        records[*index].1.key = Some(key.clone());
+    }
+    // With the encoded keys, which choose the partitions: under another key schema it is another request.
+    let fingerprint = encode.then(|| {
+        let mut sum = Fingerprint::default();
+        for (partition, record) in &records {
+            sum.add(partition.map(|partition| partition.0), record);
+        }
+        sum.finish()
+    });
+    for (index, value) in values.iter().flatten() {
+        set_encoded(&mut records[*index].1, value.clone());
+    }
+    let refusals = [keys.err(), values.err()].into_iter().flatten();
+    let refusal = refusals.min_by_key(|refusal| match refusal {
+        ProduceError::Record { index, .. } => *index,
+        _ => usize::MAX,
+    });
+    Checked {
+        records,
+        fingerprint,
+        refusal,
+    }
+}
+
+fn set_encoded(record: &mut Record, value: Bytes) {
+    (record.value, record.format) = (Some(value), Format::Binary);
+    // It described the JSON.
+    record
+        .headers
+        .retain(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
+}
+
+/// Checks the records of batches. The index of a record counts through all of them.
+fn check_in_batches(
+    schemas: &mut Schemas,
+    topic: &TopicEntry,
+    batches: &[Batch],
+) -> Result<(), ProduceError> {
+    let bound = binding(&schemas.catalog, topic.id);
+    let mut rules =
+        [Part::Key, Part::Value].map(|part| Rule::new(schemas, &topic.name, &bound, part));
+    let mut count = 0;
+    for (index, batch) in batches.iter().enumerate() {
+        let malformed = |source| ProduceError::Batch { index, source };
+        batch.verify().map_err(malformed)?;
+        let unpacked = batch.unpack().map_err(malformed)?;
+        for record in unpacked.records() {
+            let record = record.map_err(malformed)?;
+            for rule in rules.iter_mut().flatten() {
+                let parts = (record.key, record.value, record.format);
+                let checked = rule.check(schemas, parts, record.headers(), false);
+                checked.map_err(|message| refusal(count, message))?;
+            }
+            count += 1;
+        }
+    }
+    Ok(())
+}
+
+impl Broker {
+    /// Checks records against the schema of their topic, if it has one. With `encode` it must have one.
+    pub(crate) async fn check_records(
+        &self,
+        name: &TopicName,
+        records: Vec<Addressed>,
+        encode: bool,
+    ) -> Result<Checked, ProduceError> {
+        match self.node().known_topic(name).await? {
+            Some(topic) if encode || self.has_schema(topic.entry.id) => {
+                // Boxed, so that topics without a schema have a small future.
+                Box::pin(self.check_bound(topic.entry.clone(), records, encode)).await
+            }
+            None if encode => Err(TopicError::NotFound(name.clone()).into()),
+            _ => Ok(Checked::exempt(records)),
+        }
+    }
+
+    async fn check_bound(
+        &self,
+        topic: Arc<TopicEntry>,
+        records: Vec<Addressed>,
+        encode: bool,
+    ) -> Result<Checked, ProduceError> {
+        let sizes = records.iter().map(|(_, record)| record.size());
+        let is_small = records.len() <= INLINE_RECORDS && sizes.sum::<usize>() <= INLINE_BYTES;
+        let records = Arc::new(records);
+        let shared = records.clone();
+        let pass = move |schemas: &mut Schemas| check_parts(schemas, &topic, &shared, encode);
+        let parts = self.with_schemas(is_small, pass).await;
+        let parts = parts.ok_or(TopicError::Closing)?;
+        Ok(assemble(Arc::unwrap_or_clone(records), parts, encode))
+    }
+
+    /// Why the records of a client's batches must not be appended, as in [`Checked::refusal`].
+    pub(in crate::broker) async fn check_batches(
+        &self,
+        topic: Arc<TopicEntry>,
+        batches: Vec<Batch>,
+    ) -> Result<Option<ProduceError>, ProduceError> {
+        let is_small = matches!(&batches[..], [batch]
+            if batch.header.record_count as usize <= INLINE_RECORDS
+                && batch.bytes().len().max(batch.header.unpacked_len as usize) <= INLINE_BYTES);
+        let pass = move |schemas: &mut Schemas| check_in_batches(schemas, &topic, &batches);
+        let checked = self.with_schemas(is_small, pass).await;
+        match checked.ok_or(TopicError::Closing)? {
+            Err(refusal @ ProduceError::Record { .. }) => Ok(Some(refusal)),
+            checked => checked.map(|()| None),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Decodes keys and values in the wire format to JSON.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::binding::{binding, subject};
+use super::lookup::{Resolver, Schemas};
+use super::{Part, headers_of};
+use crate::broker::{Broker, FetchError};
+use crate::metadata::View;
+use crate::record::{Format, Record};
+use crate::schema::wire::Framed;
+use crate::types::TopicName;
+
+/// A record whose key and value are JSON where they were in the wire format.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DecodedRecord {
+    /// The record, without the schema headers of what was decoded.
+    pub record: Record,
+    /// The schema of the value; none if the value is as it was stored.
+    pub schema_id: Option<u32>,
+    /// The schema of the key; none if the key is as it was stored.
+    pub key_schema_id: Option<u32>,
+}
+
+/// What was decoded of a record: the schema id and the JSON of each part.
+#[derive(Debug, Default)]
+pub(crate) struct Decoded {
+    pub(crate) key: Option<(u32, String)>,
+    pub(crate) value: Option<(u32, String)>,
+}
+
+impl Decoded {
+    /// Whether a header held the prefix of a decoded part. Sent back with the JSON, it would claim to be a payload.
+    pub(crate) fn replaces_header(&self, name: &str) -> bool {
+        (self.key.is_some() && name == Part::Key.header_name())
+            || (self.value.is_some() && name == Part::Value.header_name())
+    }
+
+    /// Puts the JSON in place of what it was decoded from.
+    pub(crate) fn apply_to(&self, record: &mut Record) {
+        let bytes = |json: &String| Some(Bytes::from(json.clone()));
+        if let Some((_, json)) = &self.key {
+            record.key = bytes(json);
+        }
+        if let Some((_, json)) = &self.value {
+            (record.value, record.format) = (bytes(json), Format::Json);
+        }
+        let headers = &mut record.headers;
+        headers.retain(|(name, _)| !self.replaces_header(name));
+    }
+}
+
+/// Decodes records. It blocks.
+pub(crate) struct Decoder<'a> {
+    schemas: &'a mut Schemas,
+    view: &'a View,
+    /// The topic of the last record, with the resolvers of its keys and its values.
+    last: Option<(TopicName, [Resolver; 2])>,
+}
+
+impl Decoder<'_> {
+    /// Decodes what it can of a record that has left its batch.
+    pub(crate) fn record(&mut self, topic: &TopicName, record: &Record) -> Decoded {
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        self.parts(topic, key, value, || headers_of(record))
+    }
+
+    /// Decodes what it can of a key and a value.
+    pub(crate) fn parts<'r, H: Iterator<Item = (&'r str, &'r [u8])>>(
+        &mut self,
+        topic: &TopicName,
+        key: Option<&'r [u8]>,
+        value: Option<&'r [u8]>,
+        headers: impl Fn() -> H,
+    ) -> Decoded {
+        let last = self.last.take().filter(|(last, _)| last == topic);
+        let last = last.unwrap_or_else(|| (topic.clone(), self.resolvers(topic)));
+        let [keys, values] = &mut self.last.insert(last).1;
+        let mut decode = |part: Part, data: Option<&'r [u8]>, resolver: &mut Resolver| {
+            let framed = Framed::parse(data?, part.header(headers())).ok()??;
+            let (id, schema) = resolver.resolve(self.schemas, framed.schema).ok()?;
+            Some((*id, framed.decode(schema).ok()?))
+        };
+        Decoded {
+            key: decode(Part::Key, key, keys),
+            value: decode(Part::Value, value, values),
+        }
+    }
+
+    /// Ids count within a context: that of the bound subject, else the default one.
+    fn resolvers(&self, topic: &TopicName) -> [Resolver; 2] {
+        let topic = self.view.topic(topic);
+        let bound = topic.map(|topic| binding(&self.schemas.catalog, topic.id));
+        let bound = bound.unwrap_or_default();
+        [Part::Key, Part::Value].map(|part| Resolver::of_context(subject(&bound, part)))
+    }
+}
+
+impl Broker {
+    /// Decodes a record that was read from `topic`. A key or value that is not in the wire format, or cannot be
+    /// decoded, stays as it is. The topic need not have a schema.
+    ///
+    /// # Errors
+    /// [`FetchError::Closing`].
+    pub async fn decode_record(
+        &self,
+        topic: &TopicName,
+        mut record: Record,
+    ) -> Result<DecodedRecord, FetchError> {
+        let (topic, stored) = (topic.clone(), record.clone());
+        let decoded = self.with_decoder(move |decoder| decoder.record(&topic, &stored));
+        let decoded = decoded.await?;
+        decoded.apply_to(&mut record);
+        Ok(DecodedRecord {
+            record,
+            schema_id: decoded.value.map(|(id, _)| id),
+            key_schema_id: decoded.key.map(|(id, _)| id),
+        })
+    }
+
+    /// Runs `pass` on a blocking thread; twice if it meets a schema that this node has just learned of.
+    pub(crate) async fn with_decoder<T: Send + 'static>(
+        &self,
+        pass: impl Fn(&mut Decoder<'_>) -> T + Send + 'static,
+    ) -> Result<T, FetchError> {
+        let view: Arc<View> = self.node().view();
+        let pass = move |schemas: &mut Schemas| {
+            pass(&mut Decoder {
+                schemas,
+                view: &view,
+                last: None,
+            })
+        };
+        let done = self.with_schemas(false, pass).await;
+        done.ok_or(FetchError::Closing)
+    }
+}

@@ -1,0 +1,155 @@
+//! Finds the schemas that records name, and runs the work on them off the async threads.
+
+use std::sync::{Arc, LazyLock};
+
+use tokio::sync::Semaphore;
+use uuid::Uuid;
+
+use crate::broker::Broker;
+use crate::broker::schemas::{SchemaCache, registry};
+use crate::metadata::Catalog;
+use crate::schema::wire::SchemaKey;
+use crate::schema::{Compiled, SubjectName};
+
+/// Bounds the requests that are checked or decoded at once in this process: parsed data is many times as large as
+/// its bytes.
+static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    Semaphore::new(2 * cores.max(2))
+});
+
+/// The registry, for one pass over some records.
+pub(super) struct Schemas {
+    pub(super) catalog: Arc<Catalog>,
+    cache: Arc<SchemaCache>,
+    /// The pass runs on a blocking thread.
+    may_compile: bool,
+    /// The pass needed a schema that it could not compile.
+    missed_cache: bool,
+    /// The pass failed on a record, which a newer catalog may change.
+    pub(super) may_be_stale: bool,
+}
+
+/// A schema with its id.
+pub(super) type Found = (u32, Arc<Compiled>);
+
+/// Resolves the prefixes of keys or of values. Neighbouring records mostly have the same one.
+#[derive(Default)]
+pub(super) struct Resolver {
+    /// Gives the context of ids; none means the default context.
+    subject: Option<SubjectName>,
+    last: Option<(SchemaKey, Found)>,
+    /// Only versions of the subject are accepted.
+    is_strict: bool,
+}
+
+impl Resolver {
+    /// Accepts the versions of `subject`.
+    pub(super) fn of_subject(subject: SubjectName) -> Self {
+        Self {
+            is_strict: true,
+            ..Self::of_context(Some(subject))
+        }
+    }
+
+    /// Accepts all schemas in the context of `subject`.
+    pub(super) fn of_context(subject: Option<SubjectName>) -> Self {
+        Self {
+            subject,
+            ..Self::default()
+        }
+    }
+
+    /// The schema that `key` names, or why there is none.
+    pub(super) fn resolve(
+        &mut self,
+        schemas: &mut Schemas,
+        key: SchemaKey,
+    ) -> Result<&Found, String> {
+        let found = match self.last.take() {
+            Some((last, found)) if last == key => found,
+            _ => self
+                .find(schemas, key)
+                .inspect_err(|_| schemas.may_be_stale = true)?,
+        };
+        Ok(&self.last.insert((key, found)).1)
+    }
+
+    fn find(&self, schemas: &mut Schemas, key: SchemaKey) -> Result<Found, String> {
+        let registry = registry(&schemas.catalog);
+        let context = self.subject.as_ref().map_or("", SubjectName::context);
+        let id = match key {
+            SchemaKey::Id(id) => id,
+            SchemaKey::Guid(guid) => registry
+                .id_of_guid(context, guid)
+                .ok_or_else(|| format!("no schema has the GUID {}", Uuid::from_bytes(guid)))?,
+        };
+        let strict = self.subject.as_ref().filter(|_| self.is_strict);
+        if strict.is_some_and(|subject| !registry.has_id(subject, id)) {
+            return Err(format!("schema id {id} is not a version of the subject"));
+        }
+        if schemas.may_compile {
+            let loaded = schemas.cache.load(registry, context, id);
+            return Ok((id, loaded.map_err(|error| error.message)?));
+        }
+        let cached = schemas.cache.cached(registry, context, id);
+        schemas.missed_cache |= cached.is_none();
+        Ok((id, cached.ok_or("the schema is not compiled")?))
+    }
+}
+
+impl Broker {
+    /// Runs `pass` on this node's catalog, and again on the latest one if that may change its result: what was
+    /// registered through another node counts at once. Only a pass that `is_small` and finds its schemas compiled
+    /// runs on the async thread. None if the runtime is shutting down.
+    pub(super) async fn with_schemas<T, P>(&self, is_small: bool, pass: P) -> Option<T>
+    where
+        T: Send + 'static,
+        P: Fn(&mut Schemas) -> T + Send + 'static,
+    {
+        let catalog = self.node().store().catalog();
+        let (pass, result, schemas) = self.run_pass(catalog, is_small, pass).await?;
+        if !schemas.may_be_stale {
+            return Some(result);
+        }
+        let latest = self.node().latest_catalog().await;
+        if Arc::ptr_eq(&latest, &schemas.catalog) {
+            return Some(result);
+        }
+        drop(result);
+        Some(self.run_pass(latest, is_small, pass).await?.1)
+    }
+
+    async fn run_pass<T, P>(
+        &self,
+        catalog: Arc<Catalog>,
+        is_small: bool,
+        pass: P,
+    ) -> Option<(P, T, Schemas)>
+    where
+        T: Send + 'static,
+        P: Fn(&mut Schemas) -> T + Send + 'static,
+    {
+        let mut schemas = Schemas {
+            catalog,
+            cache: self.schema_cache().clone(),
+            may_compile: false,
+            missed_cache: false,
+            may_be_stale: false,
+        };
+        if is_small {
+            let result = pass(&mut schemas);
+            if !schemas.missed_cache {
+                return Some((pass, result, schemas));
+            }
+        }
+        (schemas.may_compile, schemas.may_be_stale) = (true, false);
+        let permit = WORKERS.acquire().await.ok()?;
+        let run = move || {
+            let result = pass(&mut schemas);
+            drop(permit);
+            (pass, result, schemas)
+        };
+        tokio::task::spawn_blocking(run).await.ok()
+    }
+}

@@ -1,0 +1,48 @@
+//! The schemas of topics: binding a topic to subjects, checking and encoding its records, and decoding them.
+
+mod binding;
+mod check;
+mod decode;
+mod lookup;
+
+pub use binding::TopicSchemaError;
+pub(crate) use check::Checked;
+pub use decode::DecodedRecord;
+#[cfg(feature = "server")]
+pub(crate) use decode::{Decoded, Decoder};
+
+use crate::schema::wire;
+
+/// The key or the value of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    fn header_name(self) -> &'static str {
+        match self {
+            Self::Key => wire::KEY_HEADER,
+            Self::Value => wire::VALUE_HEADER,
+        }
+    }
+
+    /// The prefix that a record has in a header for this part. Of several, the last one counts, as in Kafka.
+    fn header<'a>(self, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<&'a [u8]> {
+        let named = headers.filter(|(name, _)| *name == self.header_name());
+        named.last().map(|(_, value)| value)
+    }
+}
+
+fn headers_of(record: &crate::record::Record) -> impl Iterator<Item = (&str, &[u8])> {
+    let headers = record.headers.iter();
+    headers.map(|(name, value)| (name.as_str(), value.as_ref()))
+}
