@@ -40,7 +40,7 @@
 {{- end }}
 {{- if .Values.masterKey.enabled }}
 {{- $_ := set $secrets "master" .Values.masterKey.existingSecret }}
-{{- $_ = set $settings "master_key_file" "/run/pilgrimage/master.key" }}
+{{- $_ = set $settings "master_key_file" "/etc/pilgrimage/master/master.key" }}
 {{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- if or (hasKey $settings $key) (has $key (list "bootstrap" "bootstrap_expect" "nodes")) }}
@@ -116,11 +116,8 @@ spec:
             - sh
             - -ec
             - |
-              # A node refuses keys that its group can read, and a Secret's files belong to root.
+              # A node refuses a cluster key that its group can read, and a Secret's files belong to root.
               install -m 600 /etc/pilgrimage/cluster/cluster.key "$PILGRIMAGE_CLUSTER_SECRET_FILE"
-              {{- if .Values.masterKey.enabled }}
-              install -m 600 /etc/pilgrimage/master/master.key "$PILGRIMAGE_MASTER_KEY_FILE"
-              {{- end }}
               # Only nodes that list one another may found the cluster; others could found a second one.
               if [ "${POD_NAME##*-}" -lt {{ $founders }} ]; then export PILGRIMAGE_BOOTSTRAP_EXPECT={{ $founders }}; fi
               exec pilgrimage start
@@ -161,7 +158,7 @@ spec:
             - { name: {{ $kind }}, mountPath: /etc/pilgrimage/{{ $kind }}, readOnly: true }
             {{- end }}
       volumes:
-        # In memory, so that the copies of the keys never reach a disk.
+        # In memory, so that the copy of the cluster key never reaches a disk.
         - { name: run, emptyDir: { medium: Memory, sizeLimit: 1Mi } }
         - { name: tmp, emptyDir: {} }
         {{- range $kind, $existing := $secrets }}
