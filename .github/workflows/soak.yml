@@ -28,5 +28,9 @@ jobs:
             ~/.cache/pilgrimage
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
           restore-keys: cargo-${{ runner.os }}-
+      # For the Kubernetes tests.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       # As root: networks are cut and disks filled in namespaces of their own.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run soak

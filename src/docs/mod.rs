@@ -30,6 +30,9 @@ pub mod protocol {}
 #[doc = include_str!("operations.md")]
 pub mod operations {}
 
+#[doc = include_str!("kubernetes.md")]
+pub mod kubernetes {}
+
 #[doc = include_str!("security.md")]
 pub mod security {}
 
