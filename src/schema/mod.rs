@@ -5,7 +5,7 @@ mod compiled;
 mod error;
 mod json;
 pub(crate) mod limits;
-mod nesting;
+pub(crate) mod nesting;
 mod protobuf;
 pub(crate) mod registry;
 mod subject;

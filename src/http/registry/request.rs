@@ -8,6 +8,7 @@ use axum::http::Request;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::call::{Call, Refusal};
@@ -18,6 +19,7 @@ use crate::http::App;
 use crate::http::codec::body::{Share, read_admitted};
 use crate::http::codec::text::as_utf8;
 use crate::http::extract::parse;
+use crate::schema::nesting::parse_json;
 use crate::schema::registry::Requested;
 use crate::schema::{SubjectName, limits};
 use crate::types::Code;
@@ -66,13 +68,22 @@ pub(super) struct SchemaRequest {
     /// The registered schemas that it uses.
     references: Option<Vec<SchemaReference>>,
     /// Tags and properties, which the registry keeps for clients.
-    metadata: Option<Value>,
+    #[schema(value_type = Option<Value>)]
+    metadata: Option<Box<RawValue>>,
     /// Rules, which clients run and the registry only keeps.
-    rule_set: Option<Value>,
+    #[schema(value_type = Option<Value>)]
+    rule_set: Option<Box<RawValue>>,
     /// In import mode, the id to give it.
     id: Option<i32>,
     /// In import mode, the version to give it.
     version: Option<i32>,
+}
+
+fn bounded(field: &str, json: Option<Box<RawValue>>) -> Result<Option<Value>, RegistryError> {
+    let parsed = json.map(|json| parse_json(json.get().as_bytes(), limits::DATA_DEPTH));
+    parsed
+        .transpose()
+        .map_err(|why| unprocessable(format!("{field}: {why}")))
 }
 
 impl SchemaRequest {
@@ -105,8 +116,8 @@ impl SchemaRequest {
                     .map_err(|error| unprocessable(error.message))?
                     .unwrap_or_default(),
                 references,
-                metadata: self.metadata,
-                rule_set: self.rule_set,
+                metadata: bounded("metadata", self.metadata)?,
+                rule_set: bounded("ruleSet", self.rule_set)?,
             },
             normalize: call.flag("normalize"),
             id: positive(self.id),

@@ -189,9 +189,12 @@ fn check_limits(definition: &SchemaDefinition) -> Result<(), RegistryError> {
     if limits::METADATA_BYTES < extras.len() {
         return Err(too_large("Metadata and rules", limits::METADATA_BYTES));
     }
-    // What is nested too deeply could be stored, but not read again.
+    // Both could be stored, but not read again.
     if let Err(why) = crate::schema::nesting::parse_json(extras.as_bytes(), limits::DATA_DEPTH) {
         return Err(invalid(definition, &format!("metadata or rules: {why}")));
+    }
+    if extras.contains("$serde_json::private") {
+        return Err(invalid(definition, "metadata or rules use a reserved key"));
     }
     if limits::IMPORTS < definition.references.len() {
         let why = format!("it has more than {} references", limits::IMPORTS);

@@ -54,7 +54,10 @@ async fn oversized_deep_and_unresolved_schemas_are_refused() {
     std::fs::write(&proto_file, "syntax = \"proto3\";").unwrap();
     let mut dangling = typed("AVRO", "\"Part\"");
     dangling["references"] = json!([{"name": "Part", "subject": "s", "version": 1}]);
+    let mut reserved = typed("JSON", "{}");
+    reserved["metadata"] = json!({"$serde_json::private::RawValue": "["});
     for body in [
+        reserved,
         typed("AVRO", nested(r#"{"type":"array","items":"#, "\"int\"")),
         typed("JSON", nested(r#"{"not":"#, "true")),
         typed("PROTOBUF", nested("message A {", "")),
