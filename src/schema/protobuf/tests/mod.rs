@@ -1,1 +1,24 @@
-//! Tests of Protobuf schemas.
+//! Tests of Protobuf schemas, through the methods of `Schema`.
+
+mod compatibility;
+mod parsing;
+mod records;
+
+use super::Schema;
+use crate::schema::Import;
+
+fn parse_with(text: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
+    let imports: Vec<_> = imports
+        .iter()
+        .map(|&(name, text)| Import { name, text })
+        .collect();
+    Schema::parse(text, &imports)
+}
+
+fn proto2(declarations: &str) -> Schema {
+    Schema::parse(&format!("syntax = 'proto2'; {declarations}"), &[]).unwrap()
+}
+
+fn proto3(declarations: &str) -> Schema {
+    Schema::parse(&format!("syntax = 'proto3'; {declarations}"), &[]).unwrap()
+}
