@@ -8,6 +8,7 @@ mod coordinator_host;
 mod coordinators;
 mod embedded;
 mod encryption;
+mod enforcement;
 mod error;
 mod groups;
 mod lifecycle;
@@ -43,6 +44,9 @@ pub use auth::{AccessError, AuthOptions, UserBroker};
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
+#[cfg(feature = "server")]
+pub(crate) use enforcement::{Decoded, Decoder};
+pub use enforcement::{DecodedRecord, TopicSchemaError};
 pub use error::{FetchError, ProduceError};
 pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,

@@ -27,7 +27,7 @@ use crate::controller::{Greet, Heartbeat};
 use crate::membership::{Join, Latest};
 use crate::metadata::RaftRpc;
 use crate::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
-use crate::node::{KnowsCatalog, ListMasterKeys};
+use crate::node::{CatchUp, KnowsCatalog, ListMasterKeys};
 use crate::replica::{AskExtent, Compare, FollowerEnds, Lacking, REPLICATE};
 use crate::types::limits;
 
@@ -112,6 +112,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
             })
             .await
         }
+        CatchUp::PATH => plain(bytes, |_: CatchUp| node.serve_catch_up()).await,
         KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
         ListMasterKeys::PATH => plain(bytes, |ask| node.list_master_keys(ask)).await,
         DescribeEncryption::PATH => plain(bytes, |ask| broker.serve_describe_encryption(ask)).await,

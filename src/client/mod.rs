@@ -45,6 +45,7 @@ mod read;
 mod records;
 mod security;
 mod stream;
+mod topic_schemas;
 mod topics;
 mod worker;
 
@@ -133,6 +134,7 @@ pub struct Client {
     options: Arc<ClientOptions>,
     authorization: Option<HeaderValue>,
     exact_values: bool,
+    coding: topic_schemas::Coding,
 }
 
 impl Client {
@@ -225,6 +227,7 @@ impl Client {
             options: Arc::new(options),
             authorization: security.credentials.as_ref().map(security::authorization),
             exact_values: false,
+            coding: topic_schemas::Coding::default(),
         })
     }
 

@@ -21,6 +21,9 @@ pub mod http_input {}
 #[doc = include_str!("consumers.md")]
 pub mod consumers {}
 
+#[doc = include_str!("topic_schemas.md")]
+pub mod topic_schemas {}
+
 #[doc = include_str!("replication.md")]
 pub mod replication {}
 

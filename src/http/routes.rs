@@ -13,7 +13,7 @@ use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
-use super::admin::{cluster, encryption, lag, legacy, node, topics};
+use super::admin::{cluster, encryption, lag, legacy, node, topic_schemas, topics};
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
@@ -69,6 +69,18 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Alter, On::Topic), routes!(topics::patch_topic))
         .on(on(Delete, On::Topic), routes!(topics::delete_topic))
         .on_list(on(Describe, On::Topic), routes!(topics::list_partitions))
+        .on(
+            on(Describe, On::Topic),
+            routes!(topic_schemas::get_topic_schema),
+        )
+        .on(
+            on(Alter, On::Topic),
+            routes!(topic_schemas::put_topic_schema),
+        )
+        .on(
+            on(Alter, On::Topic),
+            routes!(topic_schemas::delete_topic_schema),
+        )
         .on(on(Write, On::Topic), routes!(publish::publish))
         .on(on(Write, On::Topic), routes!(produce::records::produce))
         .on(on(Write, On::Any), routes!(idempotency::new_producer))

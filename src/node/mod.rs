@@ -2,6 +2,7 @@
 //! other nodes. Every layer above works through [`Node`].
 
 mod catalog;
+mod catch_up;
 mod cluster_time;
 mod dir_lock;
 mod disk_space;
@@ -19,6 +20,7 @@ mod shutdown_marker;
 mod topics;
 
 pub(crate) use catalog::{CatalogError, KnowsCatalog};
+pub(crate) use catch_up::CatchUp;
 pub(crate) use cluster_time::ClusterClocks;
 pub(crate) use disk_space::{Space, kept_free};
 pub(crate) use encryption::ListMasterKeys;

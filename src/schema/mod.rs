@@ -10,6 +10,7 @@ mod protobuf;
 pub(crate) mod registry;
 mod subject;
 mod types;
+pub(crate) mod wire;
 
 pub(crate) use compiled::{Compiled, Import};
 pub use error::RegistryError;

@@ -49,6 +49,7 @@ mod streams;
 mod support;
 mod third_party;
 mod tls;
+mod topic_schemas;
 mod trio;
 mod upgrade;
 mod webdriver;

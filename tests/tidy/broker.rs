@@ -10,6 +10,7 @@ const ROWS: &[(&str, u8)] = &[
     ("error", 0),
     ("coordinators", 1),
     ("schemas", 1),
+    ("enforcement", 2),
     ("topics", 2),
     ("read", 3),
     ("write", 3),

@@ -2,7 +2,8 @@
 
 use super::{is_bound, registry};
 use crate::broker::Broker;
-use crate::schema::registry::Requested;
+use crate::metadata::Catalog;
+use crate::schema::registry::{Load, Requested};
 use crate::schema::{
     CompatibilityReport, RegistryConfig, RegistryError, RegistryMode, SchemaDefinition,
     SchemaVersion, SubjectName, VersionId,
@@ -60,9 +61,16 @@ impl Broker {
         &self,
         request: Requested,
     ) -> Result<SchemaVersion, RegistryError> {
+        let subject = request.subject.clone();
         let request = std::sync::Arc::new(request);
-        self.edit_registry(move |catalog, load| registry(catalog).register(&request, load))
-            .await
+        let register =
+            move |catalog: &Catalog, load: Load<'_>| registry(catalog).register(&request, load);
+        let version = self.edit_registry(register).await?;
+        // Writes take the latest version from their node's catalog. One that lags does not undo the registration.
+        if is_bound(&self.node().store().catalog(), &subject) {
+            let _ = self.node().catch_up_all().await;
+        }
+        Ok(version)
     }
 
     /// The subject's version that has this schema.

@@ -6,4 +6,5 @@ pub(super) mod lag;
 pub(super) mod legacy;
 mod metrics_help;
 pub(super) mod node;
+pub(super) mod topic_schemas;
 pub(super) mod topics;

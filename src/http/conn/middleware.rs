@@ -310,7 +310,7 @@ fn share_with(headers: &mut HeaderMap, origin: HeaderValue) {
         HeaderValue::from_static(
             "pilgrimage-durability, pilgrimage-next, pilgrimage-high-watermark, pilgrimage-offset, \
              pilgrimage-partition, pilgrimage-timestamp, pilgrimage-key, idempotent-replayed, \
-             retry-after",
+             pilgrimage-schema-id, retry-after",
         ),
     );
 }
