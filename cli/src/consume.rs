@@ -94,6 +94,9 @@ pub(crate) struct ConsumeArgs {
     /// Only records whose JSON value has this at a JSON pointer (/customer/id=7); may be repeated.
     #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = json_filter::parse)]
     filter_json: Vec<JsonFilter>,
+    /// Shows keys and values in the schema registry's wire format as JSON; filters see the JSON.
+    #[arg(long, conflicts_with = "id")]
+    decode: bool,
 }
 
 /// How records are written.
@@ -115,8 +118,11 @@ pub(crate) enum RecordFormat {
 
 impl RecordFormat {
     /// A client that returns what this format needs: three of them preserve values byte for byte.
-    fn client(self, target: &Target) -> Result<Client, Failure> {
-        let client = target.client()?;
+    fn client(self, target: &Target, decode: bool) -> Result<Client, Failure> {
+        let client = match decode {
+            true => target.client()?.with_decoding(),
+            false => target.client()?,
+        };
         Ok(match self {
             Self::Ndjson | Self::Raw | Self::Hex => client.with_exact_values(),
             Self::Text | Self::Json | Self::Yaml => client,
@@ -175,7 +181,8 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
         _ => ReadReplica::Leader,
     };
     let reader = Reader {
-        client: format.client(target)?,
+        client: format.client(target, args.decode)?,
+        decode: args.decode,
         topic,
         partition: args.partition.map(Partition),
         read: Read {
@@ -245,7 +252,7 @@ async fn share(
     };
     let printer = Printer::new(format, args.limit);
     crate::groups::share(
-        &format.client(target)?,
+        &format.client(target, args.decode)?,
         group,
         args.queue,
         PollRequest {
@@ -263,6 +270,7 @@ async fn share(
 /// Reads a topic page by page, whatever the output format, so that the node checks every position.
 struct Reader {
     client: Client,
+    decode: bool,
     topic: TopicName,
     partition: Option<Partition>,
     read: Read,
@@ -324,11 +332,17 @@ impl Reader {
         loop {
             let wanted = usize::try_from(printer.left()).unwrap_or(usize::MAX);
             read.limit = Some(wanted.min(PAGE_RECORDS));
-            let page = self
-                .client
-                .read_matching(&self.topic, self.partition, &read, &self.filters)
-                .await?;
-            if printer.page(page.records, false)? {
+            let (client, topic, filters) = (&self.client, &self.topic, &self.filters);
+            let (is_done, next) = if self.decode {
+                let page = client.read_decoded(topic, self.partition, &read, filters);
+                let page = page.await?;
+                (printer.page(page.records, false)?, page.next)
+            } else {
+                let page = client.read_matching(topic, self.partition, &read, filters);
+                let page = page.await?;
+                (printer.page(page.records, false)?, page.next)
+            };
+            if is_done {
                 return Ok(());
             }
             printer.make_room().await?;
@@ -336,7 +350,7 @@ impl Reader {
             if printer.bound.is_empty() {
                 printer.bound = self.ends().await?;
             }
-            let next: Next = page.next.parse()?;
+            let next: Next = next.parse()?;
             let reached = |(&p, &end): (&u32, &Offset)| end <= next.of(p).unwrap_or_default();
             let stands_still = read.from == Start::Next(next.clone());
             if stands_still || printer.bound.iter().all(reached) {

@@ -31,6 +31,16 @@ impl Entry for v1::Record {
     }
 }
 
+impl Entry for v1::DecodedRecord {
+    fn topic(&self) -> &str {
+        ""
+    }
+
+    fn record(&mut self) -> &mut v1::Record {
+        &mut self.record
+    }
+}
+
 impl Entry for v1::GroupRecord {
     fn topic(&self) -> &str {
         &self.topic

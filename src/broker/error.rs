@@ -17,7 +17,7 @@ pub enum ProduceError {
     /// No such partition.
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
-    /// A record breaks a rule.
+    /// A record breaks a rule, or does not match the topic's schema.
     #[error("record {index}: {source}")]
     Record {
         /// Which record of the request, from 0.
@@ -62,8 +62,8 @@ pub enum ProduceError {
     )]
     KeySpansBatches,
     /// Records under an idempotency key were spread over fewer partitions than there are at their end: a repetition
-    /// would not meet them.
-    #[error("topic {0} has grown while the records came in; send them once more")]
+    /// would not meet them. Or the topic has got a schema, against which the first of them were not checked.
+    #[error("topic {0} has grown or got a schema while the records came in; send them once more")]
     Grown(TopicName),
     /// The disk is nearly full.
     #[error(

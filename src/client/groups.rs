@@ -38,7 +38,7 @@ impl Client {
         // The same commit twice is kept once; whoever joins without an id of its own and repeats it would
         // leave a member that expires.
         self.request(Method::POST, &path(group, "/poll"))
-            .with(|call| self.with_values_header(call).json(request))
+            .with(|call| self.with_value_options(call).json(request))
             .repeatable(request.member.is_some())
             .waiting(wait)
             .json()
@@ -179,7 +179,7 @@ impl Client {
         request: &TransactionRequest,
     ) -> Result<Transacted, ClientError> {
         self.request(Method::POST, "/v1/transactions")
-            .with(|call| call.json(request))
+            .with(|call| self.coding.on_write(call).json(request))
             .under(Some(key.into()))
             .json()
             .await

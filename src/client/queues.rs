@@ -28,7 +28,7 @@ impl Client {
         wait: Duration,
     ) -> Result<Acquired, ClientError> {
         self.request(Method::POST, &path(queue, "/acquire"))
-            .with(|call| self.with_values_header(call).json(request))
+            .with(|call| self.with_value_options(call).json(request))
             .waiting(wait)
             .json()
             .await

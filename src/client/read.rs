@@ -5,10 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap};
 use reqwest::{Method, RequestBuilder, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::{Client, ClientError, Next, Start};
-use crate::api::v1::{HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage, compact};
+use crate::api::v1::{
+    DecodedPage, HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage, compact,
+};
 use crate::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
 
 /// Most bytes of plain, percent-encoded positions in a URL. nginx allows a request line of 8 KiB by default.
@@ -134,7 +137,8 @@ impl Client {
         self
     }
 
-    pub(super) fn with_values_header(&self, request: RequestBuilder) -> RequestBuilder {
+    pub(super) fn with_value_options(&self, request: RequestBuilder) -> RequestBuilder {
+        let request = self.coding.on_read(request);
         match self.exact_values {
             true => request.header(HEADER_VALUES, "exact"),
             false => request,
@@ -166,10 +170,36 @@ impl Client {
         read: &Read,
         json: &[(String, Box<RawValue>)],
     ) -> Result<RecordPage, ClientError> {
+        self.read_page(topic, partition, read, json).await
+    }
+
+    /// As [`read_matching`](Self::read_matching) of a client [with decoding](Self::with_decoding), and with the
+    /// schema ids of the records.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn read_decoded(
+        &self,
+        topic: &TopicName,
+        partition: Option<Partition>,
+        read: &Read,
+        json: &[(String, Box<RawValue>)],
+    ) -> Result<DecodedPage, ClientError> {
+        let decoding = self.clone().with_decoding();
+        decoding.read_page(topic, partition, read, json).await
+    }
+
+    async fn read_page<T: DeserializeOwned>(
+        &self,
+        topic: &TopicName,
+        partition: Option<Partition>,
+        read: &Read,
+        json: &[(String, Box<RawValue>)],
+    ) -> Result<T, ClientError> {
         let call = |read: &Read| {
             self.request(Method::GET, &path(topic, partition))
                 .with(|request| {
-                    read.apply(self.with_values_header(request), &read.from, json)
+                    read.apply(self.with_value_options(request), &read.from, json)
                         .header(ACCEPT, "application/json")
                 })
                 .waiting(read.wait)
@@ -188,7 +218,7 @@ impl Client {
         call(&of_leader).json().await
     }
 
-    /// One record's value, byte for byte.
+    /// One record's value, byte for byte unless the client is [decoding](Self::with_decoding).
     ///
     /// # Errors
     /// `record_not_found`, `offset_trimmed`; any [`ClientError`].
@@ -203,6 +233,7 @@ impl Client {
                 Method::GET,
                 &format!("{}/{offset}", path(topic, Some(partition))),
             )
+            .with(|request| self.coding.on_read(request))
             .with(|request| request.header(ACCEPT, "application/octet-stream"));
         let (what, base, timeout) = (call.what.clone(), self.url(), call.timeout);
         let response = call.send().await?;

@@ -53,7 +53,8 @@ impl Idempotency {
 }
 
 impl ProduceOptions {
-    fn apply(&self, request: RequestBuilder) -> RequestBuilder {
+    fn apply(&self, client: &Client, request: RequestBuilder) -> RequestBuilder {
+        let request = client.coding.on_write(request);
         let mut query = Vec::new();
         if self.acks != Acks::default() {
             query.push(("acks", self.acks.as_str().to_owned()));
@@ -120,7 +121,7 @@ impl Client {
         let key = options.idempotency.key();
         call.under(key)
             .with(|request| {
-                let mut request = options.apply(request).body(publish.value.clone());
+                let mut request = options.apply(self, request).body(publish.value.clone());
                 if let Some(key) = &publish.key {
                     request = request.query(&[("key", key)]);
                 }
@@ -167,7 +168,7 @@ impl Client {
             .under(options.idempotency.key())
             .with(|request| {
                 options
-                    .apply(request)
+                    .apply(self, request)
                     .header(CONTENT_TYPE, "application/json")
                     .body(body)
             })
@@ -206,7 +207,7 @@ impl Client {
             .repeatable(known && options.idempotency != Idempotency::Off)
             .with(|request| {
                 options
-                    .apply(request)
+                    .apply(self, request)
                     .header(CONTENT_TYPE, BATCHES)
                     .body(body)
             })
@@ -251,7 +252,7 @@ impl Client {
             .under(key)
             .with(|request| {
                 options
-                    .apply(request)
+                    .apply(self, request)
                     .header(CONTENT_TYPE, NDJSON)
                     .body(Body::wrap_stream(chunks))
             })

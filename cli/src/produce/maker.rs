@@ -5,6 +5,7 @@ use pilgrimage::api::v1::record_of_line;
 use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key};
 
 use super::InputFormat;
+use super::encoded::BY_ENCODED_KEY;
 use super::split::{at_line, check_json, utf8};
 use crate::failure::Failure;
 use crate::json;
@@ -21,6 +22,8 @@ pub(super) struct Maker {
     pub(super) separator: Option<Vec<u8>>,
     pub(super) headers: Vec<(String, Bytes)>,
     pub(super) format: InputFormat,
+    /// The node encodes keys, so only it knows their partitions.
+    pub(super) encodes_keys: bool,
 }
 
 impl Maker {
@@ -91,10 +94,10 @@ impl Maker {
             _ => at_line(number, error),
         };
         record.check(self.max_record_bytes).map_err(invalid)?;
-        let by_key = record
-            .key
-            .as_ref()
-            .map(|key| partition_for_key(key, self.partitions));
+        let by_key = record.key.as_ref().map(|key| match self.encodes_keys {
+            true => BY_ENCODED_KEY,
+            false => partition_for_key(key, self.partitions),
+        });
         let partition = own.or(self.partition).or(by_key);
         Ok((partition.unwrap_or(self.sticky), record))
     }
@@ -133,6 +136,7 @@ mod tests {
             separator: None,
             headers: Vec::new(),
             format: InputFormat::Lines,
+            encodes_keys: false,
         }
     }
 

@@ -1,6 +1,7 @@
 //! `produce`: values from arguments, lines, JSON, CSV or a file into a topic.
 
 mod csv;
+mod encoded;
 pub(crate) mod encoding;
 mod json_array;
 mod lines;
@@ -95,6 +96,9 @@ pub(crate) struct ProduceArgs {
     /// Sends the records under zstd.
     #[arg(long)]
     compress: bool,
+    /// Stores JSON in the wire format of the subjects that the topic is bound to.
+    #[arg(long, conflicts_with = "compress")]
+    encode: bool,
     /// Shows no progress.
     #[arg(long, short)]
     quiet: bool,
@@ -242,6 +246,7 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
 }
 
 async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<Summary, Failure> {
+    let encodes_keys = args.encode && encoded::binds_keys(client, &args.topic).await?;
     let topic = match client.topic(&args.topic).await {
         Err(error) if error.code() == Some(Code::TopicNotFound) => {
             // Whether topics come into being by being written to is for the node to say.
@@ -259,6 +264,9 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
     };
     let batch = args.batch as usize;
     let mut sender = Sender::new(sending, args.topic.clone(), args.acks.into(), codec, batch);
+    if args.encode {
+        sender.encode();
+    }
     let made = Maker {
         partitions: topic.partitions,
         max_record_bytes: topic.max_record_bytes,
@@ -274,6 +282,7 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
             .map(|(name, value)| (name.clone(), Bytes::from(value.clone())))
             .collect(),
         format: args.format,
+        encodes_keys,
     };
     let result = tokio::select! {
         result = feed(args, &made, &mut sender) => result,

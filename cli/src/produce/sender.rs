@@ -7,10 +7,11 @@ use indicatif::ProgressBar;
 use pilgrimage::api::v1::{Ack, NewProducer, ProducedBatches};
 use pilgrimage::client::{Acks, Client, ClientError, ProduceOptions};
 use pilgrimage::record::{BatchBuilder, Codec, HEADER_LEN, Producer, Record};
-use pilgrimage::types::{Clock, Outcome, Partition, SystemClock, TopicName};
+use pilgrimage::types::{Clock, Outcome, Partition, SystemClock, TopicName, limits};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
+use super::encoded;
 use crate::failure::Failure;
 use crate::output;
 
@@ -109,6 +110,7 @@ pub(super) struct Sender {
     topic: TopicName,
     acks: Acks,
     codec: Codec,
+    encodes: bool,
     max_records: usize,
     lanes: BTreeMap<u32, BatchBuilder>,
     /// Who sends, so that what has to be sent twice is appended once; none with acks=none.
@@ -145,6 +147,7 @@ impl Sender {
             topic,
             acks,
             codec,
+            encodes: false,
             max_records,
             lanes: BTreeMap::new(),
             producer: None,
@@ -156,6 +159,12 @@ impl Sender {
             summary: Summary::default(),
             bar: ProgressBar::hidden(),
         }
+    }
+
+    /// Has the node encode the records.
+    pub(super) fn encode(&mut self) {
+        self.encodes = true;
+        self.max_records = self.max_records.min(limits::JSON_RECORDS);
     }
 
     pub(super) async fn push(&mut self, (partition, record): (u32, Record)) -> Result<(), Failure> {
@@ -201,8 +210,12 @@ impl Sender {
             ..ProduceOptions::default()
         };
         self.busy.push(partition);
+        let encodes = self.encodes;
         self.in_flight.spawn(async move {
-            let result = client.produce_batches(&topic, &[batch], &options).await;
+            let result = match encodes {
+                true => encoded::produce(client, &topic, &batch, options).await,
+                false => client.produce_batches(&topic, &[batch], &options).await,
+            };
             Sent {
                 partition,
                 records,
@@ -215,7 +228,7 @@ impl Sender {
 
     /// The place of the next `records` records among all that go to `partition`.
     async fn stamp(&mut self, partition: u32, records: u32) -> Result<Producer, Failure> {
-        if self.acks == Acks::None {
+        if self.acks == Acks::None || self.encodes {
             return Ok(Producer::default());
         }
         let producer = match self.producer {

@@ -44,6 +44,11 @@ pub(crate) struct WireRecord<'a> {
     _attempt: Option<IgnoredAny>,
     #[serde(default, rename = "lock_ms")]
     _lock_ms: Option<IgnoredAny>,
+    /// The schemas that decoded a record that is sent on.
+    #[serde(default, rename = "schema_id")]
+    _schema_id: Option<IgnoredAny>,
+    #[serde(default, rename = "key_schema_id")]
+    _key_schema_id: Option<IgnoredAny>,
     /// `"json"`: a string or `null` in `value` is a JSON value, not text or a tombstone.
     #[serde(borrow, default)]
     format: Option<&'a RawValue>,

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 
 use super::{find, keep};
 use crate::broker::coordinators::error::Denial;
+use crate::broker::enforcement::Checked;
 use crate::broker::{
     Broker, FetchError, GroupError, Once, Place, Produce, ProduceError, WeakBroker,
 };
@@ -39,7 +40,7 @@ const LOOK: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 100;
 /// Partitions whose dead messages are copied at once.
 const LANES: usize = 16;
-/// Letters that are looked past for others, because their topic does not exist.
+/// Letters that are looked past for others, because their topic does not exist or refuses them.
 const HOMELESS: usize = 10_000;
 
 /// Copies the dead messages of a coordinator's queues for as long as there is one.
@@ -250,11 +251,21 @@ impl Broker {
         Ok(())
     }
 
-    /// Whether it was not there before.
+    /// Whether it was not there before. The record is not checked against a schema.
     async fn send_once(
         &self,
         to: &TopicName,
         record: Record,
+        key: String,
+    ) -> Result<bool, GroupError> {
+        let exempt = Checked::exempt(vec![(None, record)]);
+        self.send_checked(to, exempt, key).await
+    }
+
+    async fn send_checked(
+        &self,
+        to: &TopicName,
+        record: Checked,
         key: String,
     ) -> Result<bool, GroupError> {
         let how = Produce {
@@ -263,10 +274,8 @@ impl Broker {
         };
         // The message was accepted once. With the headers of a dead letter it may exceed the topic's limit, and
         // must keep its value all the same.
-        let sent = self
-            .produce_within(to, vec![(None, record)], &how, Some(u32::MAX))
-            .await?;
-        Ok(!sent.replayed)
+        let sent = self.produce_checked(to, record, &how, Some(u32::MAX));
+        Ok(!sent.await?.replayed)
     }
 
     async fn record_at(
@@ -310,8 +319,8 @@ impl Broker {
     ///
     /// # Errors
     /// See [`GroupError`]; then none was sent back. Where something fails after some were, the answer is
-    /// how many: ask again for the others. Letters whose topic does not exist any more wait until it is there,
-    /// behind all others: if nothing else was to be sent back, that is the error.
+    /// how many: ask again for the others. Letters whose topic does not exist any more, or whose topic's
+    /// schema refuses them, wait behind all others: if nothing else was to be sent back, that is the error.
     pub async fn redrive(&self, queue: &GroupName, max: usize) -> Result<usize, GroupError> {
         self.redrive_where(queue, max, &|_| true).await
     }
@@ -379,8 +388,11 @@ impl Broker {
                 };
                 match sent_back {
                     Ok(is_new) => *sent += usize::from(is_new),
-                    Err(GroupError::Topic(not_found @ TopicError::NotFound(_))) => {
-                        gone = Some(not_found);
+                    Err(
+                        waits @ (GroupError::Topic(TopicError::NotFound(_))
+                        | GroupError::Produce(ProduceError::Record { .. })),
+                    ) => {
+                        gone = Some(waits);
                         homeless.push(at);
                     }
                     Err(error) => {
@@ -407,7 +419,7 @@ impl Broker {
             }
             why = why.or(failed);
         }
-        let why = why.or(gone.map(GroupError::from));
+        let why = why.or(gone);
         why.map_or(Ok(()), Err)
     }
 
@@ -468,15 +480,16 @@ impl Broker {
         let here = format!("{id}/{partition}/{}", stored.offset);
         let first = header(FIRST).map_or(here, ToOwned::to_owned);
         let key = u128::from_le_bytes(hash_key(first.as_bytes()));
+        let number = |name| header(name).and_then(|text| text.parse::<u64>().ok());
+        let origin = number(DEAD_LETTER_HEADERS[2])
+            .map(|partition| Partition(u32::try_from(partition).unwrap_or(u32::MAX)))
+            .zip(number(DEAD_LETTER_HEADERS[3]).map(Offset));
         if header(CUT).is_some() {
-            let number = |name| header(name).and_then(|text| text.parse().ok());
-            let place = number(DEAD_LETTER_HEADERS[2]).zip(number(DEAD_LETTER_HEADERS[3]));
-            let Some((partition, offset)) = place else {
+            let Some((partition, offset)) = origin else {
                 return Ok(false);
             };
-            let partition = Partition(u32::try_from(partition).unwrap_or(u32::MAX));
             let time = header(DEAD_LETTER_HEADERS[4]).unwrap_or_default();
-            let whole = self.record_at(&topic, partition, Offset(offset)).await?;
+            let whole = self.record_at(&topic, partition, offset).await?;
             // A topic that was made anew has another message there.
             match whole.filter(|whole| whole.timestamp.0.to_string() == time) {
                 Some(whole) => record = whole.record,
@@ -490,10 +503,37 @@ impl Broker {
         record.headers.retain(|(name, _)| !is_ours_or_due(name));
         record.timestamp = None;
         let key = format!("redrive/{key:032x}");
-        match self.send_once(&topic, record, key).await {
+        let checked = self.check_records(&topic, vec![(None, record.clone())], false);
+        let mut checked = checked.await?;
+        // The topic took the message once, whatever its schema is now. Anybody may write letters, though.
+        if checked.refusal.is_some() && self.is_stored(&topic, origin, &record).await? {
+            checked.refusal = None;
+        }
+        match self.send_checked(&topic, checked, key).await {
             // Anybody may write letters: one says of itself what another is.
             Err(error) if error.code() == Code::IdempotencyKeyReuse => Ok(false),
             sent => sent,
         }
+    }
+
+    /// Whether the topic has this message at `origin`.
+    async fn is_stored(
+        &self,
+        topic: &TopicName,
+        origin: Option<(Partition, Offset)>,
+        message: &Record,
+    ) -> Result<bool, FetchError> {
+        let Some((partition, offset)) = origin else {
+            return Ok(false);
+        };
+        let stored = match self.record_at(topic, partition, offset).await {
+            Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => None,
+            stored => stored?,
+        };
+        Ok(stored.is_some_and(|StoredRecord { mut record, .. }| {
+            record.headers.retain(|(name, _)| !is_ours_or_due(name));
+            record.timestamp = None;
+            record == *message
+        }))
     }
 }

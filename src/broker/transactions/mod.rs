@@ -80,6 +80,25 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn transact(&self, request: &TransactionRequest) -> Result<Transacted, GroupError> {
+        self.transact_with(request, false).await
+    }
+
+    /// As [`transact`](Self::transact), and encodes the records as [`produce_encoded`](Self::produce_encoded) does.
+    ///
+    /// # Errors
+    /// See [`GroupError`]. Every topic must exist and have a schema.
+    pub async fn transact_encoded(
+        &self,
+        request: &TransactionRequest,
+    ) -> Result<Transacted, GroupError> {
+        self.transact_with(request, true).await
+    }
+
+    async fn transact_with(
+        &self,
+        request: &TransactionRequest,
+        encode: bool,
+    ) -> Result<Transacted, GroupError> {
         self.check_space().map_err(GroupError::Produce)?;
         if let Some(key) = request.key.clone() {
             Once::Key(key).check().map_err(GroupError::Produce)?;
@@ -132,11 +151,24 @@ impl Broker {
             };
             checked.map_err(GroupError::Produce)?;
         }
-        let mut sum = Fingerprint::default();
-        for (name, (_, records)) in &topics {
+        let (mut sum, mut refusal, mut bytes) = (Fingerprint::default(), None, 0);
+        for (name, (_, records)) in &mut topics {
+            let checked = self.check_records(name, std::mem::take(records), encode);
+            let checked = checked.await.map_err(GroupError::Produce)?;
+            (*records, refusal) = (checked.records, refusal.or(checked.refusal));
+            // Encoding can make records larger.
+            bytes += records.iter().map(|(_, it)| it.size()).sum::<usize>();
+            if limits::TRANSACTION_BYTES < bytes {
+                return Err(GroupError::TransactionTooLarge);
+            }
             sum.add_bytes(name.as_str().as_bytes());
-            for (partition, record) in records {
-                sum.add(partition.map(|partition| partition.0), record);
+            match checked.fingerprint {
+                Some(fingerprint) => sum.add_bytes(&fingerprint),
+                None => {
+                    for (partition, record) in records.iter() {
+                        sum.add(partition.map(|partition| partition.0), record);
+                    }
+                }
             }
         }
         let mut commit = None;
@@ -171,10 +203,14 @@ impl Broker {
             acknowledge,
         };
         let is_new = |name: &&TopicName| self.node().find_topic(name).is_none();
-        let judged = match held.is_some() || topics.keys().any(is_new) {
+        let judged = match held.is_some() || refusal.is_some() || topics.keys().any(is_new) {
             true => self.consult(&coordinator, judge.clone()).await?,
             false => None,
         };
+        // A retry of what was decided before the schema changed is not refused.
+        if let (None, Some(refusal)) = (&judged, refusal) {
+            return Err(GroupError::Produce(refusal));
+        }
         let draft = |id| self.draft(id, &topics, &once, now, decides);
         let decided = match (judged, held) {
             (Some(known), _) => known,

@@ -1,6 +1,7 @@
 //! The write path: validates records, builds batches and appends them at their leaders.
 
 pub(super) mod batching;
+mod client_batches;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;
@@ -20,18 +21,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use self::batching::Spread;
+use super::enforcement::Checked;
 use super::{Broker, ProduceError};
 use crate::node::rpc::{Append, NotLeader};
-use crate::node::{RouteError, Site, Topic, TopicError};
-use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle};
-use crate::record::{
-    Batch, Codec, Fingerprint, Header, Key, Mark, Record, hash_key, partition_for_key,
-};
-use crate::types::{
-    Acks, Compression, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition,
-    TopicSettings, limits,
-};
+use crate::node::{RouteError, Site, Topic};
+use crate::partition::{ASKS, AppendError, AppendRequest, Appended, PartitionHandle};
+use crate::record::{Batch, Header, Mark, Record};
+use crate::types::{Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition};
 
 /// The place of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,18 +102,43 @@ impl Broker {
         records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
-        self.produce_within(topic, records, how, None).await
+        let checked = self.check_records(topic, records, false).await?;
+        self.produce_checked(topic, checked, how, None).await
     }
 
-    /// As [`produce_once`](Self::produce_once); `max_record_bytes` replaces the limit of an existing topic.
-    pub(super) async fn produce_within(
+    /// As [`produce_once`](Self::produce_once), and stores JSON keys and values in the wire format of the
+    /// subjects that the topic is [bound to](Self::set_topic_schema).
+    ///
+    /// # Errors
+    /// See [`ProduceError`]. The topic must exist and have a schema.
+    pub async fn produce_encoded(
         &self,
         topic: &TopicName,
         records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
+    ) -> Result<Produced, ProduceError> {
+        let checked = self.check_records(topic, records, true).await?;
+        self.produce_checked(topic, checked, how, None).await
+    }
+
+    /// Appends records after the schema check; `max_record_bytes` replaces the limit of an existing topic.
+    pub(crate) async fn produce_checked(
+        &self,
+        topic: &TopicName,
+        checked: Checked,
+        how: &Produce,
         max_record_bytes: Option<u32>,
     ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
+        let Checked {
+            records,
+            fingerprint,
+            refusal,
+        } = checked;
+        let may_be_retry = how.once != Once::No && acks != Acks::None;
+        if let Some(refusal) = refusal.as_ref().filter(|_| !may_be_retry) {
+            return Err(refusal.clone());
+        }
         how.once.check()?;
         how.once
             .check_named(records.iter().map(|(named, _)| *named))?;
@@ -141,8 +162,12 @@ impl Broker {
         }
         let topic = self.topic_for_produce(topic).await?;
         let now = self.node().now();
-        let spread = self.spread_of(&topic, &records, &how.once, now).await?;
-        let mut marking = how.once.marking(&records, now, spread);
+        let mark = |spread| match fingerprint {
+            Some(fingerprint) => how.once.marking_by(|| fingerprint, now, spread),
+            None => how.once.marking(&records, now, spread),
+        };
+        let spread = self.spread_of(&topic, &records, &how.once, now, mark);
+        let mut marking = mark(spread.await?);
         marking.max_record_bytes = max_record_bytes;
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
@@ -159,7 +184,7 @@ impl Broker {
                 ((partition, AppendRequest { batches, expected }), indexes)
             })
             .unzip();
-        let appended = self.append_all(&topic, requests, acks).await;
+        let appended = self.append_unless(refusal, &topic, requests, acks).await;
         self.note_key(&topic, key, appended.as_ref().err());
         for (appended, indexes) in appended?.into_iter().zip(indexes) {
             let (partition, Some(batch)) = (appended.0, appended.1.first()) else {
@@ -185,13 +210,9 @@ impl Broker {
         records: &[(Option<Partition>, Record)],
     ) -> Result<(), ProduceError> {
         let (topic, now) = (self.node().existing_topic(topic).await?, self.node().now());
-        let spread = self.spread_of(&topic, records, &Once::No, now).await?;
-        let built = batching::batches(
-            &topic,
-            records,
-            now,
-            &Once::No.marking(records, now, spread),
-        )?;
+        let mark = |spread| Once::No.marking(records, now, spread);
+        let spread = self.spread_of(&topic, records, &Once::No, now, mark);
+        let built = batching::batches(&topic, records, now, &mark(spread.await?))?;
         let requests = built.into_iter().map(|(partition, batch, _)| {
             let (batches, expected) = (vec![owned(batch)], None);
             (partition, AppendRequest { batches, expected })
@@ -200,155 +221,6 @@ impl Broker {
             .await
             .map(drop)
     }
-
-    /// Appends batches as they are, all to one partition and together or not at all. Their
-    /// checksums and records are verified first; the bytes are not encoded again unless the topic
-    /// asks for compression.
-    ///
-    /// # Errors
-    /// See [`ProduceError`].
-    pub async fn produce_batches(
-        &self,
-        topic: &TopicName,
-        partition: Option<Partition>,
-        batches: Vec<Batch>,
-        how: &Produce,
-    ) -> Result<Vec<(Partition, Appended)>, ProduceError> {
-        self.check_space_anywhere()?;
-        let name = topic;
-        let (acks, expected) = (how.acks, how.expected);
-        let once = &how.once;
-        once.check()?;
-        let marked = batches.iter().any(|batch| batch.header.is_marked());
-        // Where they go must not depend on what others send meanwhile.
-        if partition.is_none() && (marked || matches!(once, Once::Sequence(_))) {
-            return Err(ProduceError::SequenceSpansPartitions);
-        }
-        let mut keyless = None;
-        if let Once::Key(key) = once {
-            keyless = Some(key.as_bytes());
-            if 1 < batches.len() {
-                return Err(ProduceError::KeySpansBatches);
-            }
-        }
-        let bytes = batches
-            .iter()
-            .map(|batch| batch.bytes().len())
-            .sum::<usize>();
-        let unpacked = batches
-            .iter()
-            .map(|batch| batch.header.unpacked_len as usize)
-            .sum::<usize>();
-        let found = self.node().known_topic(name).await?;
-        // Judged before a topic is made: a request that is refused leaves none behind.
-        let settings = found
-            .as_ref()
-            .map_or(&self.node().options().defaults, |topic| {
-                &topic.entry.settings
-            });
-        validate::partition(name, partition, settings.partitions)?;
-        let too_large = || ProduceError::TooLarge {
-            partition: TopicPartition {
-                topic: name.clone(),
-                partition: partition.unwrap_or_default(),
-            },
-        };
-        if limits::BATCH_BYTES < bytes || limits::UNPACKED_BYTES < unpacked {
-            return Err(too_large());
-        }
-        let key = match (once, batches.first()) {
-            (Once::Key(key), Some(batch)) => {
-                let mut sum = Fingerprint::default();
-                sum.add_bytes(batch.bytes().get(76..).unwrap_or_default());
-                sum.add_bytes(&partition.map_or(u32::MAX, |p| p.0).to_le_bytes());
-                Some(Key {
-                    hash: hash_key(key.as_bytes()),
-                    fingerprint: Spread::FIRST.mark(sum.finish()),
-                    arrived: self.node().now(),
-                })
-            }
-            _ => None,
-        };
-        let now = self.node().now();
-        // Checking sums and parses every byte: large bodies leave the async threads alone.
-        let batches = if bytes.max(unpacked) < INLINE_CHECK {
-            prepared(batches, settings, key, now)?
-        } else {
-            let settings = settings.clone();
-            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key, now)).await
-            {
-                Ok(batches) => batches?,
-                Err(_) => return Err(TopicError::Closing.into()),
-            }
-        };
-        // The key stands in the batch, too. One that the log refuses takes those with it that share its write.
-        if batches
-            .iter()
-            .any(|batch| limits::BATCH_BYTES < batch.len())
-        {
-            return Err(too_large());
-        }
-        let topic = self.topic_for_produce(name).await?;
-        if let (Some(name), None) = (keyless, partition)
-            && let Some(appended) = self.find_batch(&topic, name, key).await?
-        {
-            return Ok(appended);
-        }
-        let partitions = topic.entry.settings.partitions;
-        let partition = partition.unwrap_or_else(|| {
-            Partition(match keyless {
-                Some(key) => partition_for_key(key, partitions),
-                None => topic.sticky.choose(bytes, partitions),
-            })
-        });
-        let partition = topic.check_partition(partition)?;
-        if batches.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.check_key(&topic, key.as_ref()).await?;
-        let request = AppendRequest { batches, expected };
-        let requests = vec![(partition, request)];
-        let appended = self.append_all(&topic, requests, acks).await;
-        self.note_key(&topic, key.as_ref(), appended.as_ref().err());
-        Ok(appended?
-            .pop()
-            .map_or_else(Vec::new, |(partition, batches)| {
-                batches
-                    .into_iter()
-                    .map(|batch| (partition, batch))
-                    .collect()
-            }))
-    }
-}
-
-/// Bytes up to which batches are checked on the spot.
-const INLINE_CHECK: usize = 64 * 1024;
-
-fn prepared(
-    batches: Vec<Batch>,
-    settings: &TopicSettings,
-    key: Option<Key>,
-    now: Timestamp,
-) -> Result<Vec<BytesMut>, ProduceError> {
-    let compress = settings.compression == Compression::Zstd;
-    let mut out = Vec::with_capacity(batches.len());
-    for (index, batch) in batches.into_iter().enumerate() {
-        validate::batch(settings, index, &batch, now)?;
-        let batch = match key {
-            Some(key) => batch
-                .with_key(key)
-                .map_err(|source| ProduceError::Batch { index, source })?,
-            None => batch,
-        };
-        let smaller = match (compress, batch.header.codec) {
-            (true, Codec::None) => batch
-                .compressed(3)
-                .map_err(|source| ProduceError::Batch { index, source })?,
-            _ => None,
-        };
-        out.push(owned(smaller.unwrap_or(batch)));
-    }
-    Ok(out)
 }
 
 /// The batch's bytes to write into: copied only if somebody else still holds them.
@@ -361,6 +233,30 @@ pub(super) fn owned(batch: Batch) -> BytesMut {
 type PartitionAppended = (Partition, Vec<Appended>);
 
 impl Broker {
+    /// Appends, unless the schema check refused the records. Then it only looks for them in the log: the original
+    /// of a retry may have been appended before the schema changed, and must not be reported as refused.
+    async fn append_unless(
+        &self,
+        refusal: Option<ProduceError>,
+        topic: &Arc<Topic>,
+        mut requests: Vec<(Partition, AppendRequest)>,
+        acks: Acks,
+    ) -> Result<Vec<PartitionAppended>, ProduceError> {
+        if refusal.is_some() {
+            for (_, request) in &mut requests {
+                request.expected = Some(ASKS);
+            }
+        }
+        let is_absent = |error: &ProduceError| error.end_offset().is_some();
+        match (self.append_all(topic, requests, acks).await, refusal) {
+            (Err(error), Some(refusal)) if is_absent(&error) => Err(refusal),
+            (Err(ProduceError::Partial(error)), Some(refusal)) if is_absent(&error) => {
+                Err(ProduceError::Partial(Box::new(refusal)))
+            }
+            (appended, _) => appended,
+        }
+    }
+
     async fn append_all(
         &self,
         topic: &Arc<Topic>,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::batching::{self, Spread};
-use super::idempotence::Once;
+use super::idempotence::{Marking, Once};
 use super::{AppendFailed, owned};
 use crate::broker::{Broker, ProduceError};
 use crate::node::Topic;
@@ -31,6 +31,7 @@ impl Broker {
         records: &[(Option<Partition>, Record)],
         once: &Once,
         now: Timestamp,
+        mark: impl Fn(Spread) -> Marking,
     ) -> Result<Spread, ProduceError> {
         let mut present = Spread::of(topic);
         // Where every record says where it goes, the number of partitions does not matter.
@@ -39,7 +40,7 @@ impl Broker {
             return Ok(present);
         };
         for spread in Spread::earlier(topic, known_since(now)) {
-            let key = once.marking(records, now, spread).extension.key;
+            let key = mark(spread).extension.key;
             let place = |(named, record): &(Option<Partition>, Record)| match named {
                 Some(partition) => partition.0,
                 None => {

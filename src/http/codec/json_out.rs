@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
 use crate::api::v1::HEADER_VALUES;
+use crate::broker::Decoded;
 use crate::record::{Format, RecordRef, StoredRecord};
 use crate::types::{Offset, Partition, Timestamp};
 
@@ -59,10 +60,11 @@ pub(crate) fn put_record(
     out: &mut Vec<u8>,
     partition: Partition,
     record: &RecordRef<'_>,
+    decoded: &Decoded,
     layout: Layout,
 ) {
     out.push(b'{');
-    put_fields(out, partition, record, layout);
+    put_fields(out, partition, record, decoded, layout);
 }
 
 /// The same behind a `{` and fields of the caller's own.
@@ -70,6 +72,7 @@ pub(crate) fn put_fields(
     out: &mut Vec<u8>,
     partition: Partition,
     record: &RecordRef<'_>,
+    decoded: &Decoded,
     layout: Layout,
 ) {
     let shown = Shown {
@@ -80,7 +83,7 @@ pub(crate) fn put_fields(
         value: record.value,
         format: record.format,
     };
-    put_shown(out, &shown, record.headers(), layout);
+    put_shown(out, shown, record.headers(), decoded, layout);
 }
 
 /// As [`put_fields`], of a record that has left its batch.
@@ -88,6 +91,7 @@ pub(crate) fn put_stored(
     out: &mut Vec<u8>,
     partition: Partition,
     stored: &StoredRecord,
+    decoded: &Decoded,
     layout: Layout,
 ) {
     let record = &stored.record;
@@ -101,7 +105,7 @@ pub(crate) fn put_stored(
     };
     let headers = record.headers.iter();
     let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
-    put_shown(out, &shown, headers, layout);
+    put_shown(out, shown, headers, decoded, layout);
 }
 
 struct Shown<'a> {
@@ -113,10 +117,11 @@ struct Shown<'a> {
     format: Format,
 }
 
-fn put_shown<'a>(
+fn put_shown<'a, 'r>(
     out: &mut Vec<u8>,
-    record: &Shown<'_>,
+    mut record: Shown<'r>,
     headers: impl Iterator<Item = (&'a str, &'a [u8])>,
+    decoded: &'r Decoded,
     layout: Layout,
 ) {
     out.extend_from_slice(b"\"partition\":");
@@ -125,6 +130,16 @@ fn put_shown<'a>(
     put(out, &record.offset.0);
     out.extend_from_slice(b",\"timestamp\":");
     put(out, &record.timestamp.0);
+    if let Some((id, json)) = &decoded.key {
+        out.extend_from_slice(b",\"key_schema_id\":");
+        put(out, id);
+        record.key = Some(json.as_bytes());
+    }
+    if let Some((id, json)) = &decoded.value {
+        out.extend_from_slice(b",\"schema_id\":");
+        put(out, id);
+        (record.value, record.format) = (Some(json.as_bytes()), Format::Json);
+    }
     match record.key.map(|key| (key, std::str::from_utf8(key))) {
         None => {}
         Some((_, Ok(key))) => {
@@ -137,8 +152,11 @@ fn put_shown<'a>(
             out.push(b'"');
         }
     }
-    put_value(out, record, layout);
-    put_headers(out, headers);
+    put_value(out, &record, layout);
+    put_headers(
+        out,
+        headers.filter(|(name, _)| !decoded.replaces_header(name)),
+    );
     out.push(b'}');
 }
 
@@ -241,7 +259,7 @@ mod tests {
         let unpacked = batch.unpack().unwrap();
         let mut out = Vec::new();
         let record = unpacked.records().next().unwrap().unwrap();
-        put_record(&mut out, Partition(4), &record, layout);
+        put_record(&mut out, Partition(4), &record, &Decoded::default(), layout);
         String::from_utf8(out).unwrap()
     }
 

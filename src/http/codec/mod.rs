@@ -4,6 +4,7 @@ pub(super) mod accept;
 pub(super) mod body;
 pub(super) mod cloudevents;
 pub(super) mod content_encoding;
+pub(super) mod decoded;
 pub(super) mod json_in;
 pub(super) mod json_out;
 pub(super) mod json_pointer;

@@ -14,7 +14,9 @@ use crate::http::extract::cut;
 /// Parameters that handlers read with [`bytes`].
 const BINARY: [&str; 2] = ["key", "header"];
 /// Parameters with a fixed set of values, whose case does not matter.
-const ENUMS: [&str; 5] = ["acks", "commit", "follow", "replica", "values"];
+const ENUMS: [&str; 7] = [
+    "acks", "commit", "decode", "encode", "follow", "replica", "values",
+];
 
 fn pairs(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
     let pairs = uri.query().into_iter().flat_map(|query| query.split('&'));

@@ -20,11 +20,12 @@ use utoipa::IntoParams;
 use super::event_id::Cursor;
 use super::groups::{membership, start};
 use crate::api::v1::{Problem, SSE};
-use crate::broker::{Broker, GroupError, Place, Poll, Polled};
+use crate::broker::{Broker, Decoded, GroupError, Place, Poll, Polled};
 use crate::group::{MemberId, Subscription};
 use crate::http::App;
 use crate::http::auth::caller::Caller;
 use crate::http::codec::body::flowing;
+use crate::http::codec::decoded::decode_polled;
 use crate::http::codec::json_out::{Layout, put, put_fields};
 use crate::http::conn::response_budget::Desk;
 use crate::http::conn::tcp_acks::Ends;
@@ -45,6 +46,11 @@ pub(crate) struct EventParams {
     /// What counts as finished: `auto` (the default), what has arrived three seconds ago; or `manual`, only what
     /// the client commits itself, as the member and in the generation that the last `assignment` event named.
     commit: Option<Commit>,
+    /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
+    /// `schema_id` to their records.
+    #[serde(default)]
+    #[param(required = false)]
+    decode: bool,
 }
 
 /// Who says what is finished.
@@ -123,6 +129,7 @@ pub(crate) async fn group_events(
     app.broker.keep_alive(&group, SESSION / 3, member_lives);
     let mut events = Events {
         commits: params.commit != Some(Commit::Manual),
+        decodes: params.decode,
         broker: app.broker.clone(),
         stop: app.stop.clone(),
         line: Line::new(app, desk, caller.ends()),
@@ -253,6 +260,7 @@ impl Line {
 struct Events {
     /// Whether what has arrived is committed here, and not by the client.
     commits: bool,
+    decodes: bool,
     broker: Broker,
     stop: CancellationToken,
     line: Line,
@@ -306,7 +314,7 @@ impl Events {
         }
         self.poll.wait = wait.min(self.due().map_or(wait, |due| due.max(PAUSE)));
         self.caller.require_poll(&mut self.poll).await?;
-        let polled = loop {
+        let mut polled = loop {
             let polled = tokio::select! {
                 polled = self.broker.poll(&self.group, &self.poll) => polled,
                 () = self.stop.cancelled() => return Ok(Bytes::new()),
@@ -324,6 +332,10 @@ impl Events {
         self.caller
             .require_reads(polled.assignment.keys().cloned().collect())
             .await?;
+        let decoded = match self.decodes {
+            true => decode_polled(&self.broker, &mut polled, self.poll.max_bytes).await?,
+            false => Vec::new(),
+        };
         // Before more is sent: what is on its way cannot be told from what was before it.
         let arrived = self.line.arrived().await;
         if polled.portions.is_empty() && arrived.is_none() {
@@ -355,7 +367,7 @@ impl Events {
                 })
             });
         }
-        let events = self.write(&polled)?;
+        let events = self.write(&polled, &decoded)?;
         let events = self.line.send(events).await?;
         self.poll.go_on(&polled);
         let mut sent = std::mem::take(&mut self.poll.commit);
@@ -473,7 +485,7 @@ impl Events {
         Ok(())
     }
 
-    fn write(&mut self, polled: &Polled) -> Result<Vec<u8>, ApiError> {
+    fn write(&mut self, polled: &Polled, decoded: &[Decoded]) -> Result<Vec<u8>, ApiError> {
         let mut out = Vec::new();
         if self.generation != Some(polled.generation) {
             // Tells a browser at once that it is connected, and how soon to connect again.
@@ -494,6 +506,7 @@ impl Events {
             from.retain(|(topic, partition), _| sent.contains(&(topic, *partition)));
         }
         self.cursor.had = from;
+        let (mut decoded, nothing) = (decoded.iter(), Decoded::default());
         for portion in &polled.portions {
             let place = (portion.topic.clone(), portion.partition);
             portion.each(|record| {
@@ -505,7 +518,14 @@ impl Events {
                 );
                 put(&mut out, portion.topic.as_str());
                 out.push(b',');
-                put_fields(&mut out, portion.partition, record, Layout::OneLine);
+                let decoded = decoded.next().unwrap_or(&nothing);
+                put_fields(
+                    &mut out,
+                    portion.partition,
+                    record,
+                    decoded,
+                    Layout::OneLine,
+                );
                 out.extend_from_slice(b"\n\n");
             })?;
         }

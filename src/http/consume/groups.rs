@@ -19,12 +19,14 @@ use crate::api::v1::{
 };
 use crate::auth::Resource;
 use crate::broker::{
-    Broker, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
+    Broker, Decoded, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion,
+    SESSION,
 };
 use crate::group::{MemberId, Phase, Subscription};
 use crate::http::App;
 use crate::http::auth::caller::Caller;
 use crate::http::codec::accept::prefers_to_json;
+use crate::http::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
 use crate::http::codec::json_out::{Layout, put, put_fields};
 use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
@@ -143,7 +145,7 @@ fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiErr
 /// `Accept: application/vnd.pilgrimage.batches` gives the records as batches, with the rest of the
 /// answer in the header `pilgrimage-membership`.
 #[utoipa::path(post, path = "/v1/groups/{group}/poll", tag = "Groups",
-    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), ValuesHeader),
+    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), DecodeParams, ValuesHeader),
     request_body(content = PollRequest),
     responses(
         (status = 200, body = v1::Polled),
@@ -157,6 +159,7 @@ pub(crate) async fn poll(
     caller: Caller,
     headers: HeaderMap,
     desk: Desk,
+    Params(params): Params<DecodeParams>,
     Json(request): Json<PollRequest>,
 ) -> Result<Response<Body>, ApiError> {
     let client = headers.get(header::USER_AGENT);
@@ -165,13 +168,17 @@ pub(crate) async fn poll(
     let mut poll = poll_of(&request, client)?;
     caller.require_poll(&mut poll).await?;
     let as_batches = prefers_to_json(&headers, BATCHES);
+    if as_batches && params.decode {
+        return Err(batches_are_not_decoded());
+    }
     poll.unpacks = !as_batches;
-    let answer = |polled: Polled| {
+    let answer = |polled: Polled, decoded: &[Decoded]| {
         let rendered = match as_batches {
             true => batches(&membership(&polled), &polled.portions),
             false => page(
                 &membership(&polled),
                 &polled.portions,
+                decoded,
                 Layout::of_page(&headers),
             ),
         };
@@ -182,8 +189,17 @@ pub(crate) async fn poll(
     let mut abandoned = LeaveOnDrop(is_anonymous.then_some((&app.broker, &group, poll.member)));
     // From here on it may have joined, and what it commits be kept.
     let unknown = |error: ApiError| error.with_outcome(Outcome::Unknown);
+    let answered = async {
+        if !params.decode {
+            let plain = |polled| answer(polled, &[]);
+            return app.broker.poll_into(&group, &poll, plain).await?;
+        }
+        let mut polled = app.broker.poll(&group, &poll).await?;
+        let decoded = decode_polled(&app.broker, &mut polled, poll.max_bytes).await;
+        answer(polled, &decoded.map_err(|error| unknown(error.into()))?)
+    };
     let ((headers, pieces), assigned) = tokio::select! {
-        answer = app.broker.poll_into(&group, &poll, answer) => answer??,
+        answer = answered => answer?,
         () = app.stop.cancelled() => {
             let error = ApiError::new(Code::NotReady, "the node is shutting down");
             return Err(unknown(error));
@@ -271,14 +287,20 @@ fn batches(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiE
     Ok((headers, pieces.collect()))
 }
 
-/// The records as `api::v1::GroupRecord`, straight from their batches.
-fn page(membership: &Membership, portions: &[Portion], layout: Layout) -> Result<Answer, ApiError> {
+/// The records as `api::v1::GroupRecord`, straight from their batches. `decoded` is empty or has one entry for each.
+fn page(
+    membership: &Membership,
+    portions: &[Portion],
+    decoded: &[Decoded],
+    layout: Layout,
+) -> Result<Answer, ApiError> {
     let bytes: usize = portions.iter().map(|portion| portion.batches.len()).sum();
     let mut out = Vec::with_capacity(1024 + 2 * bytes);
     put(&mut out, membership);
     out.pop();
     out.extend_from_slice(b",\"records\":[");
     let mut first = true;
+    let (mut decoded, nothing) = (decoded.iter(), Decoded::default());
     for portion in portions {
         let mut topic = b"{\"topic\":".to_vec();
         put(&mut topic, portion.topic.as_str());
@@ -288,7 +310,8 @@ fn page(membership: &Membership, portions: &[Portion], layout: Layout) -> Result
                 out.push(b',');
             }
             out.extend_from_slice(&topic);
-            put_fields(&mut out, portion.partition, record, layout);
+            let decoded = decoded.next().unwrap_or(&nothing);
+            put_fields(&mut out, portion.partition, record, decoded, layout);
         })?;
     }
     out.extend_from_slice(b"]}");

@@ -21,9 +21,12 @@ use crate::api::v1::{
     RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
 use crate::auth::{Operation, Resource};
-use crate::broker::{Acquire, GroupError, ListedQueue, Message, QueueDescription, TopicError};
+use crate::broker::{
+    Acquire, Decoded, GroupError, ListedQueue, Message, QueueDescription, TopicError,
+};
 use crate::http::App;
 use crate::http::auth::caller::Caller;
+use crate::http::codec::decoded::{DecodeParams, decoded_list};
 use crate::http::codec::json_out::{Layout, put, put_stored};
 use crate::http::codec::settings;
 use crate::http::conn::response_budget::Desk;
@@ -235,7 +238,7 @@ pub(crate) async fn delete_queue(
 ///
 /// A queue that does not exist is made, with the topic of its own name or the given ones.
 #[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue"), ValuesHeader),
+    params(("group" = String, Path, description = "Name of the queue"), DecodeParams, ValuesHeader),
     request_body(content = AcquireRequest, description = "May be left out"),
     responses(
         (status = 200, description = "Up to `max` messages; none if there are none in time", body = Acquired),
@@ -248,6 +251,7 @@ pub(crate) async fn acquire(
     caller: Caller,
     desk: Desk,
     headers: HeaderMap,
+    Params(params): Params<DecodeParams>,
     OptionalJson(request): OptionalJson<AcquireRequest>,
 ) -> Result<Response, ApiError> {
     let mut settings = defaults(&queue)?;
@@ -291,23 +295,37 @@ pub(crate) async fn acquire(
         user.authorize_messages(&messages).await?;
     }
     let mut out = b"{\"messages\":[".to_vec();
+    let layout = Layout::of_page(&headers);
+    if params.decode && !messages.is_empty() {
+        return Ok(json_response(decoded_list(
+            (app.broker.clone(), desk),
+            out,
+            messages,
+            |message| (&message.topic, &message.record.record),
+            move |out, message, decoded| put_message(out, message, decoded, layout),
+        )));
+    }
     for (index, message) in messages.iter().enumerate() {
         if index != 0 {
             out.push(b',');
         }
-        put_message(&mut out, message, Layout::of_page(&headers));
+        put_message(&mut out, message, &Decoded::default(), layout);
     }
     out.extend_from_slice(b"]}");
     let out = Bytes::from(out);
     let body = desk.body(vec![out.clone()]).await;
-    let mut response = Response::new(body.unwrap_or_else(|_| out.into()));
+    Ok(json_response(body.unwrap_or_else(|_| out.into())))
+}
+
+fn json_response(body: Body) -> Response {
+    let mut response = Response::new(body);
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
-    Ok(response)
+    response
 }
 
 /// Writes a message as `api::v1::Message`.
-fn put_message(out: &mut Vec<u8>, message: &Message, layout: Layout) {
+fn put_message(out: &mut Vec<u8>, message: &Message, decoded: &Decoded, layout: Layout) {
     out.extend_from_slice(b"{\"token\":");
     put(out, &message.token.to_string());
     out.extend_from_slice(b",\"attempt\":");
@@ -317,7 +335,7 @@ fn put_message(out: &mut Vec<u8>, message: &Message, layout: Layout) {
     out.extend_from_slice(b",\"topic\":");
     put(out, message.topic.as_str());
     out.push(b',');
-    put_stored(out, message.partition, &message.record, layout);
+    put_stored(out, message.partition, &message.record, decoded, layout);
 }
 
 /// Takes in what became of messages: `accept` them, `release` them to others, `reject` them for
@@ -396,6 +414,10 @@ pub(crate) fn actions(request: &AcknowledgeRequest) -> Result<Vec<(Token, Action
 pub(crate) struct LettersParams {
     /// At most so many, the newest: 1 to 100,000; absent = 100.
     limit: Option<usize>,
+    /// Returns keys and values in the schema registry's wire format as JSON.
+    #[serde(default)]
+    #[param(required = false)]
+    decode: bool,
 }
 
 /// The newest dead letters of a queue, the oldest of them first, and no more than 16 MiB of them.
@@ -424,20 +446,30 @@ pub(crate) async fn dead_letters(
     let room = desk.take(ROOM).await?;
     let letters = app.broker.dead_letters(&queue, limit).await?;
     let mut out = b"{\"topic\":".to_vec();
-    put(
-        &mut out,
-        &settings.dead_letter.filter(|_| letters.is_some()),
-    );
+    let topic = settings.dead_letter.filter(|_| letters.is_some());
+    put(&mut out, &topic);
     out.extend_from_slice(b",\"records\":[");
-    for (index, (partition, letter)) in letters.iter().flatten().enumerate() {
+    let letters = letters.unwrap_or_default();
+    if let Some(topic) = topic.filter(|_| params.decode) {
+        let letters = letters.into_iter().map(|letter| (topic.clone(), letter));
+        return Ok(json_response(decoded_list(
+            (app.broker.clone(), desk),
+            out,
+            letters.collect::<Vec<_>>(),
+            |(topic, (_, letter))| (topic, &letter.record),
+            |out, (_, (partition, letter)), decoded| {
+                out.push(b'{');
+                put_stored(out, *partition, letter, decoded, Layout::Verbatim);
+            },
+        )));
+    }
+    let nothing = Decoded::default();
+    for (index, (partition, letter)) in letters.iter().enumerate() {
         out.extend_from_slice(if index == 0 { b"{" } else { b",{" });
-        put_stored(&mut out, *partition, letter, Layout::Verbatim);
+        put_stored(&mut out, *partition, letter, &nothing, Layout::Verbatim);
     }
     out.extend_from_slice(b"]}");
-    let mut response = Response::new(Body::from(desk.hand_out(room, out.into())?));
-    let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(header::CONTENT_TYPE, json);
-    Ok(response)
+    Ok(json_response(desk.hand_out(room, out.into())?.into()))
 }
 
 /// Sends dead letters back to the topics that they came from, each once. Everybody who reads those

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use utoipa::IntoParams;
 
 use super::groups::{place, who};
 use super::queues::actions;
@@ -25,7 +26,7 @@ use crate::http::auth::caller::Caller;
 use crate::http::codec::body::read_admitted;
 use crate::http::codec::json_in::{Listed, record_of_line, too_many};
 use crate::http::error::ApiError;
-use crate::http::extract::{expect_json, parse};
+use crate::http::extract::{Params, expect_json, parse};
 use crate::http::produce::idempotency::{once, put_replayed};
 use crate::types::{Durability, GroupName, TopicName, limits};
 
@@ -37,6 +38,16 @@ struct Wire<'a> {
     records: BTreeMap<String, Listed<'a>>,
     group: Option<TransactionGroup>,
     queue: Option<TransactionQueue>,
+}
+
+/// Whether to encode. This route has always ignored other parameters.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct TransactionParams {
+    /// Stores JSON keys and values in the wire format of their topics' subjects. Every topic must have a schema.
+    #[serde(default)]
+    #[param(required = false)]
+    encode: bool,
 }
 
 /// A topic that is named twice would have only the records of the last time.
@@ -74,7 +85,7 @@ fn each_once<'de, D: Deserializer<'de>>(
 /// works and writes does so exactly once. Sent again under its `Idempotency-Key` a transaction
 /// happens once; a key counts among those that finish something of the same group and queue. An answer of 503 or 504 leaves open whether it did: repeat it under its key.
 #[utoipa::path(post, path = "/v1/transactions", tag = "Records",
-    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's name, 1 to 255 characters")),
+    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's name, 1 to 255 characters"), TransactionParams),
     request_body(content = TransactionRequest),
     responses(
         (status = 200, description = "All of it has happened", body = Transacted),
@@ -89,6 +100,7 @@ fn each_once<'de, D: Deserializer<'de>>(
 pub(crate) async fn transact(
     State(app): State<Arc<App>>,
     caller: Caller,
+    Params(params): Params<TransactionParams>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
@@ -125,7 +137,10 @@ pub(crate) async fn transact(
     }
     let mut records = BTreeMap::<String, Vec<Position>>::new();
     let mut durability = Ack::Fsync;
-    let done = app.broker.transact(&asked).await?;
+    let done = match params.encode {
+        true => app.broker.transact_encoded(&asked).await?,
+        false => app.broker.transact(&asked).await?,
+    };
     for (topic, placed) in done.places {
         // The weakest of the topics is what holds for all of it.
         if !records.contains_key(topic.as_str())

@@ -2,6 +2,7 @@
 
 use super::records::Shape;
 use super::scan::{Scan, Sink};
+use crate::broker::Decoded;
 use crate::http::codec::json_out::{Layout, put_record};
 use crate::http::error::ApiError;
 use crate::record::RecordRef;
@@ -75,13 +76,19 @@ impl Sink for Renderer {
         self.out.len()
     }
 
-    fn put(&mut self, partition: Partition, record: &RecordRef<'_>, next: &dyn Fn() -> String) {
+    fn put(
+        &mut self,
+        partition: Partition,
+        record: &RecordRef<'_>,
+        decoded: &Decoded,
+        next: &dyn Fn() -> String,
+    ) {
         match self.shape {
             Shape::Page => {
                 if self.count != 0 {
                     self.out.push(b',');
                 }
-                put_record(&mut self.out, partition, record, self.layout);
+                put_record(&mut self.out, partition, record, decoded, self.layout);
             }
             Shape::Events => {
                 if self.every_position {
@@ -90,11 +97,17 @@ impl Sink for Renderer {
                     self.out.push(b'\n');
                 }
                 self.out.extend_from_slice(b"data: ");
-                put_record(&mut self.out, partition, record, Layout::OneLine);
+                put_record(&mut self.out, partition, record, decoded, Layout::OneLine);
                 self.out.extend_from_slice(b"\n\n");
             }
             _ => {
-                put_record(&mut self.out, partition, record, self.layout.in_lines());
+                put_record(
+                    &mut self.out,
+                    partition,
+                    record,
+                    decoded,
+                    self.layout.in_lines(),
+                );
                 self.out.push(b'\n');
             }
         }

@@ -18,40 +18,64 @@ use super::records::{Wanted, put_marks, too_early};
 use super::scan::{Bounds, Filter, Scan, Sink, Step};
 use crate::api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_PREFIX,
-    HEADER_TIMESTAMP, Problem,
+    HEADER_SCHEMA_ID, HEADER_TIMESTAMP, Problem,
 };
-use crate::broker::Source;
+use crate::broker::{Decoded, Source};
 use crate::http::App;
 use crate::http::codec::body::flowing;
 use crate::http::codec::cloudevents;
+use crate::http::codec::decoded::DecodeParams;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
-use crate::http::extract::{PathOffset, PathPartition, Topic};
+use crate::http::extract::{Params, PathOffset, PathPartition, Topic};
 use crate::http::schemas::Binary;
 use crate::record::{Format, Header, RecordRef, StoredRecord};
 use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
 
 /// Takes the first record that comes.
 #[derive(Default)]
-struct First(Option<(Partition, StoredRecord)>);
+struct First(Option<Found>);
+
+struct Found {
+    partition: Partition,
+    stored: StoredRecord,
+    /// The schema that decoded its value.
+    schema_id: Option<u32>,
+}
 
 impl Sink for First {
     fn held(&self) -> usize {
         0
     }
 
-    fn put(&mut self, partition: Partition, record: &RecordRef<'_>, _: &dyn Fn() -> String) {
-        self.0
-            .get_or_insert_with(|| (partition, record.to_stored()));
+    fn put(
+        &mut self,
+        partition: Partition,
+        record: &RecordRef<'_>,
+        decoded: &Decoded,
+        _: &dyn Fn() -> String,
+    ) {
+        self.0.get_or_insert_with(|| {
+            let mut stored = record.to_stored();
+            decoded.apply_to(&mut stored.record);
+            Found {
+                partition,
+                stored,
+                schema_id: decoded.value.as_ref().map(|(id, _)| *id),
+            }
+        });
     }
 }
 
 /// One record's value, exactly as it was sent.
+///
+/// With `decode=true`, a value in the wire format is returned as JSON, with the header `pilgrimage-schema-id`.
 #[utoipa::path(get, path = "/v1/topics/{topic}/partitions/{partition}/records/{offset}", tag = "Records",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
         ("partition" = u32, Path, description = "Index of the partition"),
         ("offset" = u64, Path, description = "Offset of the record"),
+        DecodeParams,
     ),
     responses(
         (status = 200, description = "The value, with the content type it came with", body = Binary, content_type = "application/octet-stream"),
@@ -64,6 +88,7 @@ pub(crate) async fn get_record(
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
     PathOffset(offset): PathOffset,
+    Params(params): Params<DecodeParams>,
     desk: Desk,
 ) -> Result<Response, ApiError> {
     let not_found = || {
@@ -96,14 +121,13 @@ pub(crate) async fn get_record(
         Filter::default(),
         bounds,
     )
-    .await?;
+    .await?
+    .decoding(params.decode);
     let room = desk.take(scan.step_bytes()).await?;
     let mut first = First::default();
     scan.step(&mut first).await?;
     match first.0 {
-        Some((partition, record)) if record.offset == offset => {
-            raw(partition, record, &scan, &desk, room)
-        }
+        Some(found) if found.stored.offset == offset => raw(found, &scan, &desk, room),
         _ => {
             scan.check_end()?;
             Err(not_found())
@@ -137,13 +161,14 @@ pub(crate) async fn one_record(
         wanted.filter,
         bounds,
     )
-    .await?;
+    .await?
+    .decoding(wanted.decode);
     let mut first = First::default();
     loop {
         let room = desk.take(scan.step_bytes()).await?;
         let step = scan.step(&mut first).await?;
-        if let Some((partition, record)) = first.0 {
-            return raw(partition, record, &scan, &desk, room);
+        if let Some(found) = first.0 {
+            return raw(found, &scan, &desk, room);
         }
         drop(room);
         let more = match step {
@@ -180,13 +205,12 @@ pub(crate) async fn one_record(
 const SANDBOX: HeaderValue =
     HeaderValue::from_static("sandbox; default-src 'none'; frame-ancestors 'none'");
 
-fn raw(
-    partition: Partition,
-    stored: StoredRecord,
-    scan: &Scan,
-    desk: &Desk,
-    room: Room,
-) -> Result<Response, ApiError> {
+fn raw(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+    let Found {
+        partition,
+        stored,
+        schema_id,
+    } = found;
     let record = stored.record;
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
@@ -194,6 +218,7 @@ fn raw(
         .headers
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+    let own_kind = own_kind.filter(|_| schema_id.is_none());
     let kind = own_kind.and_then(|(_, kind)| HeaderValue::from_bytes(kind).ok());
     headers.insert(
         header::CONTENT_TYPE,
@@ -211,6 +236,9 @@ fn raw(
     headers.insert(HEADER_PARTITION, partition.0.into());
     headers.insert(HEADER_OFFSET, stored.offset.0.into());
     headers.insert(HEADER_TIMESTAMP, stored.timestamp.0.into());
+    if let Some(id) = schema_id {
+        headers.insert(HEADER_SCHEMA_ID, id.into());
+    }
     put_marks(headers, &scan.next(), scan.high_watermark());
     if let Some(key) = &record.key
         && key.iter().all(|byte| (b' '..=b'~').contains(byte))

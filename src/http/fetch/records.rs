@@ -26,6 +26,7 @@ use crate::api::v1::{
 use crate::http::App;
 use crate::http::codec::accept::preference;
 use crate::http::codec::body::flowing;
+use crate::http::codec::decoded::batches_are_not_decoded;
 use crate::http::codec::json_out::Layout;
 use crate::http::codec::query;
 use crate::http::conn::response_budget::{Desk, Room};
@@ -67,6 +68,11 @@ pub(crate) struct ReadParams {
     pub(crate) header: Option<String>,
     /// Only JSON records that have this value there: `/POINTER:VALUE`; or several, as with `header`.
     pub(crate) json: Option<String>,
+    /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
+    /// `schema_id` to their records. Filters see the JSON.
+    #[serde(default)]
+    #[param(required = false)]
+    pub(crate) decode: bool,
 }
 
 /// What to read, checked.
@@ -77,6 +83,7 @@ pub(crate) struct Wanted {
     pub(crate) wait: Duration,
     pub(crate) follow: bool,
     pub(crate) filter: Filter,
+    pub(crate) decode: bool,
 }
 
 impl<S: Sync> FromRequestParts<S> for Wanted {
@@ -125,6 +132,7 @@ impl Wanted {
                 .unwrap_or_default(),
             follow: params.follow.unwrap_or(false),
             filter,
+            decode: params.decode,
         })
     }
 }
@@ -250,6 +258,7 @@ async fn read(
         (Shape::Batches, _) if !wanted.filter.is_open() => Err(ApiError::invalid(
             "batches are given as they stand in the log: filters do not go with them",
         )),
+        (Shape::Batches, _) if wanted.decode => Err(batches_are_not_decoded()),
         (Shape::Batches, Some(partition)) => {
             raw::batches(app, topic, partition, wanted, desk).await
         }
@@ -301,7 +310,8 @@ async fn rendered(
         wanted.filter,
         bounds,
     )
-    .await?;
+    .await?
+    .decoding(wanted.decode);
     let every_position = scan.partitions() <= POSITION_PER_EVENT;
     let mut flow = Flow {
         scan,

@@ -5,7 +5,8 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use super::position::{Cursor, From, Start};
-use crate::broker::{Broker, FetchError};
+use crate::broker::{Broker, Decoded, FetchError, Portion};
+use crate::http::codec::decoded::{decode_portions, json_bytes};
 use crate::http::codec::json_pointer;
 use crate::http::error::ApiError;
 use crate::record::{Batch, Format, RecordRef, check_json};
@@ -68,9 +69,17 @@ impl Filter {
         self.key.is_none() && self.headers.is_empty() && self.json.is_empty()
     }
 
-    fn lets_through(&self, record: &RecordRef<'_>) -> bool {
+    fn lets_through(&self, record: &RecordRef<'_>, decoded: &Decoded) -> bool {
+        // A key that is decoded to a string matches with and without its quotes.
+        let is_decoded = |key: &[u8]| {
+            decoded.key.as_ref().is_some_and(|(_, json)| {
+                let text = || serde_json::from_str::<String>(json);
+                json.as_bytes() == key || text().is_ok_and(|text| text.as_bytes() == key)
+            })
+        };
         if let Some(key) = &self.key
             && record.key != Some(&key[..])
+            && !is_decoded(key)
         {
             return false;
         }
@@ -86,7 +95,8 @@ impl Filter {
             return true;
         }
         let value = record.value.filter(|_| record.format == Format::Json);
-        let Some(text) = value.and_then(|value| std::str::from_utf8(value).ok()) else {
+        let decoded = decoded.value.as_ref().map(|(_, json)| json.as_str());
+        let Some(text) = decoded.or_else(|| std::str::from_utf8(value?).ok()) else {
             return false;
         };
         let is_there =
@@ -110,7 +120,13 @@ fn pointer_and_value(text: &str) -> Option<(String, String)> {
 /// What takes the records of a scan.
 pub(crate) trait Sink {
     /// Takes one record. `next` tells where a reader goes on that has seen everything up to it.
-    fn put(&mut self, partition: Partition, record: &RecordRef<'_>, next: &dyn Fn() -> String);
+    fn put(
+        &mut self,
+        partition: Partition,
+        record: &RecordRef<'_>,
+        decoded: &Decoded,
+        next: &dyn Fn() -> String,
+    );
 
     /// Bytes that it holds.
     fn held(&self) -> usize;
@@ -145,6 +161,7 @@ pub(crate) struct Scan {
     /// No step has found anything yet.
     stands: bool,
     filter: Filter,
+    decodes: bool,
     left: Bounds,
     progress: watch::Receiver<u64>,
     /// Why there may be more than the last step has found.
@@ -217,10 +234,16 @@ impl Scan {
             replica: start.replica,
             stands: true,
             filter,
+            decodes: false,
             left,
             progress,
             open_end: None,
         })
+    }
+
+    /// Has the filter and the sink see decoded records, if `decodes`.
+    pub(crate) fn decoding(self, decodes: bool) -> Self {
+        Self { decodes, ..self }
     }
 
     /// Reads on in the next partition that has something.
@@ -242,7 +265,11 @@ impl Scan {
             let batches = self.fetch(turn).await?;
             if !batches.is_empty() {
                 self.stands = false;
-                self.take(turn, batches, sink)?;
+                let decoded = match self.decodes {
+                    true => Some(self.decode(turn, &batches).await?),
+                    false => None,
+                };
+                self.take(turn, batches, decoded, sink)?;
                 return Ok(Step::Went);
             }
         }
@@ -334,15 +361,40 @@ impl Scan {
         Ok(fetched.batches)
     }
 
+    /// Decodes the first of the records that [`take`](Self::take) looks at.
+    async fn decode(&self, turn: usize, batches: &Bytes) -> Result<Vec<Decoded>, FetchError> {
+        let (mut rest, mut taken) = (batches.clone(), 0);
+        while taken < STEP_BYTES
+            && let Ok(batch) = Batch::take(&mut rest)
+        {
+            taken += weight(&batch);
+        }
+        let cursor = &self.cursors[turn];
+        let portion = Portion {
+            topic: self.topic.clone(),
+            partition: cursor.source.partition(),
+            offsets: cursor.at.offset..Offset(u64::MAX),
+            batches: batches.slice(..batches.len() - rest.len()),
+        };
+        let records = match self.filter.is_open() {
+            true => self.left.records,
+            false => usize::MAX,
+        };
+        let decoded = decode_portions(&self.broker, vec![portion], records, self.left.bytes);
+        Ok(decoded.await?.records)
+    }
+
     fn take(
         &mut self,
         turn: usize,
         mut batches: Bytes,
+        decoded: Option<Vec<Decoded>>,
         sink: &mut impl Sink,
     ) -> Result<(), ApiError> {
         self.cursors[turn].floating = false;
         // Few bytes may unpack to many: what is not taken now is read again with the next step.
         let mut taken = 0;
+        let mut decoded = decoded.map(Vec::into_iter);
         while !batches.is_empty() && self.left.records != 0 && taken < STEP_BYTES {
             let partition = self.cursors[turn].source.partition();
             let (topic, offset) = (&self.topic, self.cursors[turn].at.offset);
@@ -355,7 +407,7 @@ impl Scan {
                 goes_on: None,
             };
             let batch = Batch::take(&mut batches).map_err(corrupt)?;
-            let bytes = batch.bytes().len().max(batch.header.unpacked_len as usize);
+            let bytes = weight(&batch);
             taken += bytes;
             self.left.bytes = self.left.bytes.saturating_sub(bytes);
             let unpacked = batch.unpack().map_err(corrupt)?;
@@ -366,18 +418,23 @@ impl Scan {
                 if record.offset < self.cursors[turn].at.offset {
                     continue;
                 }
-                if self.left.records == 0 || SINK_BYTES < sink.held() {
+                let has_room = self.left.records != 0 && sink.held() <= SINK_BYTES;
+                let next = decoded
+                    .as_mut()
+                    .map_or(Some(Decoded::default()), Iterator::next);
+                let Some(decoded) = next.filter(|_| has_room) else {
                     whole = false;
                     break;
-                }
+                };
+                self.left.bytes = self.left.bytes.saturating_sub(json_bytes(&decoded));
                 self.cursors[turn].at = FetchPosition {
                     offset: Offset(record.offset.0 + 1),
                     epoch,
                 };
-                if self.filter.lets_through(&record) {
+                if self.filter.lets_through(&record, &decoded) {
                     self.left.records -= 1;
                     let next = || position_of(&self.cursors, self.all_partitions);
-                    sink.put(partition, &record, &next);
+                    sink.put(partition, &record, &decoded, &next);
                 }
             }
             if !whole {
@@ -389,6 +446,11 @@ impl Scan {
         }
         Ok(())
     }
+}
+
+/// The bytes that a batch counts for.
+fn weight(batch: &Batch) -> usize {
+    batch.bytes().len().max(batch.header.unpacked_len as usize)
 }
 
 /// One partition's offset, or `PARTITION:OFFSET,...` without those that are at their beginning.
@@ -424,7 +486,7 @@ mod tests {
         let batch = builder.build(Codec::None, Producer::default()).unwrap();
         let unpacked = batch.unpack().unwrap();
         let record = unpacked.records().next().unwrap().unwrap();
-        filter.lets_through(&record)
+        filter.lets_through(&record, &Decoded::default())
     }
 
     #[test]

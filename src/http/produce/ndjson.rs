@@ -154,6 +154,8 @@ struct Intake {
     key: Option<String>,
     lines: Lines,
     line: u64,
+    /// Records in the groups so far.
+    records: usize,
     group: Group,
     under_way: FuturesOrdered<Appending>,
     /// Groups that ended while memory for the next one was waited for.
@@ -306,6 +308,26 @@ impl Intake {
             }
         };
         let (app, topic) = (self.app.clone(), self.topic.clone());
+        let before = self.records;
+        self.records += records.len();
+        // Not as a part of the append: a check on another thread would let groups overtake each other.
+        let checked = {
+            let checking = app
+                .broker
+                .check_records(&topic, records, self.params.encode);
+            let mut checking = std::pin::pin!(checking);
+            loop {
+                tokio::select! {
+                    biased;
+                    checked = &mut checking => break checked,
+                    Some(done) = self.under_way.next() => self.done.push_back(done),
+                }
+            }
+        };
+        if !checked.as_ref().is_ok_and(|valid| valid.refusal.is_none()) {
+            // No later line may be appended.
+            self.at_once = 1;
+        }
         let first_line = lines.first().copied().unwrap_or_default();
         let how = Produce {
             acks: self.params.acks.acks(),
@@ -317,11 +339,21 @@ impl Intake {
             },
         };
         let mut appending: Appending = Box::pin(async move {
-            let result = app.broker.produce_once(&topic, records, &how).await;
+            let result = match checked {
+                Ok(checked) => {
+                    let produced = app.broker.produce_checked(&topic, checked, &how, None);
+                    produced.await
+                }
+                Err(error) => Err(error),
+            };
             drop(share);
-            let result = result.map_err(|error| {
-                let line = match &error {
-                    ProduceError::Record { index, .. } => lines.get(*index).copied(),
+            let result = result.map_err(|mut error| {
+                let line = match &mut error {
+                    ProduceError::Record { index, .. } => {
+                        let line = lines.get(*index).copied();
+                        *index += before;
+                        line
+                    }
                     _ => None,
                 };
                 (ApiError::from(error), line)
@@ -394,6 +426,7 @@ pub(crate) async fn produce(
         key,
         lines,
         line: 0,
+        records: 0,
         group: Group::default(),
         under_way: FuturesOrdered::new(),
         done: VecDeque::new(),

@@ -15,10 +15,10 @@ use utoipa::{IntoParams, ToSchema};
 use super::forward::{Unnamed, pass_on};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::api::v1::{
-    Ack, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, HEADER_PREFIX, Position, Problem,
-    Published,
+    Ack, Addressed, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, HEADER_PREFIX, Position,
+    Problem, Published,
 };
-use crate::broker::{Acks, Placed, Produce};
+use crate::broker::{Acks, Placed, Produce, Produced};
 use crate::http::App;
 use crate::http::codec::body::read_admitted;
 use crate::http::codec::text::as_utf8;
@@ -63,6 +63,19 @@ pub(crate) fn proof(app: &App, topic: &TopicName, acks: AcksParam) -> Result<Ack
             Durability::Replicated => Ack::Replicated,
         },
     })
+}
+
+/// Appends records, in the wire format of the topic's subjects if `encode` is set.
+pub(crate) async fn append(
+    app: &App,
+    topic: &TopicName,
+    records: Vec<Addressed>,
+    how: &Produce,
+    encode: bool,
+) -> Result<Produced, ApiError> {
+    let checked = app.broker.check_records(topic, records, encode).await?;
+    let produced = app.broker.produce_checked(topic, checked, how, None);
+    Ok(produced.await?)
 }
 
 /// The answer to a produce request.
@@ -111,6 +124,10 @@ pub(crate) struct PublishParams {
     timestamp: Option<String>,
     /// Append only if the partition ends at this offset.
     expected_offset: Option<u64>,
+    /// Stores JSON keys and values in the wire format of the subjects that the topic is bound to.
+    #[serde(default)]
+    #[param(required = false)]
+    encode: bool,
 }
 
 /// Publishes the body as one record, exactly as it is sent.
@@ -192,7 +209,7 @@ pub(crate) async fn publish(
         expected: params.expected_offset.map(Offset),
         once,
     };
-    let produced = app.broker.produce_once(&topic, records, &how).await?;
+    let produced = append(&app, &topic, records, &how, params.encode).await?;
     let durability = proof(&app, &topic, params.acks)?;
     let published = Published {
         position: produced.places.first().map(position),

@@ -14,7 +14,7 @@ use utoipa::IntoParams;
 use super::forward::{Unnamed, pass_on};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
-use super::publish::{AcksParam, acknowledge, position, proof};
+use super::publish::{AcksParam, acknowledge, append, position, proof};
 use crate::api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
     ProduceRequest, Produced, ProducedBatches, StreamAck,
@@ -51,6 +51,10 @@ pub(crate) struct ProduceParams {
     #[serde(default)]
     #[param(required = false)]
     pub(crate) values: bool,
+    /// Stores JSON keys and values in the wire format of the subjects that the topic is bound to.
+    #[serde(default)]
+    #[param(required = false)]
+    pub(crate) encode: bool,
 }
 
 /// Appends records: those of one partition together or not at all.
@@ -102,6 +106,11 @@ pub(crate) async fn produce(
         return Err(ApiError::invalid(format!(
             "values=true needs the header \"content-type: {NDJSON}\""
         )));
+    }
+    if params.encode && kind.as_deref() == Some(BATCHES) {
+        return Err(ApiError::invalid(
+            "binary batches are stored as they are: encode=true needs JSON or NDJSON",
+        ));
     }
     let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
@@ -177,6 +186,7 @@ async fn produce_list(
     body: Body,
 ) -> Result<Response, ApiError> {
     if may_be_long(headers)
+        && !params.encode
         && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
     {
         let partition = params.partition.map(Partition);
@@ -198,7 +208,7 @@ async fn produce_records(
 ) -> Result<Response, ApiError> {
     address(&mut records, params);
     let how = params.how(once);
-    let produced = app.broker.produce_once(topic, records, &how).await?;
+    let produced = append(app, topic, records, &how, params.encode).await?;
     answer(app, topic, params, &produced)
 }
 

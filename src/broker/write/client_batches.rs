@@ -1,0 +1,174 @@
+//! Appends batches that a client built.
+
+use bytes::BytesMut;
+
+use super::batching::Spread;
+use super::{Once, Produce, owned, validate};
+use crate::broker::{Broker, ProduceError};
+use crate::node::TopicError;
+use crate::partition::{AppendRequest, Appended};
+use crate::record::{Batch, Codec, Fingerprint, Key, hash_key, partition_for_key};
+use crate::types::{
+    Acks, Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
+};
+
+impl Broker {
+    /// Appends batches as they are, all to one partition and together or not at all. Their
+    /// checksums and records are verified first; the bytes are not encoded again unless the topic
+    /// asks for compression.
+    ///
+    /// # Errors
+    /// See [`ProduceError`].
+    pub async fn produce_batches(
+        &self,
+        topic: &TopicName,
+        partition: Option<Partition>,
+        batches: Vec<Batch>,
+        how: &Produce,
+    ) -> Result<Vec<(Partition, Appended)>, ProduceError> {
+        self.check_space_anywhere()?;
+        let name = topic;
+        let (acks, expected) = (how.acks, how.expected);
+        let once = &how.once;
+        once.check()?;
+        let marked = batches.iter().any(|batch| batch.header.is_marked());
+        // Where they go must not depend on what others send meanwhile.
+        if partition.is_none() && (marked || matches!(once, Once::Sequence(_))) {
+            return Err(ProduceError::SequenceSpansPartitions);
+        }
+        let mut keyless = None;
+        if let Once::Key(key) = once {
+            keyless = Some(key.as_bytes());
+            if 1 < batches.len() {
+                return Err(ProduceError::KeySpansBatches);
+            }
+        }
+        let bytes = batches
+            .iter()
+            .map(|batch| batch.bytes().len())
+            .sum::<usize>();
+        let unpacked = batches
+            .iter()
+            .map(|batch| batch.header.unpacked_len as usize)
+            .sum::<usize>();
+        let found = self.node().known_topic(name).await?;
+        // Judged before a topic is made: a request that is refused leaves none behind.
+        let settings = found
+            .as_ref()
+            .map_or(&self.node().options().defaults, |topic| {
+                &topic.entry.settings
+            });
+        validate::partition(name, partition, settings.partitions)?;
+        let too_large = || ProduceError::TooLarge {
+            partition: TopicPartition {
+                topic: name.clone(),
+                partition: partition.unwrap_or_default(),
+            },
+        };
+        if limits::BATCH_BYTES < bytes || limits::UNPACKED_BYTES < unpacked {
+            return Err(too_large());
+        }
+        let refusal = match found.as_ref().filter(|at| self.has_schema(at.entry.id)) {
+            Some(topic) => {
+                Box::pin(self.check_batches(topic.entry.clone(), batches.clone())).await?
+            }
+            None => None,
+        };
+        let may_be_retry = (marked || keyless.is_some()) && acks != Acks::None;
+        if let Some(refusal) = refusal.as_ref().filter(|_| !may_be_retry) {
+            return Err(refusal.clone());
+        }
+        let key = match (once, batches.first()) {
+            (Once::Key(key), Some(batch)) => {
+                let mut sum = Fingerprint::default();
+                sum.add_bytes(batch.bytes().get(76..).unwrap_or_default());
+                sum.add_bytes(&partition.map_or(u32::MAX, |p| p.0).to_le_bytes());
+                Some(Key {
+                    hash: hash_key(key.as_bytes()),
+                    fingerprint: Spread::FIRST.mark(sum.finish()),
+                    arrived: self.node().now(),
+                })
+            }
+            _ => None,
+        };
+        let now = self.node().now();
+        // Checking sums and parses every byte: large bodies leave the async threads alone.
+        let batches = if bytes.max(unpacked) < INLINE_CHECK {
+            prepared(batches, settings, key, now)?
+        } else {
+            let settings = settings.clone();
+            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key, now)).await
+            {
+                Ok(batches) => batches?,
+                Err(_) => return Err(TopicError::Closing.into()),
+            }
+        };
+        // The key stands in the batch, too. One that the log refuses takes those with it that share its write.
+        if batches
+            .iter()
+            .any(|batch| limits::BATCH_BYTES < batch.len())
+        {
+            return Err(too_large());
+        }
+        let topic = self.topic_for_produce(name).await?;
+        if let (Some(name), None) = (keyless, partition)
+            && let Some(appended) = self.find_batch(&topic, name, key).await?
+        {
+            return Ok(appended);
+        }
+        let partitions = topic.entry.settings.partitions;
+        let partition = partition.unwrap_or_else(|| {
+            Partition(match keyless {
+                Some(key) => partition_for_key(key, partitions),
+                None => topic.sticky.choose(bytes, partitions),
+            })
+        });
+        let partition = topic.check_partition(partition)?;
+        if batches.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.check_key(&topic, key.as_ref()).await?;
+        let request = AppendRequest { batches, expected };
+        let requests = vec![(partition, request)];
+        let appended = self.append_unless(refusal, &topic, requests, acks).await;
+        self.note_key(&topic, key.as_ref(), appended.as_ref().err());
+        Ok(appended?
+            .pop()
+            .map_or_else(Vec::new, |(partition, batches)| {
+                batches
+                    .into_iter()
+                    .map(|batch| (partition, batch))
+                    .collect()
+            }))
+    }
+}
+
+/// Bytes up to which batches are checked on the spot.
+const INLINE_CHECK: usize = 64 * 1024;
+
+fn prepared(
+    batches: Vec<Batch>,
+    settings: &TopicSettings,
+    key: Option<Key>,
+    now: Timestamp,
+) -> Result<Vec<BytesMut>, ProduceError> {
+    let compress = settings.compression == Compression::Zstd;
+    let mut out = Vec::with_capacity(batches.len());
+    for (index, batch) in batches.into_iter().enumerate() {
+        validate::batch(settings, index, &batch, now)?;
+        let batch = match key {
+            Some(key) => batch
+                .with_key(key)
+                .map_err(|source| ProduceError::Batch { index, source })?,
+            None => batch,
+        };
+        let smaller = match (compress, batch.header.codec) {
+            (true, Codec::None) => batch
+                .compressed(3)
+                .map_err(|source| ProduceError::Batch { index, source })?,
+            _ => None,
+        };
+        out.push(owned(smaller.unwrap_or(batch)));
+    }
+    Ok(out)
+}
