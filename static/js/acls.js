@@ -9,14 +9,14 @@ import { ROLES, checkboxes, securityPage, textInput } from "./security.js";
 
 const OPERATIONS = {
   describe: "See settings and state",
-  read: "Read records; consume as a group or queue",
-  write: "Append records",
+  read: "Read records or schemas; consume as a group or queue",
+  write: "Append records; register schemas",
   create: "Create a topic or queue",
   alter: "Change settings and offsets; trim; redrive",
-  delete: "Delete a topic, group or queue",
+  delete: "Delete a topic, group, queue or subject",
   all: "All of the above",
 };
-const RESOURCES = [["topic", "Topic"], ["group", "Group or queue"], ["cluster", "Cluster"]];
+const RESOURCES = [["topic", "Topic"], ["group", "Group or queue"], ["subject", "Schema subject"], ["cluster", "Cluster"]];
 
 /** @param {Acl} acl */
 function summaryOf({ principal, effect, operations, resource, name }) {
@@ -116,6 +116,6 @@ export function acls(root, signal) {
     key: (acl) => acl.id,
     columns,
     create: ["Add ACL", () => addDialog(reload)],
-    empty: "An ACL allows or denies a user or a role operations on topics, groups or the cluster, in addition to the built-in roles.",
+    empty: "An ACL allows or denies a user or a role operations on topics, groups, subjects or the cluster, in addition to the built-in roles.",
   });
 }

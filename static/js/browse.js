@@ -6,7 +6,7 @@ import { announce, button, curlHint, failure, field, h, notice, saveFile, select
 import { compact, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { pages } from "./read.js";
-import { ndjsonLine, recordHead, recordLine } from "./record.js";
+import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
 
 /** The newest of all are read from each partition by itself; with more partitions than this, from one. */
 const PARTITIONS_AT_ONCE = 32;
@@ -27,6 +27,7 @@ export function browse(root, signal, topic, partitions) {
   const limit = select(["25", "50", "100", "500"].map((n) => [n, n]), "50", { name: "limit" });
   const by = select([["", "Nothing"], ...Object.entries(FILTERS).map(([id, { label }]) => [id, label])], "", { name: "filter" });
   const value = h("input", { type: "text", name: "filter-value", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const decoding = decodeChoice();
   const offsetField = field("Offset", offset);
   const momentField = field("Time", moment);
   const valueField = field("Filter value", value);
@@ -166,6 +167,7 @@ export function browse(root, signal, topic, partitions) {
       signal: current,
       partition: partition.value() ?? (topic.partitions === 1 ? 0 : null),
       limit: Number(limit.value),
+      decode: decoding.control.checked,
       filter: by.value === "" || value.value === "" ? null : { [by.value]: value.value },
     };
     if (from.value === "earliest") return forward(wanted, "earliest");
@@ -199,7 +201,8 @@ export function browse(root, signal, topic, partitions) {
     arrange();
     if (event.target !== offset && event.target !== moment && event.target !== value) guarded(read);
   });
+  decoding.control.addEventListener("change", () => guarded(read));
   arrange();
-  root.append(form, h("div", { class: "list-head" }, summary, save), card, state, foot);
+  root.append(form, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, decoding.element, save)), card, state, foot);
   guarded(read);
 }

@@ -46,10 +46,10 @@ export function formDialog({ title, intro, content, action, kind = "primary", ca
 }
 
 /**
- * Deletes a `noun` (topic, group, queue, user) by `remove()` once its name has been typed, and goes to the
- * list of them.
+ * Deletes a `noun` (topic, group, queue, user, subject) by `remove()` once its name has been typed, and goes to the
+ * page `list`.
  */
-export function deletionDialog({ noun, name, intro, remove }) {
+export function deletionDialog({ noun, name, intro, remove, list = `${noun}s` }) {
   const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   formDialog({
     title: `Delete ${name}?`,
@@ -58,10 +58,10 @@ export function deletionDialog({ noun, name, intro, remove }) {
     action: `Delete ${noun}`,
     kind: "danger",
     async submit() {
-      if (typed.value.trim() !== name) throw new FormError(`Type “${name}” to delete it.`, typed);
+      if (typed.value.trim() !== name.trim()) throw new FormError(`Type “${name}” to delete it.`, typed);
       await remove();
       toast(`${noun[0].toUpperCase()}${noun.slice(1)} ${name} deleted.`);
-      location.hash = `#/${noun}s`;
+      location.hash = `#/${list}`;
     },
   });
   typed.focus();

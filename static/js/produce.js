@@ -15,6 +15,7 @@ const DURABILITY = {
 const HINTS = {
   text: "Kept as text, exactly as typed.",
   json: "Kept as JSON, exactly as typed.",
+  encoded: "Stored in the wire format of the topic's schema.",
   base64: "Decoded and kept as bytes.",
   tombstone: "No value: says that the key is deleted.",
 };
@@ -49,7 +50,7 @@ function valueFields(kind, text) {
 /** The form; `close` is called when it is no longer wanted. */
 export function produceForm(topic, close) {
   const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: "none" });
-  const kind = select([["text", "Text"], ["json", "JSON"], ["base64", "Bytes (base64)"], ["tombstone", "Nothing (tombstone)"]], "text", { name: "kind" });
+  const kind = select([["text", "Text"], ["json", "JSON"], ["encoded", "JSON, encoded with the schema"], ["base64", "Bytes (base64)"], ["tombstone", "Nothing (tombstone)"]], "text", { name: "kind" });
   const value = h("textarea", { name: "value", rows: 6, spellcheck: "false", autocapitalize: "off" });
   const partition = partitionChoice(topic.partitions, "By key");
   const hint = h("p", { class: "hint" }, HINTS.text);
@@ -86,7 +87,7 @@ export function produceForm(topic, close) {
     if (pairs.some(([name]) => name === "")) throw mistake("Give each header a name, or remove it.");
     if (0 < pairs.length) fields.headers = JSON.stringify(pairs);
     if (partition.value() !== null) fields.partition = String(partition.value());
-    const { records: [place], durability } = await api.produce(topic.name, fields);
+    const { records: [place], durability } = await api.produce(topic.name, fields, kind.value === "encoded" ? { encode: true } : {});
     const text = place ? `Partition ${place.partition}, offset ${place.offset}` : "Accepted";
     sent.prepend(h("li", {}, h("strong", {}, text), h("span", { class: "hint" }, `${place ? time(place.timestamp).slice(11) : ""} ${DURABILITY[durability] ?? durability}`)));
     while (KEPT < sent.childElementCount) sent.lastElementChild.remove();

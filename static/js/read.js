@@ -8,7 +8,7 @@ const READ_BYTES = 8 * 1024 * 1024;
 const PAGES = 20;
 
 /**
- * Reads pages of `wanted`, a `partition` (`null`: all), a `filter` and a `signal`, from `start` on
+ * Reads pages of `wanted`, a `partition` (`null`: all), a `filter`, `decode` and a `signal`, from `start` on
  * until `most` records are there, the offset `end` is reached, or nothing more comes. Says where to go on,
  * whether that is the log's end (`ended`), and whether records were `damaged` and left out.
  */
@@ -17,7 +17,7 @@ export async function pages(topic, wanted, start, most, end = null) {
   let [at, ended, damaged] = [start, false, false];
   const goesOn = (page) => (end === null ? page < PAGES : Number.parseInt(at, 10) < end);
   for (let page = 0; !ended && found.length < most && goesOn(page); page += 1) {
-    const query = { ...wanted.filter, from: at, limit: most - found.length, max_bytes: READ_BYTES };
+    const query = { ...wanted.filter, decode: wanted.decode, from: at, limit: most - found.length, max_bytes: READ_BYTES };
     try {
       const got = await records(topic, wanted.partition, query, wanted.signal);
       found.push(...got.records.map(decode));

@@ -33,7 +33,8 @@ function hexPairs(data, most) {
 
 /**
  * A record from the JSON text that the node sent. `kind` is `json`, `text`, `bytes` or `tombstone`;
- * `text` is the value as text where it is one, `data` its bytes where it came as bytes.
+ * `text` is the value as text where it is one, `data` its bytes where it came as bytes. `schemaId` and
+ * `keySchemaId` are set where the node has decoded the value or the key.
  */
 export function decode(raw) {
   const found = members(raw);
@@ -46,6 +47,8 @@ export function decode(raw) {
     timestamp: Number(found.get("timestamp")),
     key: read("key"),
     headers: read("headers") ?? [],
+    schemaId: read("schema_id"),
+    keySchemaId: read("key_schema_id"),
     kind: "tombstone",
     text: null,
     data: null,
@@ -56,9 +59,9 @@ export function decode(raw) {
     record.kind = found.has("value") ? "json" : "bytes";
     record.data = fromBase64(read("value_base64"));
     record.text = textOf(record.data);
-  } else if (found.has("value") && found.get("value") !== "null") {
+  } else if (found.has("value") && (found.get("value") !== "null" || record.schemaId !== null)) {
     const value = found.get("value");
-    record.kind = value.startsWith('"') ? "text" : "json";
+    record.kind = value.startsWith('"') && record.schemaId === null ? "text" : "json";
     record.text = record.kind === "text" ? JSON.parse(value) : value;
   }
   return record;
@@ -109,7 +112,8 @@ function views(record) {
     found.push(["JSON", () => pretty(record.text.slice(0, SHOWN_CHARACTERS)).map(([kind, text]) => (kind === "mark" ? text : h("span", { class: `json-${kind}` }, text)))]);
   }
   if (record.text !== null) found.push(["Text", () => [record.text.slice(0, SHOWN_CHARACTERS)]]);
-  found.push(["Hex", () => [hexDump(dataOf(record).subarray(0, SHOWN_CHARACTERS / 8))]]);
+  // The bytes of decoded JSON are not the stored ones.
+  if (record.schemaId === null) found.push(["Hex", () => [hexDump(dataOf(record).subarray(0, SHOWN_CHARACTERS / 8))]]);
   return found;
 }
 
@@ -134,7 +138,7 @@ function valuePart(record) {
   return h("div", {},
     h("div", { class: "value-head" },
       h("div", { class: "segments", role: "group", "aria-label": "Show the value as" }, buttons),
-      h("span", { class: "hint" }, bytes(size)),
+      h("span", { class: "hint" }, record.schemaId === null ? bytes(size) : `${bytes(size)} as JSON`),
       h("div", { class: "row tight" },
         iconButton(record.text === null ? "Copy the value as hex" : "Copy the value", "copy", { onclick: () => copyText(whole()) }),
         iconButton("Save the value as a file", "download", {
@@ -151,6 +155,9 @@ export function recordFacts(record) {
     ["Time", `${time(record.timestamp)} (${isoTime(record.timestamp)})`],
     ["Key", record.key ?? "none"],
   ];
+  for (const [name, id] of [["Key schema", record.keySchemaId], ["Value schema", record.schemaId]]) {
+    if (id !== null) facts.push([name, `id ${id}`]);
+  }
   return h("div", { class: "record-open" },
     h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
     record.headers.length > 0 && h("section", {},
@@ -183,6 +190,12 @@ export function recordLine(record, cells = cellsOf(record)) {
     more.replaceChildren(...(open ? [recordFacts(record)] : []));
   });
   return h("li", { class: "record" }, line, more);
+}
+
+/** The checkbox that has the node decode keys and values in the schema registry's wire format. */
+export function decodeChoice() {
+  const control = h("input", { type: "checkbox", name: "decode", checked: true });
+  return { control, element: h("label", { class: "check" }, control, "Decode with schemas") };
 }
 
 /** The names of the columns above a list of lines. */

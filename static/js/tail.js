@@ -5,7 +5,7 @@ import { records, recordsPath } from "./api.js";
 import { button, failure, field, h, icon, notice, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { partitionChoice } from "./partition.js";
-import { decode, recordHead, recordLine } from "./record.js";
+import { decode, decodeChoice, recordHead, recordLine } from "./record.js";
 
 /** Lines that the list holds. */
 const MOST = 500;
@@ -17,6 +17,7 @@ export function tail(root, signal, topic) {
   const partition = partitionChoice(topic.partitions);
   const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: "any" });
   const follow = h("input", { type: "checkbox", id: "follow", checked: true });
+  const decoding = decodeChoice();
   const status = h("span", { class: "tail-status", role: "status", data: { state: "connecting" } }, "Connecting");
   const seen = h("span", { class: "hint" });
   const pause = h("button", { type: "button", class: "button plain" });
@@ -107,7 +108,7 @@ export function tail(root, signal, topic) {
     at = from;
     if (from === "latest") begin();
     setStatus("connecting", "Connecting");
-    const query = new URLSearchParams({ from });
+    const query = new URLSearchParams({ from, decode: decoding.control.checked });
     if (key.value !== "") query.set("key", key.value);
     source = new EventSource(`${recordsPath(topic.name, partition.value())}?${query}`);
     source.addEventListener("open", () => {
@@ -159,6 +160,7 @@ export function tail(root, signal, topic) {
   });
   partition.control.addEventListener("change", () => connect("latest"));
   key.addEventListener("change", () => connect("latest"));
+  decoding.control.addEventListener("change", () => connect(at));
   // A browser has six connections for all tabs of a node, and each tail keeps one.
   document.addEventListener("visibilitychange", () => {
     if (document.hidden) {
@@ -184,7 +186,7 @@ export function tail(root, signal, topic) {
     errors,
     h("div", { class: "list-head" },
       h("div", { class: "row" }, status, seen),
-      h("label", { class: "check", for: "follow" }, follow, "Follow the newest")),
+      h("div", { class: "row" }, decoding.element, h("label", { class: "check", for: "follow" }, follow, "Follow the newest"))),
     h("div", { class: "card flush" }, recordHead(), scroller));
   paintPause();
   paintCounts();

@@ -1,0 +1,67 @@
+// The list of the schema registry's subjects.
+
+import { button, failure, h, noneVisible, notice, pagedTable, poll, setText } from "./dom.js";
+import { count, plural } from "./format.js";
+import * as registry from "./schema_api.js";
+import { registerDialog } from "./schema_form.js";
+import { isAdmin } from "./session.js";
+
+const POLL_INTERVAL_MS = 5000;
+
+/**
+ * A link to the page of a subject.
+ * @param {string} subject
+ * @param {number} [version] By default the latest.
+ */
+export const subjectHref = (subject, version) => `#/schemas/${encodeURIComponent(subject)}${version === undefined ? "" : `/${version}`}`;
+
+/**
+ * Fills the page with the list of subjects.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ */
+export function schemas(root, signal) {
+  const search = h("input", { type: "search", placeholder: "Search…", "aria-label": "Search subjects", autocomplete: "off", spellcheck: "false" });
+  const summary = h("p", { class: "subtitle" }, "Loading");
+  const errors = h("div", {});
+  const body = h("div", {}, notice("loading", "Loading subjects"));
+  const link = (/** @type {string} */ subject) => h("a", { class: "strong", href: subjectHref(subject) }, subject);
+  const table = pagedTable("Subjects", [{ label: "Subject", align: "main", node: link }], String);
+  const nothing = isAdmin()
+    ? notice("empty", "No schemas yet", `Register one here, or give a Confluent serializer ${location.origin} as its registry URL.`)
+    : noneVisible("subject");
+  const noMatch = notice("empty", "No subject matches the search");
+  /** @type {string[] | null} */
+  let subjects = null;
+
+  function paint() {
+    if (subjects === null) return;
+    const wanted = search.value.trim().toLowerCase();
+    const found = subjects.filter((subject) => subject.toLowerCase().includes(wanted));
+    table.update(found);
+    setText(summary, `${wanted === "" ? "" : `${count(found.length)} of `}${plural(subjects.length, "subject")}`);
+    const shown = subjects.length === 0 ? nothing : found.length === 0 ? noMatch : table.element;
+    if (body.firstChild !== shown) body.replaceChildren(shown);
+  }
+
+  const register = () => registerDialog(null, ({ subject, version }) => { location.hash = subjectHref(subject, version); });
+  search.addEventListener("input", paint);
+  root.append(
+    h("div", { class: "page-head" },
+      h("div", {}, h("h1", { tabindex: "-1" }, "Schemas"), summary),
+      h("div", { class: "row" }, search, button("Register schema", { icon: "plus", kind: "primary", onclick: register }))),
+    errors, body);
+  poll(signal, POLL_INTERVAL_MS, async () => {
+    try {
+      subjects = await registry.subjects(signal);
+      errors.replaceChildren();
+      paint();
+    } catch (error) {
+      if (signal.aborted) return;
+      errors.replaceChildren(failure("The subjects could not be read", error));
+      if (subjects !== null) return;
+      body.replaceChildren();
+      setText(summary, "");
+    }
+  });
+}
