@@ -227,3 +227,18 @@ fn what_is_read_and_what_is_made_of_it_are_one_step() {
         &["10 workers, 100 squares of 100 numbers"],
     );
 }
+
+#[test]
+fn a_schema_evolves_and_a_topic_enforces_it() {
+    proves(
+        "schema_evolution",
+        &[
+            "version 1 has id 1",
+            "incompatible: reader field currency has no default..",
+            "registration refused with error code 409",
+            "version 2 has id 2",
+            r#"accepted {"id":2,"currency":"CHF"}"#,
+            r#"refused {"id":"three"}: .."#,
+        ],
+    );
+}

@@ -15,7 +15,7 @@ pub(crate) enum Exit {
     Failed = 1,
     /// The command line is not valid.
     Usage = 2,
-    /// The topic, partition, record, context, user, API key or ACL does not exist.
+    /// The topic, partition, record, schema, context, user, API key or ACL does not exist.
     NotFound = 3,
     /// The node understood and refused: nothing happened.
     Refused = 4,
@@ -29,7 +29,7 @@ Exit codes:
   0  what was asked for happened
   1  failed, or the outcome is not known; no such broker runs here
   2  the command line is not valid
-  3  the topic, partition, record, context, user, API key or ACL does not exist
+  3  the topic, partition, record, schema, context, user, API key or ACL does not exist
   4  the node understood and refused: nothing happened
   5  the node cannot be reached, is too busy or not ready: try again later";
 

@@ -32,6 +32,7 @@ mod prompt;
 mod queues;
 mod recover;
 mod registry;
+mod schemas;
 mod start;
 mod target;
 mod tls;
@@ -84,6 +85,7 @@ enum Command {
     Produce(Box<produce::ProduceArgs>),
     Group(groups::GroupArgs),
     Queue(Box<queues::QueueArgs>),
+    Schema(schemas::SchemaArgs),
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
     Autoscaler(autoscaler::AutoscalerArgs),
@@ -121,6 +123,7 @@ impl Cli {
             Command::Produce(args) => produce::run(*args, &target, output).await,
             Command::Group(args) => groups::run(args, &target, output).await,
             Command::Queue(args) => queues::run(*args, &target, output).await,
+            Command::Schema(args) => schemas::run(args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
             Command::Autoscaler(args) => autoscaler::run(args, &target, output).await,
@@ -268,6 +271,7 @@ mod tests {
             "api-key create ci --user ada --expires-in 90d",
             "acl add ada --allow read,write --topic orders*",
             "acl add role:ops --deny all --cluster",
+            "acl add ada --allow read --subject orders*",
             "completions bash",
             "log verify data",
             "log dump data/x.log --headers -n 5",

@@ -43,6 +43,7 @@ mod producer;
 mod queues;
 mod read;
 mod records;
+mod schemas;
 mod security;
 mod stream;
 mod topic_schemas;
@@ -69,6 +70,7 @@ pub use position::{InvalidPosition, Next, Start};
 pub use producer::Producer;
 pub use read::{RawRecord, Read};
 pub use records::{Idempotency, ProduceOptions, Publish};
+pub use schemas::RegistryClientError;
 pub use security::ClientSecurity;
 pub use stream::{Batches, Follow, ReadBatches};
 pub use topics::{Creation, ListTopics};
@@ -496,7 +498,7 @@ async fn attempt(
                 what: what.to_owned(),
                 problem: Box::new(problem),
             },
-            Err(_) => unexpected(what, status, &body),
+            Err(_) => schemas::error_of(what, status, &body),
         },
         Err(error) => error,
     };

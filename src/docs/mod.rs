@@ -24,6 +24,9 @@ pub mod consumers {}
 #[doc = include_str!("topic_schemas.md")]
 pub mod topic_schemas {}
 
+#[doc = include_str!("schemas.md")]
+pub mod schemas {}
+
 #[doc = include_str!("replication.md")]
 pub mod replication {}
 

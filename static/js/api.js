@@ -18,8 +18,9 @@ export class ApiError extends Error {
 
 async function problemOf(response) {
   try {
-    const { detail, title, code, start_offset } = await response.json();
-    return new ApiError(detail || title, { status: response.status, code, start_offset });
+    // The schema registry's errors have a `message` and an `error_code` instead.
+    const { detail, title, message, code, error_code, start_offset } = await response.json();
+    return new ApiError(detail || title || message, { status: response.status, code: code ?? error_code, start_offset });
   } catch {
     return new ApiError(`The node answered ${response.status} ${response.statusText}.`, { status: response.status, code: "unknown" });
   }
@@ -65,7 +66,8 @@ async function request(method, path, { query, body, signal } = {}) {
   throw error;
 }
 
-async function json(...args) {
+/** Sends a request; returns its status and its parsed body. */
+export async function json(...args) {
   const response = await request(...args);
   return { status: response.status, body: response.status === 204 ? null : await response.json() };
 }
@@ -135,9 +137,9 @@ export async function records(name, partition, query, signal) {
 }
 
 /** Appends one record; `fields` maps its members to raw JSON, so that a value goes out as typed. */
-export async function produce(name, fields) {
+export async function produce(name, fields, query) {
   const record = Object.entries(fields).map(([member, raw]) => `${JSON.stringify(member)}:${raw}`).join(",");
-  return (await json("POST", `${topicPath(name)}/records`, { body: `{"records":[{${record}}]}` })).body;
+  return (await json("POST", `${topicPath(name)}/records`, { query, body: `{"records":[{${record}}]}` })).body;
 }
 
 const nodePath = (node) => `/v1/nodes/${encodeURIComponent(node)}`;

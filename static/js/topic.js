@@ -1,4 +1,4 @@
-// One topic: its figures, and the tabs with messages, partitions and settings.
+// One topic: its figures, and the tabs with messages, partitions, schema and settings.
 
 import * as api from "./api.js";
 import { damageCard } from "./damage.js";
@@ -11,9 +11,10 @@ import { isDenied } from "./monitor.js";
 import { copiesOf, leaderDialog, reassignDialog } from "./placement.js";
 import { isAdmin } from "./session.js";
 import { settingsForm, settingsList } from "./settings.js";
+import { schemaTab } from "./topic_schema.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["settings", "Settings"]];
+const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["schema", "Schema"], ["settings", "Settings"]];
 
 const isOnline = (partition) => partition.state === "online";
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
@@ -131,6 +132,7 @@ export async function topic(root, signal, name, tab) {
   let updateTab = () => {};
   if (tab === "messages") messages(panel, signal, found, () => partitions);
   else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, encryption, refresh);
+  else if (tab === "schema") schemaTab(panel, signal, name);
   else if (tab === "settings") {
     settingsTab(panel, found, () => {
       if (signal.aborted) return;
