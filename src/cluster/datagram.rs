@@ -486,7 +486,7 @@ mod tests {
         let other_key = Zeroizing::new([8; 32]);
         let mut stranger = Sealer::new(&other_key, NodeId(1), Refused::default());
         stranger.session = one.session;
-        stranger.known.insert(at(2), two.session);
+        stranger.known.insert(at(2), (VERSION, two.session));
         stranger.number = 1000;
         let forged = stranger.seal(at(2), b"lies").unwrap();
         drop(&mut two, &forged);
@@ -531,7 +531,7 @@ mod tests {
         let [a, b, c] = [1, 2, 3].map(|mark| one.datagrams(at(2), &message(mark)).unwrap());
         // The next process of the same node uses the same numbers.
         let mut restarted = sealer(1);
-        restarted.known.insert(at(2), two.session);
+        restarted.known.insert(at(2), (VERSION, two.session));
         restarted.number = one.number - 2;
         let d = restarted.datagrams(at(2), &message(4)).unwrap();
         for half in [&a[1], &b[0], &d[0], &c[1]] {

@@ -104,7 +104,7 @@ pub(crate) fn entry_of(topic: TopicId, id: u32) -> String {
 /// The id of the data key that encrypts the topic's new records.
 pub(crate) fn newest_id(catalog: &Catalog, topic: TopicId) -> Option<u32> {
     let prefix = Catalog::topic_key(topic, DATA_KEY);
-    let (key, _) = catalog.under_reversed(&prefix).next()?;
+    let (key, _) = catalog.under_reversed(prefix.clone()).next()?;
     key.strip_prefix(&prefix)?.parse().ok()
 }
 
