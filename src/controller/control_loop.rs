@@ -93,7 +93,8 @@ pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<Ne
             reign.propose(command, local.store(), &tasks);
         }
         let full = reign.connectivity.full(now);
-        for command in reign.balance.plan(&view, &full, now) {
+        let is_calm = reign.connectivity.is_calm();
+        for command in reign.balance.plan(&view, &full, is_calm, now) {
             if reign.is_welcome(&command, &view, now) {
                 reign.propose(command, local.store(), &tasks);
             }

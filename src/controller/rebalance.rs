@@ -39,10 +39,12 @@ impl Balance {
     }
 
     /// What should be done next; nothing if it was looked a moment ago. Nodes that are `full` get no copies.
+    /// `is_calm`: no node reports trouble, so any in-sync replica may be asked to lead.
     pub(super) fn plan(
         &mut self,
         view: &View,
         full: &BTreeSet<NodeId>,
+        is_calm: bool,
         now: Millis,
     ) -> Vec<Command> {
         let due = |looked: Millis| LOOK <= now.saturating_sub(looked);
@@ -80,8 +82,18 @@ impl Balance {
         }
         let mut commands = self.moves(view, &nodes, now);
         // A node that has just come back first catches up; leadership follows it gradually.
-        if commands.is_empty() && self.is_settled(now) {
-            commands = transfers(view, &nodes);
+        if self.is_settled(now) {
+            let is_done = commands.is_empty() && self.moving.is_empty();
+            let mut transfers = transfers(view, &nodes, is_calm && is_done);
+            if !commands.is_empty() {
+                // A new node starts to lead while its other replicas are still being moved.
+                let leaders = view.partitions().filter_map(|(_, _, record)| record.leader);
+                let leaders: BTreeSet<NodeId> = leaders.collect();
+                transfers.retain(
+                    |command| matches!(command, Command::MoveLeader { to, .. } if !leaders.contains(to)),
+                );
+            }
+            commands.extend(transfers);
         }
         commands
     }
@@ -129,7 +141,7 @@ impl Balance {
             commands.extend(replaced);
             return commands;
         }
-        let moves = placement::rebalance(nodes, &placed, limit);
+        let moves = placement::rebalance_topics(nodes, &placed, limit, |a, b| a.0 == b.0);
         commands.extend(moves.into_iter().filter_map(|planned| {
             let (topic, partition) = planned.key;
             Some(Command::Reassign {
@@ -238,12 +250,16 @@ fn replacements(
     commands.take(limit).collect()
 }
 
-fn transfers(view: &View, nodes: &[Node]) -> Vec<Command> {
+/// Evens out the nodes' totals, and then, if `by_topic`, each topic.
+fn transfers(view: &View, nodes: &[Node], by_topic: bool) -> Vec<Command> {
     let records: Vec<_> = view
         .partitions()
         .map(|(topic, partition, record)| ((topic, partition), &**record))
         .collect();
-    let transfers = placement::leaders(nodes, &records, TRANSFERS);
+    let mut transfers = placement::leaders(nodes, &records, TRANSFERS);
+    if transfers.is_empty() && by_topic {
+        transfers = placement::topic_leaders(nodes, &records, TRANSFERS);
+    }
     let commands = transfers.into_iter().filter_map(|transfer| {
         let (topic, partition) = transfer.key;
         Some(Command::MoveLeader {

@@ -8,7 +8,10 @@ mod leaders;
 mod rebalance;
 #[cfg(test)]
 mod tests;
+mod topic_leaders;
 
 pub use assign::{NodeLoad, assign};
 pub use leaders::{Transfer, leaders};
+pub(crate) use rebalance::rebalance_topics;
 pub use rebalance::{Move, Node, Placed, Role, rebalance};
+pub(crate) use topic_leaders::topic_leaders;

@@ -1,5 +1,6 @@
 //! Which replicas should move.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::types::{NodeId, PartitionRecord};
@@ -62,7 +63,23 @@ pub fn rebalance<K: Clone>(
     partitions: &[Placed<'_, K>],
     limit: usize,
 ) -> Vec<Move<K>> {
+    rebalance_topics(nodes, partitions, limit, |_, _| true)
+}
+
+/// As [`rebalance`], and a node that gets replicas gets its share of every topic. The partitions of a topic must be
+/// adjacent.
+pub(crate) fn rebalance_topics<K: Clone>(
+    nodes: &[Node],
+    partitions: &[Placed<'_, K>],
+    limit: usize,
+    same_topic: impl Fn(&K, &K) -> bool,
+) -> Vec<Move<K>> {
     let mut plan = Plan::new(nodes, partitions, limit);
+    let topics = partitions.chunk_by(|a, b| same_topic(&a.key, &b.key));
+    let numbers = topics
+        .enumerate()
+        .flat_map(|(n, of)| of.iter().map(move |_| n));
+    plan.topics = numbers.collect();
     for at in 0..plan.targets.len() {
         plan.repair(at);
     }
@@ -101,6 +118,8 @@ struct Plan<'a> {
     /// Numbers of the targets that have a replica there.
     holds: BTreeMap<NodeId, Vec<usize>>,
     targets: Vec<Target>,
+    /// The number of each target's topic.
+    topics: Vec<usize>,
     /// How many more targets may be changed.
     left: usize,
 }
@@ -112,6 +131,7 @@ impl<'a> Plan<'a> {
             load: nodes.iter().map(|node| (node.id, 0)).collect(),
             holds: BTreeMap::new(),
             targets: Vec::with_capacity(partitions.len()),
+            topics: Vec::new(),
             left: limit,
         };
         for placed in partitions {
@@ -286,7 +306,8 @@ impl<'a> Plan<'a> {
         false
     }
 
-    /// The target that can best move a replica so: one that is not there yet, or does not lead.
+    /// The target that can best move a replica so: one that is not there yet, then one of the topic that is
+    /// most uneven between the two nodes, then one that does not lead.
     fn cheapest(&self, from: NodeId, to: NodeId) -> Option<usize> {
         let fits = |at: &usize| {
             let target = &self.targets[*at];
@@ -303,11 +324,18 @@ impl<'a> Plan<'a> {
                 && !target.nodes.contains(&to)
                 && !loses_rack
         };
+        let mut surplus: BTreeMap<usize, i64> = BTreeMap::new();
+        for (node, sign) in [(from, 1), (to, -1)] {
+            for at in self.holds.get(&node).into_iter().flatten() {
+                *surplus.entry(self.topics[*at]).or_default() += sign;
+            }
+        }
         let held = self.holds.get(&from)?.iter().copied();
         held.filter(fits).min_by_key(|at| {
             let target = &self.targets[*at];
             let copied = target.before.contains(&from);
-            (copied, target.leader == Some(from), *at)
+            let uneven = Reverse(surplus.get(&self.topics[*at]));
+            (copied, uneven, target.leader == Some(from), *at)
         })
     }
 }

@@ -334,3 +334,39 @@ fn what_may_come_back_or_is_under_way_is_left_alone() {
         }]
     );
 }
+
+#[test]
+fn new_nodes_get_their_share_of_every_topics_replicas_and_leaders() {
+    let sizes = [16, 10, 1, 1, 5];
+    let topics = sizes.iter().enumerate();
+    let keys: Vec<_> = topics.flat_map(|(t, n)| vec![t; *n]).zip(0..).collect();
+    let old = loads(&[0; 3]);
+    let places = sizes.iter().flat_map(|n| assign(&old, 3, *n as u32));
+    let mut records: Vec<_> = places.map(|nodes| record(&nodes)).collect();
+    let nodes = open(&loads(&[0; 5]));
+    for round in 0.. {
+        assert!(round < 50, "the plans do not come to an end");
+        let same_topic = |a: &usize, b: &usize| keys[*a].0 == keys[*b].0;
+        let moves = rebalance_topics(&nodes, &placed(&records, 3), 8, same_topic);
+        carry_out(&mut records, &moves);
+        let listed: Vec<((usize, usize), _)> = keys.iter().copied().zip(&records).collect();
+        let mut transfers = leaders(&nodes, &listed, 32);
+        if transfers.is_empty() {
+            transfers = topic_leaders(&nodes, &listed, 32);
+        }
+        if moves.is_empty() && transfers.is_empty() {
+            break;
+        }
+        for transfer in transfers {
+            records[transfer.key.1].leader = Some(transfer.to);
+        }
+    }
+    let led = |of: &[PartitionRecord]| spread(&nodes, of.iter().filter_map(|r| r.leader));
+    assert!(led(&records) <= 1);
+    for topic in [&records[..16], &records[16..26], &records[28..]] {
+        assert!(spread(&nodes, replicas(topic)) <= 2, "{topic:?}");
+        assert!(led(topic) <= 2, "{topic:?}");
+    }
+    let leads = |node: &Node| records[16..26].iter().any(|r| r.leader == Some(node.id));
+    assert!(nodes.iter().all(leads));
+}
