@@ -152,6 +152,8 @@ impl Broker {
         if self.node().find_topic(&name).is_none() {
             let settings = TopicPatch {
                 partitions: Some(1),
+                // Like the groups' topic, it follows the size of the cluster.
+                auto_replication: Some(true),
                 retention_ms: Some(Some(RETENTION_MS)),
                 retention_bytes: Some(Some(RETENTION_BYTES)),
                 ..TopicPatch::default()
