@@ -1,0 +1,69 @@
+//! `--max-partitions` of `topic create` and `topic alter`: how far the autoscaler may grow a topic.
+
+use std::str::FromStr;
+
+use pilgrimage::client::Client;
+use pilgrimage::types::{TopicName, limits};
+
+use crate::failure::Failure;
+use crate::output;
+
+/// A maximum, or none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MaxPartitions(Option<u32>);
+
+impl FromStr for MaxPartitions {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            _ if text.eq_ignore_ascii_case("none") => Ok(Self(None)),
+            Ok(max @ 1..=limits::PARTITIONS_PER_TOPIC) => Ok(Self(Some(max))),
+            _ => Err(format!(
+                "give 1 to {}, or none",
+                limits::PARTITIONS_PER_TOPIC
+            )),
+        }
+    }
+}
+
+/// Refuses a maximum below `--partitions`, before either is applied.
+pub(crate) fn check(max: Option<MaxPartitions>, partitions: Option<u32>) -> Result<(), Failure> {
+    match (max.and_then(|max| max.0), partitions) {
+        (Some(max), Some(partitions)) if max < partitions => Err(Failure::usage(format!(
+            "--max-partitions {max} is below --partitions {partitions}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Stores the maximum, if one was given.
+pub(crate) async fn set(
+    client: &Client,
+    topic: &TopicName,
+    given: Option<MaxPartitions>,
+) -> Result<(), Failure> {
+    let Some(MaxPartitions(max)) = given else {
+        return Ok(());
+    };
+    client.set_max_partitions(topic, max).await?;
+    // The caller may not be allowed to see the policy.
+    if max.is_some() && client.autoscaler().await.is_ok_and(|it| !it.policy.enabled) {
+        output::remark("note: the topic grows only while the autoscaler is enabled");
+    }
+    Ok(())
+}
+
+/// The topic's maximum; none on a node that predates the autoscaler.
+pub(crate) async fn get(client: &Client, topic: &TopicName) -> Result<Option<u32>, Failure> {
+    match client.max_partitions(topic).await {
+        Err(error) if error.status() == Some(404) => Ok(None),
+        max => Ok(max?),
+    }
+}
+
+/// What `topic describe` adds.
+pub(crate) fn describe(max: Option<u32>) -> String {
+    let line = |max| format!("\n\nThe autoscaler may grow it to {max} partitions.");
+    max.map(line).unwrap_or_default()
+}

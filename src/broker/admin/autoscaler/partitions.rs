@@ -1,0 +1,73 @@
+//! The number of partitions up to which the autoscaler may grow a topic.
+
+use crate::broker::Broker;
+use crate::broker::admin::ClusterError;
+use crate::metadata::Catalog;
+use crate::scaling::Growable;
+use crate::types::{Code, TopicId, TopicName, limits};
+
+fn key(topic: TopicId) -> String {
+    Catalog::topic_key(topic, "max_partitions")
+}
+
+fn maximum(catalog: &Catalog, topic: TopicId) -> Option<u32> {
+    catalog.get(&key(topic))?.parse().ok()
+}
+
+impl Broker {
+    /// The number of partitions up to which the autoscaler may grow a topic; none if it may not.
+    ///
+    /// # Errors
+    /// [`ClusterError::TopicNotFound`].
+    pub async fn max_partitions(&self, topic: &TopicName) -> Result<Option<u32>, ClusterError> {
+        let id = self.topic_to_change(topic).await?.entry.id;
+        Ok(maximum(&*self.node().latest_catalog().await, id))
+    }
+
+    /// Lets the autoscaler grow a topic up to this many partitions, or with none, no longer. Adding partitions
+    /// changes the partition of most keys.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] for an internal topic, or a number below the topic's partitions.
+    pub async fn set_max_partitions(
+        &self,
+        topic: &TopicName,
+        max_partitions: Option<u32>,
+    ) -> Result<(), ClusterError> {
+        let invalid = |text| Err(ClusterError::Refused(text, Code::InvalidRequest));
+        if topic.is_internal() {
+            return invalid(format!("topic {topic} is internal and cannot grow"));
+        }
+        let entry = self.topic_to_change(topic).await?.entry.clone();
+        let (least, most) = (entry.settings.partitions, limits::PARTITIONS_PER_TOPIC);
+        if let Some(max) = max_partitions.filter(|max| !(least..=most).contains(max)) {
+            return invalid(format!(
+                "max_partitions must be between {least} (the partitions of {topic}) and {most}, not {max}"
+            ));
+        }
+        let key = key(entry.id);
+        let decide = |catalog: std::sync::Arc<Catalog>| {
+            let write = (key.clone(), max_partitions.map(|n| n.to_string().into()));
+            let write = (maximum(&catalog, entry.id) != max_partitions).then_some(write);
+            std::future::ready(Ok((Vec::from_iter(write), ())))
+        };
+        self.node().edit_catalog(&key, decide).await
+    }
+
+    /// Those of `topics` that have a maximum.
+    pub(crate) fn growable<'a>(
+        &self,
+        topics: impl Iterator<Item = &'a TopicName>,
+    ) -> Vec<Growable> {
+        let view = self.node().view();
+        let growable = topics.filter_map(|name| {
+            let topic = view.topic(name)?;
+            Some(Growable {
+                max_partitions: maximum(&view.catalog, topic.id)?,
+                topic: name.clone(),
+                partitions: topic.settings.partitions,
+            })
+        });
+        growable.collect()
+    }
+}
