@@ -6,6 +6,7 @@
 
 mod node_config;
 mod nodes;
+mod scaler;
 mod security;
 mod units;
 

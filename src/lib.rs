@@ -3,6 +3,8 @@
 
 pub mod api;
 pub mod auth;
+#[cfg(feature = "server")]
+pub mod autoscale;
 pub mod broker;
 pub mod client;
 pub mod cluster;
@@ -25,6 +27,7 @@ pub mod queue;
 pub mod record;
 mod replica;
 pub mod replication;
+mod scaling;
 mod schema;
 #[cfg(feature = "server")]
 pub mod server;

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 use crate::auth::guard::InvalidEntry;
+use crate::autoscale::{self, Provider, Scaler};
 use crate::broker::{
     self, AuthError, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError,
 };
@@ -81,6 +82,9 @@ pub enum StartError {
     /// Authentication could not be turned on.
     #[error("cannot enable authentication: {0}")]
     Auth(#[from] AuthError),
+    /// The autoscaler's provider cannot be set up.
+    #[error("scaler: {0}")]
+    Scaler(String),
 }
 
 /// A node at work.
@@ -110,7 +114,8 @@ impl Running {
     /// See [`ServerError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let no_auth = |_| std::future::ready(Ok(None));
-        Self::launch(config, ExtraOptions::default(), None, false, no_auth).await
+        let running = Self::launch(config, ExtraOptions::default(), None, false, no_auth).await;
+        running.map(|running| running.with_autoscaler(Scaler::unsupervised()))
     }
 
     /// As [`start`](Self::start), with authentication, TLS and the other settings that [`Config`] does not have.
@@ -124,7 +129,9 @@ impl Running {
             auth,
             tls,
             master_keys,
+            scaler,
         } = config;
+        let provider = scaler.provider(&base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
             Some(files) => Some(Tls::load(files).await?),
             None => None,
@@ -153,6 +160,13 @@ impl Running {
             enable_auth,
         )
         .await
+        .map(|running| running.with_autoscaler(provider))
+    }
+
+    fn with_autoscaler(self, provider: Arc<dyn Provider>) -> Self {
+        let run = autoscale::run(self.broker().clone(), provider, self.stop.clone());
+        self.tasks.spawn("autoscaler", run);
+        self
     }
 
     /// `enable_auth` runs before the first request is served. It is a parameter so that [`start`](Self::start) has

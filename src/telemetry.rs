@@ -167,3 +167,17 @@ pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
 pub const TOPIC_RECORDS: &str = "pilgrimage_topic_records_total";
 /// Audit events that were not recorded: too many refusals, or `__audit` could not be written for long.
 pub const AUDIT_DROPPED: &str = "pilgrimage_audit_events_dropped_total";
+/// Autoscaler decisions of this controller, by action.
+pub const AUTOSCALER_DECISIONS: &str = "pilgrimage_autoscaler_decisions_total";
+/// Nodes that the autoscaler wants.
+pub const AUTOSCALER_DESIRED_NODES: &str = "pilgrimage_autoscaler_desired_nodes";
+/// 1 while the autoscaler is enabled.
+pub const AUTOSCALER_ENABLED: &str = "pilgrimage_autoscaler_enabled";
+/// Attempts to scale that have failed in a row.
+pub const AUTOSCALER_FAILED_ATTEMPTS: &str = "pilgrimage_autoscaler_failed_attempts";
+/// Mean load of a node, by resource.
+pub const AUTOSCALER_LOAD: &str = "pilgrimage_autoscaler_load";
+/// Nodes that the autoscaler counts.
+pub const AUTOSCALER_NODES: &str = "pilgrimage_autoscaler_nodes";
+/// Target load of a node, by resource.
+pub const AUTOSCALER_TARGET: &str = "pilgrimage_autoscaler_target";

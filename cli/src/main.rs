@@ -36,6 +36,7 @@ mod schemas;
 mod start;
 mod target;
 mod tls;
+mod topic_growth;
 mod topics;
 mod users;
 

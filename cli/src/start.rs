@@ -1,5 +1,6 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
+mod scaler;
 mod security;
 mod test_mode;
 
@@ -15,6 +16,7 @@ use pilgrimage::config::{
 use pilgrimage::server::{self, Running, ServerError, StartError};
 
 use crate::failure::Failure;
+use crate::local_cluster::{Companions, Responses};
 use crate::registry::{Entry, RegisterError, Registration, Registry};
 use crate::{input, local_cluster, output};
 
@@ -225,6 +227,8 @@ pub(crate) struct StartArgs {
     await_nodes: Option<Vec<String>>,
     #[command(flatten)]
     security: security::SecurityArgs,
+    #[command(flatten)]
+    scaler: scaler::ScalerArgs,
 }
 
 impl StartArgs {
@@ -243,6 +247,7 @@ impl StartArgs {
     pub(crate) fn node_options(&self) -> NodeOptions {
         let mut options = self.security.options();
         options.base = self.options();
+        self.scaler.apply(&mut options);
         options.bootstrap_expect = self.bootstrap_expect;
         options
     }
@@ -331,19 +336,33 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
     if args.test_mode {
         return test_mode::run(args).await;
     }
-    let node_config = args.load(args.node_options())?;
+    let mut node_config = args.load(args.node_options())?;
     let config = &node_config.base;
     if config.nodes != 1 {
         return local_cluster::run(&node_config).await;
     }
     local_cluster::keep_out(&config.storage)?;
     // First of all: who runs under this id already must not be disturbed.
-    let mut registration = reserve(config)?;
-    let mut told_to_end = pin!(told_to_end(args.attached));
+    let registration = reserve(config)?;
+    let mut companions = Companions::attach(&mut node_config, args.await_nodes.is_some())?;
+    let ran = run_node(&args, &node_config, registration, &mut companions).await;
+    ran.and(companions.shut_down().await)
+}
+
+/// Runs one node in this process until it is told to end.
+async fn run_node(
+    args: &StartArgs,
+    node_config: &NodeConfig,
+    mut registration: Option<Registration>,
+    companions: &mut Companions,
+) -> Result<(), Failure> {
+    let config = &node_config.base;
+    let mut told_to_end = pin!(told_to_end(args.attached, companions.responses()));
     let running = tokio::select! {
         running = Running::start_with(node_config.clone()) => running?,
         _ = &mut told_to_end => return Ok(()),
     };
+    companions.serve(&running);
     let url = reachable(node_config.scheme(), running.address());
     if let Some(registration) = &mut registration {
         let entry = Entry {
@@ -380,6 +399,7 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
         () = running.stopped() => None,
         failed = running.failed() => Some(failed),
     };
+    companions.begin_shutdown();
     let hurried = async {
         for _ in 0..=spare {
             server::interrupted().await;
@@ -388,6 +408,7 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
     let ended = tokio::select! {
         ended = running.shutdown() => ended,
         () = hurried => {
+            companions.hurry();
             return Err(Failure::failed("interrupted again: the node ended without waiting for its requests"));
         }
     };
@@ -404,12 +425,12 @@ enum Told {
 
 /// Returns at Ctrl-C and SIGTERM; if attached, also when the process that holds the other end of
 /// stdin has gone, or wants this one to end.
-async fn told_to_end(attached: bool) -> Told {
+async fn told_to_end(attached: bool, responses: Responses) -> Told {
     if !attached {
         server::interrupted().await;
         return Told::Signal;
     }
-    let until_the_end = || std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+    let until_the_end = move || responses.read_stdin();
     tokio::select! {
         () = server::interrupted() => Told::Signal,
         // Input that cannot be read has ended, too.

@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{self, Output, bytes, millis};
 use crate::target::Target;
+use crate::topic_growth::{self, MaxPartitions};
 use crate::{input, keys, node};
 
 /// Create, list, describe, alter, delete, trim and recover topics.
@@ -84,6 +85,9 @@ struct Settings {
     /// Number of partitions; can grow, never shrink.
     #[arg(long, short, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::PARTITIONS_PER_TOPIC)))]
     partitions: Option<u32>,
+    /// Lets the autoscaler add partitions up to this number, which moves keys to other partitions; or none.
+    #[arg(long, value_name = "N")]
+    max_partitions: Option<MaxPartitions>,
     /// Copies wanted of each partition; `auto`: one for each node, up to 3.
     #[arg(long, short)]
     replication: Option<Copies>,
@@ -156,6 +160,7 @@ fn optional(
 
 impl Settings {
     fn patch(self) -> Result<TopicPatch, Failure> {
+        topic_growth::check(self.max_partitions, self.partitions)?;
         let max_record_bytes = self
             .max_record_bytes
             .map(|n| {
@@ -210,6 +215,8 @@ struct Described<'a> {
     topic: &'a Topic,
     partition_list: &'a [PartitionInfo],
     #[serde(skip_serializing_if = "Option::is_none")]
+    max_partitions: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     encryption: Option<&'a TopicEncryption>,
 }
 
@@ -223,10 +230,12 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     match args.action {
         Action::Create { name, settings } => {
+            let max_partitions = settings.max_partitions;
             let (topic, verb) = match client.create_topic(&name, &settings.patch()?).await? {
                 Creation::Created(topic) => (topic, "created"),
                 Creation::Existed(topic) => (topic, "exists already, with the same settings:"),
             };
+            topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} {verb}\n{}", describe(&topic))
             })
@@ -244,28 +253,33 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 nodes => nodes?.nodes,
             };
             let encryption = keys::of_topic(&client, &name).await?;
+            let max_partitions = topic_growth::get(&client, &name).await?;
             let damage = node::damage(&nodes, |range| range.topic == name.as_str());
             output.one(
                 &Described {
                     topic: &topic,
                     partition_list: &partitions,
+                    max_partitions,
                     encryption: encryption.as_ref(),
                 },
                 || {
                     let partitions = list_partitions(&partitions)
+                        + &topic_growth::describe(max_partitions)
                         + &keys::describe(encryption.as_ref(), topic.partitions);
                     format!("{}\n\n{partitions}{damage}", describe(&topic))
                 },
             )
         }
         Action::Alter { name, settings } => {
+            let max_partitions = settings.max_partitions;
             let patch = settings.patch()?;
-            if patch == TopicPatch::default() {
+            if patch == TopicPatch::default() && max_partitions.is_none() {
                 return Err(Failure::usage(
                     "nothing to alter: name at least one setting",
                 ));
             }
             let topic = client.alter_topic(&name, &patch).await?;
+            topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} altered\n{}", describe(&topic))
             })

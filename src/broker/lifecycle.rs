@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use super::admin::autoscaler::Measurements;
 use super::admin::load::{self, LoadMeter};
 use super::admin::{self, reassign};
 use super::auth::Auth;
@@ -72,6 +73,7 @@ impl Broker {
             reading: Reading::default(),
             looking: Looking::default(),
             load: LoadMeter::default(),
+            autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
         });

@@ -32,6 +32,8 @@ pub use crate::record::{DELIVER_AFTER, DELIVER_AT};
 pub use crate::replica::{DamageState, DamagedRange};
 pub use crate::tasks::Verdict;
 pub use crate::types::Acks;
+#[cfg(feature = "server")]
+pub(crate) use admin::autoscaler;
 pub use admin::{
     Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, Lags, ListedGroup,
     ListedQueue, Load, MetadataReport, NodeDescription, NodeReport, OffsetReset, Page,
@@ -64,6 +66,7 @@ use std::sync::{Arc, Weak};
 
 use tokio_util::sync::CancellationToken;
 
+use self::admin::autoscaler::Measurements;
 use self::admin::load::LoadMeter;
 use self::auth::Auth;
 use self::coordinators::Coordinators;
@@ -102,6 +105,7 @@ struct Parts {
     reading: Reading,
     looking: Looking,
     load: LoadMeter,
+    autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,
 }

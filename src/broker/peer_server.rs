@@ -6,6 +6,8 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 
+use super::admin::autoscaler::readings::ShareReading;
+use super::admin::autoscaler::usage::MeasureUsage;
 use super::admin::consumers;
 use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
@@ -92,6 +94,8 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Trim::PATH => plain(bytes, |ask: Trim| broker.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| broker.led(ask.topics)).await,
         Report::PATH => plain(bytes, |_: Report| broker.report()).await,
+        MeasureUsage::PATH => plain(bytes, |_: MeasureUsage| broker.measure_usage()).await,
+        ShareReading::PATH => plain(bytes, |ask: ShareReading| broker.keep_reading(ask)).await,
         Progress::PATH => plain(bytes, |ask: Progress| broker.copied(ask.keys)).await,
         End::PATH => plain(bytes, |_: End| async { node.stop_request().cancel() }).await,
         WasWiped::PATH => plain(bytes, |_: WasWiped| async { parts.controller.was_wiped() }).await,

@@ -9,7 +9,8 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
-use super::{Config, ConfigError, Options, security, units};
+use super::{Config, ConfigError, Options, scaler, security, units};
+use crate::autoscale::Scaler;
 use crate::broker::AuthOptions;
 use crate::http::TlsFiles;
 use crate::metadata::{EncryptionError, MasterKeys};
@@ -55,6 +56,12 @@ pub struct NodeOptions {
     pub oidc_user_claim: Option<String>,
     /// The claim that lists the user's roles. Default `roles`.
     pub oidc_roles_claim: Option<String>,
+    /// The autoscaler's provider: `process`, `kubernetes` or `command`. Default `process`.
+    pub scaler: Option<String>,
+    /// The program of the `command` provider.
+    pub scaler_command: Option<PathBuf>,
+    /// The directory with the service account of the `kubernetes` provider. Default: the pod's.
+    pub scaler_service_account: Option<PathBuf>,
 }
 
 /// The keys of the file that are not those of [`Options`].
@@ -73,6 +80,9 @@ const OWN_KEYS: &[&str] = &[
     "oidc_audience",
     "oidc_user_claim",
     "oidc_roles_claim",
+    "scaler",
+    "scaler_command",
+    "scaler_service_account",
 ];
 
 /// Why [`NodeConfig::load`] refused a configuration.
@@ -142,6 +152,9 @@ impl NodeOptions {
             oidc_audience: self.oidc_audience.or(below.oidc_audience),
             oidc_user_claim: self.oidc_user_claim.or(below.oidc_user_claim),
             oidc_roles_claim: self.oidc_roles_claim.or(below.oidc_roles_claim),
+            scaler: self.scaler.or(below.scaler),
+            scaler_command: self.scaler_command.or(below.scaler_command),
+            scaler_service_account: self.scaler_service_account.or(below.scaler_service_account),
         }
     }
 
@@ -211,6 +224,8 @@ pub struct NodeConfig {
     pub tls: Option<TlsFiles>,
     /// The master keys; none without encryption at rest.
     pub master_keys: Option<MasterKeys>,
+    /// How the autoscaler starts and stops nodes.
+    pub scaler: Scaler,
 }
 
 impl NodeConfig {
@@ -234,6 +249,7 @@ impl NodeConfig {
         Ok(Self {
             master_keys,
             bootstrap_expect: options.bootstrap_expect,
+            scaler: scaler::scaler(&options)?,
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base)?,
             base,
@@ -272,6 +288,7 @@ impl From<Config> for NodeConfig {
             auth: None,
             tls: None,
             master_keys: None,
+            scaler: Scaler::default(),
         }
     }
 }

@@ -36,6 +36,9 @@ pub mod protocol {}
 #[doc = include_str!("operations.md")]
 pub mod operations {}
 
+#[doc = include_str!("autoscaling.md")]
+pub mod autoscaling {}
+
 #[doc = include_str!("kubernetes.md")]
 pub mod kubernetes {}
 

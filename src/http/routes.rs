@@ -13,7 +13,7 @@ use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
-use super::admin::{cluster, encryption, lag, legacy, node, topic_schemas, topics};
+use super::admin::{autoscaler, cluster, encryption, lag, legacy, node, topic_schemas, topics};
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
@@ -134,6 +134,20 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(
             on(Admin, On::Topic),
             routes!(encryption::rotate_topic_data_key),
+        )
+        .on(on(Describe, On::Node), routes!(autoscaler::get_autoscaler))
+        .on(on(Admin, On::Node), routes!(autoscaler::put_autoscaler))
+        .on_list(
+            on(Describe, On::Node),
+            routes!(autoscaler::get_autoscaler_history),
+        )
+        .on(
+            on(Describe, On::Topic),
+            routes!(autoscaler::get_topic_autoscaling),
+        )
+        .on(
+            on(Alter, On::Topic),
+            routes!(autoscaler::put_topic_autoscaling),
         )
         .on(on(Describe, On::Node), routes!(node::get_node))
         .on(on(Describe, On::Any), routes!(node::metrics))

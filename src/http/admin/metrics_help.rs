@@ -4,6 +4,19 @@ use crate::telemetry::*;
 
 const HELP: &[(&str, &str)] = &[
     (AUDIT_DROPPED, "Audit events that were not recorded."),
+    (
+        AUTOSCALER_DECISIONS,
+        "Autoscaler decisions of this controller, by action.",
+    ),
+    (AUTOSCALER_DESIRED_NODES, "Nodes that the autoscaler wants."),
+    (AUTOSCALER_ENABLED, "1 while the autoscaler is enabled."),
+    (
+        AUTOSCALER_FAILED_ATTEMPTS,
+        "Attempts to scale that have failed in a row.",
+    ),
+    (AUTOSCALER_LOAD, "Mean load of a node, by resource."),
+    (AUTOSCALER_NODES, "Nodes that the autoscaler counts."),
+    (AUTOSCALER_TARGET, "Target load of a node, by resource."),
     (AWAY_NODES, "Nodes of the cluster that are offline."),
     (BROKER_STARTS, "Brokers started in this process."),
     (BROKER_STOPS, "Brokers stopped in this process."),

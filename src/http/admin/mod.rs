@@ -1,5 +1,6 @@
 //! The routes that describe and change topics, the node and the cluster.
 
+pub(super) mod autoscaler;
 pub(super) mod cluster;
 pub(super) mod encryption;
 pub(super) mod lag;

@@ -52,6 +52,8 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/schema", &["describe topic"], OK),
     ("PUT /v1/topics/{topic}/schema", &["alter topic", "read subject"], 400),
     ("DELETE /v1/topics/{topic}/schema", &["alter topic"], OK),
+    ("GET /v1/topics/{topic}/autoscaling", &["describe topic"], OK),
+    ("PUT /v1/topics/{topic}/autoscaling", &["alter topic"], OK),
     ("POST /v1/topics/{topic}/publish", &["write topic"], OK),
     ("POST /v1/topics/{topic}/records", &["write topic"], OK),
     ("GET /v1/topics/{topic}/records", &["read topic"], OK),
@@ -116,6 +118,8 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("PUT /mode", &["admin"], OK),
     ("DELETE /mode", &["admin"], OK),
 
+    ("GET /v1/autoscaler", &["describe cluster"], OK),
+    ("GET /v1/autoscaler/history", &["describe cluster"], OK),
     ("GET /v1/cluster", &["describe cluster"], OK),
     ("GET /v1/encryption", &["describe cluster"], OK),
     ("GET /v1/node", &["describe cluster"], OK),
@@ -124,6 +128,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/nodes/{node}/partitions", &["describe cluster"], OK),
     ("POST /status", &["describe cluster"], OK),
 
+    ("PUT /v1/autoscaler", &["admin"], OK),
     ("POST /start", &["admin"], 400),
     ("POST /stop", &["admin"], 400),
     ("DELETE /v1/nodes/{node}", &["admin"], 404),
@@ -278,6 +283,7 @@ fn body(route: &str) -> Value {
         (_, "offsets") => json!({"to": "earliest", "dry_run": true}),
         (_, "{topic}") => json!({"partitions": 1}),
         (_, "{group}") => json!({"topics": ["orders"], "dead_letter": ""}),
+        (_, "autoscaler") => json!({"enabled": false}),
         (_, "leader") => json!({"node": NODE_ID}),
         (_, "replicas") => json!({"nodes": [NODE_ID]}),
         (_, "recover") => json!({"accept_data_loss": true}),
