@@ -8,6 +8,7 @@ use crate::context::Contexts;
 use crate::credentials::{Profile, Profiles};
 use crate::endpoint::{Endpoint, TlsOptions, normalize, token_from_env};
 use crate::failure::Failure;
+use crate::local_cluster::FOLDER;
 use crate::output;
 use crate::registry::{Entry, Registry};
 
@@ -115,7 +116,13 @@ impl Target {
         let running = Registry::of_user()
             .map(|registry| registry.all())
             .unwrap_or_default();
-        Address::of(match running.as_slice() {
+        // A single node stays the default when the autoscaler adds others to it.
+        let is_added = |node: &Entry| {
+            let mut folders = running.iter().map(|other| other.storage.join(FOLDER));
+            folders.any(|folder| node.storage.parent() == Some(&folder))
+        };
+        let started: Vec<_> = running.iter().filter(|node| !is_added(node)).collect();
+        Address::of(match started.as_slice() {
             [only] => &only.url,
             _ => DEFAULT_URL,
         })

@@ -3,22 +3,24 @@
 //! This process starts the nodes, passes on what they log, starts again whichever dies, and ends
 //! when all have ended. A node is told to end by the end of its standard input. So it ends as well
 //! when this process is killed; and a service manager's signal, which reaches both, is not taken
-//! for a second one that does not wait for requests.
+//! for a second one that does not wait for requests. The autoscaler has it start and stop further nodes.
 
+mod companions;
+mod fleet;
+mod link;
 mod node;
 mod report;
 mod storage;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::try_join_all;
 use pilgrimage::config::{Config, ConfigError, NodeConfig};
 use pilgrimage::server::{self, ServerError};
-use tokio::sync::watch;
 
+use fleet::{Fleet, Template};
 use node::{Node, Orders};
 use storage::{Formed, listed};
 
@@ -26,6 +28,8 @@ use crate::failure::Failure;
 use crate::output;
 use crate::start::{absolute, login_field, reachable, reserve};
 
+pub(crate) use companions::{Companions, FOLDER};
+pub(crate) use link::Responses;
 pub(crate) use report::write_reports;
 pub(crate) use storage::keep_out;
 
@@ -39,75 +43,74 @@ pub(crate) async fn run(shared: &NodeConfig) -> Result<(), Failure> {
     let config = &shared.base;
     let formed = Formed::read(&config.storage)?;
     let configs = each_node(config)?;
-    let ids: Vec<_> = configs.iter().map(|node| node.id.clone()).collect();
+    let requested: Vec<_> = configs.iter().map(|node| node.id.clone()).collect();
+    let ids = storage::roster(formed.as_ref(), &requested);
     storage::check(config, formed.as_ref(), &ids)?;
     // Who runs under one of the ids already must not be disturbed.
-    for node in &configs {
-        drop(reserve(node)?);
+    for id in ids.iter().cloned() {
+        let node = Config {
+            id,
+            ..config.clone()
+        };
+        drop(reserve(&node)?);
     }
     let mut configs = place(config, configs)?;
     storage::prepare(config)?;
     // Later on, a node that has lost its storage must not begin another cluster.
     configs[0].bootstrap = formed.is_none();
-    let program = std::env::current_exe()
-        .map_err(|error| Failure::failed(format!("find this program: {error}")))?;
-    let nodes = configs.into_iter().enumerate().map(|(index, base)| {
-        let mut config = shared.clone();
-        config.base = base;
-        if let Some(auth) = &mut config.auth {
-            // Otherwise each node would generate a password of its own.
-            auth.reset_admin_password &= index == 0;
+    let template = Template {
+        program: std::env::current_exe()
+            .map_err(|error| Failure::failed(format!("find this program: {error}")))?,
+        config: shared.clone(),
+        root: config.storage.clone(),
+        listen: configs[0].listen,
+        peer: configs[0].peer_listen.unwrap_or(configs[0].listen),
+        requested,
+    };
+    let (requests, inbox) = fleet::inbox();
+    let fleet = Fleet::new(template, requests);
+    let supervise = async {
+        for id in &ids {
+            let placed = configs.iter().find(|node| node.id == *id).cloned();
+            let base = placed.map_or_else(|| fleet.configure(id), Ok);
+            fleet.start(base.map_err(Failure::failed)?, &ids, Orders::Form);
         }
-        Node::new(&program, config, &ids)
-    });
-    let nodes: Vec<_> = nodes.collect();
-
-    let (orders, _) = watch::channel(Orders::Form);
-    let raise = |to: Orders| orders.send_modify(|order| *order = to.max(*order));
-    let tended = nodes.iter().map(|node| node.tend(orders.subscribe()));
-    let mut tended: FuturesUnordered<_> = tended.collect();
-    let mut forming = true;
-    let mut complete = pin!(complete(&nodes));
-    let mut interrupted = Box::pin(server::interrupted());
-    let mut failure = None;
-    loop {
+        let nodes = fleet.nodes();
         tokio::select! {
-            ended = tended.next() => match ended {
-                None => return failure.map_or(Ok(()), Err),
-                Some(Ok(())) => {}
-                Some(Err(error)) => {
-                    forming = false;
-                    failure.get_or_insert(error);
-                    raise(Orders::End);
-                }
-            },
-            () = &mut complete, if forming => {
-                forming = false;
-                if let Err(error) = (Formed { nodes: ids.clone() }).write(&config.storage) {
-                    tracing::error!("the storage could not be marked as that of a cluster: {error}");
-                }
-                raise(Orders::Run);
-                // Whether anybody reads this is not what the nodes live for.
-                let _ = output::line(&greeting(config, &nodes));
-            }
-            () = &mut interrupted => {
-                let first = *orders.borrow() < Orders::End;
-                forming = false;
-                raise(if first { Orders::End } else { Orders::EndNow });
-                interrupted.set(server::interrupted());
-            }
+            () = complete(&nodes) => {}
+            ended = try_join_all(nodes.iter().map(|node| node.ended())) => return ended.map(drop),
         }
-    }
+        if let Err(error) = fleet.save(&ids) {
+            tracing::error!("{error}");
+        }
+        fleet.order(Orders::Run);
+        // Whether anybody reads this is not what the nodes live for.
+        let _ = output::line(&greeting(config, &nodes));
+        tokio::select! {
+            never = fleet.serve(inbox) => match never {},
+            // A node that the autoscaler failed to start is not a failure of this command.
+            _ = fleet.ended() => Ok(()),
+        }
+    };
+    let supervised = tokio::select! {
+        biased;
+        () = server::interrupted() => Ok(()),
+        supervised = supervise => supervised,
+    };
+    supervised.and(fleet.shut_down().await)
+}
+
+/// A port below those that systems hand out by themselves (from 32768 on): a node that is started again finds its
+/// own still free.
+fn random_port() -> u16 {
+    (10_000 + uuid::Uuid::new_v4().as_u128() % 20_000) as u16
 }
 
 /// The nodes' configurations, with ports of our own choice if it is left to us.
 fn each_node(config: &Config) -> Result<Vec<Config>, ConfigError> {
     let mut config = config.clone();
     if config.listen.port() == 0 {
-        // Below the ports that systems hand out by themselves (from 32768 on): a node that is
-        // started again finds its own still free.
-        let chosen = 10_000 + uuid::Uuid::new_v4().as_u128() % 20_000;
-        config.listen.set_port(chosen as u16);
+        config.listen.set_port(random_port());
     }
     config.each_node()
 }
@@ -152,7 +155,7 @@ fn cannot_listen(address: SocketAddr, source: std::io::Error) -> Failure {
 }
 
 /// Returns when every node works and is known to every other, and as many vote as may.
-async fn complete(nodes: &[Node]) {
+async fn complete(nodes: &[Arc<Node>]) {
     let mut since = Instant::now();
     while let Some(missing) = missing(nodes) {
         if PATIENCE < since.elapsed() {
@@ -163,19 +166,19 @@ async fn complete(nodes: &[Node]) {
     }
 }
 
-fn missing(nodes: &[Node]) -> Option<String> {
+fn missing(nodes: &[Arc<Node>]) -> Option<String> {
     nodes.iter().find_map(|node| {
         let missing = node.report().missing?;
         Some(format!("{} says that {missing}", node.config.base.id))
     })
 }
 
-fn greeting(config: &Config, nodes: &[Node]) -> String {
+fn greeting(config: &Config, nodes: &[Arc<Node>]) -> String {
     let ids: Vec<_> = nodes
         .iter()
         .map(|node| node.config.base.id.clone())
         .collect();
-    let url = |node: &Node| reachable(node.config.scheme(), node.config.base.listen);
+    let url = |node: &Arc<Node>| reachable(node.config.scheme(), node.config.base.listen);
     let urls: Vec<_> = nodes.iter().map(url).collect();
     let first = urls.first().map_or("", String::as_str);
     let peers = nodes.iter().filter_map(|node| node.config.base.peer_listen);

@@ -5,15 +5,18 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use pilgrimage::autoscale::Scaler;
 use pilgrimage::config::{Config, LogFormat, NodeConfig};
 use pilgrimage::types::BrokerId;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::sync::watch;
 
 use super::PAUSE;
+use super::link::{Requests, Responses};
 use super::report::{Report, read_reports};
 use crate::failure::Failure;
 use crate::start::{ADMIN_PASSWORD, StartArgs};
@@ -47,19 +50,60 @@ pub(super) enum Orders {
 pub(super) struct Node {
     program: PathBuf,
     pub(super) config: NodeConfig,
-    /// All nodes of the cluster.
+    /// The nodes that its first process waits for before it reports that it is ready.
     ids: Vec<BrokerId>,
     /// The last report of its present process.
     report: watch::Sender<Report>,
+    orders: watch::Sender<Orders>,
+    /// Set when its last process has ended.
+    outcome: watch::Sender<Option<Result<(), Failure>>>,
+    /// Where its autoscaler's requests go.
+    requests: Requests,
 }
 
 impl Node {
-    pub(super) fn new(program: &Path, config: NodeConfig, ids: &[BrokerId]) -> Self {
-        Self {
+    /// Starts its process, and a task that supervises it.
+    pub(super) fn start(
+        program: &Path,
+        config: NodeConfig,
+        ids: &[BrokerId],
+        orders: Orders,
+        requests: Requests,
+    ) -> Arc<Self> {
+        let node = Arc::new(Self {
             program: program.to_owned(),
             config,
             ids: ids.to_vec(),
             report: watch::Sender::default(),
+            orders: watch::Sender::new(orders),
+            outcome: watch::Sender::default(),
+            requests,
+        });
+        let tended = node.clone();
+        tokio::spawn(async move {
+            let outcome = tended.tend(tended.orders.subscribe()).await;
+            tended.outcome.send_replace(Some(outcome));
+        });
+        node
+    }
+
+    pub(super) fn order(&self, to: Orders) {
+        self.orders.send_modify(|order| *order = to.max(*order));
+    }
+
+    /// Returns when no process of it runs or will be started.
+    pub(super) async fn ended(&self) -> Result<(), Failure> {
+        let mut outcome = self.outcome.subscribe();
+        let ended = outcome.wait_for(Option::is_some).await;
+        ended.ok().and_then(|ended| ended.clone()).unwrap_or(Ok(()))
+    }
+
+    /// Returns when it has joined its cluster, or has ended without.
+    pub(super) async fn started(&self) -> Result<(), Failure> {
+        let mut reports = self.report.subscribe();
+        tokio::select! {
+            ended = self.ended() => ended,
+            _ = reports.wait_for(|report| *report != Report::default()) => Ok(()),
         }
     }
 
@@ -68,7 +112,7 @@ impl Node {
     }
 
     /// Keeps the node running for as long as the orders are to.
-    pub(super) async fn tend(&self, mut orders: watch::Receiver<Orders>) -> Result<(), Failure> {
+    async fn tend(&self, mut orders: watch::Receiver<Orders>) -> Result<(), Failure> {
         let id = &self.config.base.id;
         let mut pause = AGAIN_FIRST;
         let mut again = false;
@@ -171,8 +215,14 @@ impl Node {
         let id = self.config.base.id.clone();
         let passing = tokio::task::spawn_blocking(move || words.map(|words| pass_on(&id, words)));
         let (stdout, latest) = (process.stdout.take(), self.report.clone());
-        let reading =
-            tokio::task::spawn_blocking(move || stdout.map(|out| read_reports(out, &latest)));
+        let (requests, responses) = (self.requests.clone(), Responses::default());
+        let mut response = responses.0.subscribe();
+        let respond_to = responses.clone();
+        // Never blocks, or reports would wait behind it. A dropped request times out.
+        let forward = move |request| drop(requests.try_send((request, respond_to.clone())));
+        let reading = tokio::task::spawn_blocking(move || {
+            stdout.map(|out| read_reports(out, &latest, forward))
+        });
         let pid = Pid::from_child(&process);
         // Leaves it unreaped, so that its number is nobody else's while it may be signalled.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -192,6 +242,13 @@ impl Node {
             tokio::select! {
                 _ = &mut gone => break,
                 _ = orders.changed() => {}
+                Ok(()) = response.changed() => {
+                    let line = serde_json::to_string(&*response.borrow_and_update());
+                    if let (Some(input), Ok(line)) = (&mut lifeline, line) {
+                        // It fails only if the process has ended.
+                        let _ = writeln!(input, "{line}");
+                    }
+                }
                 // One signal after the end of the input may be a service manager's: see `start`.
                 () = tokio::time::sleep(PAUSE), if order == Orders::EndNow => {}
                 _ = reports.wait_for(|report| report.missing.is_none()), if !*ready => {
@@ -326,6 +383,20 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
     if let Some(file) = cluster_secret_file {
         say("cluster-secret-file", file.into());
     }
+    if let Some(file) = config.master_keys.as_ref().and_then(|keys| keys.file()) {
+        say("master-key-file", file.into());
+    }
+    match &config.scaler {
+        Scaler::Command(program) => {
+            say("scaler", "command".into());
+            say("scaler-command", program.into());
+        }
+        Scaler::Kubernetes(options) => {
+            say("scaler", "kubernetes".into());
+            say("scaler-service-account", (&options.service_account).into());
+        }
+        _ => {}
+    }
     if let Some(tls) = &config.tls {
         say("tls-cert", tls.cert.clone().into());
         say("tls-key", tls.key.clone().into());
@@ -394,6 +465,10 @@ mod tests {
         open.base = full;
         proxied.base.listen = some("0.0.0.0:1");
         proxied.allow_plaintext = Some(true);
+        proxied.scaler = some("command");
+        proxied.scaler_command = Some("s".into());
+        secured.scaler = some("kubernetes");
+        secured.scaler_service_account = Some("t".into());
         secured.reset_admin_password = Some(true);
         secured.session_ttl = Some(Duration::from_millis(1500));
         secured.tls_cert = Some("l".into());

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::PAUSE;
+use super::link::Request;
 use crate::output;
 use crate::start::absolute;
 
@@ -55,10 +56,17 @@ pub(crate) async fn write_reports(running: &Running, ids: &[String]) -> Infallib
     std::future::pending().await
 }
 
-/// Publishes a node's reports until it ends. Blocking.
-pub(super) fn read_reports(stdout: impl Read, latest: &watch::Sender<Report>) {
+/// Publishes a node's reports and forwards its autoscaler's requests until it ends. Blocking.
+pub(super) fn read_reports(
+    stdout: impl Read,
+    latest: &watch::Sender<Report>,
+    forward: impl Fn(Request),
+) {
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-        if let Ok(report) = serde_json::from_str(&line) {
+        // Requests first: every field of a report is optional.
+        if let Ok(request) = serde_json::from_str(&line) {
+            forward(request);
+        } else if let Ok(report) = serde_json::from_str(&line) {
             latest.send_replace(report);
         }
     }

@@ -14,6 +14,9 @@ use crate::failure::Failure;
 #[serde(deny_unknown_fields)]
 pub(super) struct Formed {
     pub(super) nodes: Vec<BrokerId>,
+    /// The value of `--nodes`, if the autoscaler has changed the nodes since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) requested: Option<usize>,
 }
 
 impl Formed {
@@ -46,6 +49,43 @@ impl Formed {
     fn listed(&self) -> String {
         listed(&self.nodes)
     }
+
+    /// The value of `--nodes` that starts these nodes.
+    fn count(&self) -> usize {
+        self.requested.unwrap_or(self.nodes.len())
+    }
+}
+
+/// The nodes to start. The same `--nodes` as before means the cluster as the autoscaler has left it.
+pub(super) fn roster(formed: Option<&Formed>, requested: &[BrokerId]) -> Vec<BrokerId> {
+    let mut ids = requested.to_vec();
+    if let Some(formed) = formed.filter(|formed| formed.nodes.first() == ids.first()) {
+        match formed.requested {
+            Some(before) if before == ids.len() => ids.clone_from(&formed.nodes),
+            Some(before) if before < ids.len() => {
+                let added = formed.nodes.iter().filter(|id| !requested.contains(id));
+                ids.extend(added.cloned());
+            }
+            _ => {}
+        }
+    }
+    ids
+}
+
+/// Deletes the folder of a node that the autoscaler has stopped, unless it still has a segment.
+pub(super) fn remove_if_drained(storage: &Path) {
+    let entries = |dir: &Path| -> Vec<_> {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        entries.map(|entry| entry.path()).collect()
+    };
+    let topics = entries(&storage.join("topics"));
+    let partitions = topics.iter().flat_map(|topic| entries(topic));
+    let mut files = partitions.flat_map(|partition| entries(&partition));
+    if files.any(|file| file.extension().is_some_and(|ext| ext == "log")) {
+        tracing::warn!("{} still has records and is kept", storage.display());
+    } else if let Err(error) = std::fs::remove_dir_all(storage) {
+        tracing::warn!("{} cannot be deleted: {error}", storage.display());
+    }
 }
 
 pub(super) fn listed(ids: &[BrokerId]) -> String {
@@ -74,7 +114,7 @@ pub(crate) fn keep_out(storage: &Path) -> Result<(), Failure> {
     );
     let hint = format!(
         "start them with --nodes {}, or choose another --storage",
-        formed.nodes.len()
+        formed.count()
     );
     Err(Failure::failed(what).hint(hint))
 }
@@ -97,7 +137,7 @@ pub(super) fn check(
         Some((formed, id)) => {
             let known = formed.listed();
             let what = format!("{storage} holds the nodes {known}, and {id} would be left out");
-            let hint = format!("start it with --nodes {}", formed.nodes.len());
+            let hint = format!("start it with --nodes {}", formed.count());
             Err(Failure::failed(what).hint(hint))
         }
     }

@@ -63,7 +63,7 @@ fn resident_memory() -> u64 {
 const TICKS: f64 = 100.0;
 
 /// CPU time of this process so far.
-fn cpu_seconds() -> f64 {
+pub(super) fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The program's name, in parentheses, may contain anything: fields are counted after it.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);

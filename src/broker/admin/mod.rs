@@ -1,5 +1,6 @@
 //! Administration: the state of the cluster, and the changes that operators request.
 
+pub(crate) mod autoscaler;
 pub(super) mod consumers;
 mod health;
 pub(super) mod load;
@@ -281,6 +282,8 @@ impl Broker {
             findings: Vec::new(),
         };
         status.findings = health::findings(&status, &ailing);
+        status.findings.extend(self.autoscaler_findings());
+        status.findings.sort_by_key(|finding| finding.severity);
         status
     }
 

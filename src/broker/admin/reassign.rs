@@ -51,7 +51,10 @@ impl Broker {
     /// # Errors
     /// See [`ClusterError`].
     pub async fn remove_node(&self, name: &BrokerId) -> Result<(), ClusterError> {
-        let id = self.node_named(name)?;
+        self.forget_node(self.node_named(name)?).await
+    }
+
+    pub(crate) async fn forget_node(&self, id: NodeId) -> Result<(), ClusterError> {
         self.order(Command::RemoveNode { id }).await?;
         // The controller sends it nothing any more. Elsewhere that is found out in time.
         if let Err(error) = self.node().store().remove_learner(id).await {
