@@ -36,8 +36,9 @@ macro_rules! named {
                 match text.trim().to_ascii_uppercase().replace('-', "_").as_str() {
                     $($text => Ok(Self::$variant),)+
                     _ => {
-                        let valid = [$($text),+].join(", ").to_ascii_lowercase();
-                        let message = format!("Invalid {}. Valid values are {valid}", $what);
+                        let [valid @ .., last] = [$($text),+].map(str::to_ascii_lowercase);
+                        let (what, valid) = ($what, valid.join(", "));
+                        let message = format!("Invalid {what}. Valid values are {valid}, and {last}");
                         Err(RegistryError::new($code, message))
                     }
                 }
