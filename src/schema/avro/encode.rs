@@ -11,6 +11,8 @@ use crate::schema::limits::{DATA_DEPTH, DECODED_BYTES};
 
 /// The most steps for one datum. A step is about the work of writing one number.
 const STEPS: usize = 1 << 25;
+/// The most steps that a large schema adds for a datum, however short its JSON is.
+const SCHEMA_STEPS: usize = 1 << 17;
 /// The steps that a failed attempt at a union branch costs, mostly for its message.
 const FAILURE_STEPS: usize = 16;
 /// The bytes of text that one step reads or writes.
@@ -18,7 +20,8 @@ const STEP_BYTES: usize = 16;
 
 /// The steps allowed for `len` bytes. Defaults and union branches could otherwise take exponential time.
 pub(super) fn budget(model: &Model, len: usize) -> usize {
-    (4096 + 2 * FAILURE_STEPS * model.size + len.saturating_mul(64)).min(STEPS)
+    let for_schema = (2 * FAILURE_STEPS * model.size).min(SCHEMA_STEPS);
+    (4096 + for_schema + len.saturating_mul(64)).min(STEPS)
 }
 
 /// Appends `value`, whose text had `len` bytes.
@@ -53,7 +56,7 @@ pub(super) fn branch_of(
     let mut encoder = Encoder::new(model, &mut discarded, *steps);
     let position = encoder.union(union, &value, 0).ok();
     *steps = encoder.steps;
-    // A record may also have been read as `{"type": value}`, which is another datum.
+    // An object may also have been read as `{"type": value}`, which is another datum.
     position.and_then(|(position, bare)| bare.then_some(position))
 }
 
@@ -83,7 +86,7 @@ impl<'a> Encoder<'a> {
         self.steps = self.steps.saturating_sub(steps);
         if self.steps == 0 {
             return Err(violation(
-                "choosing its union branches and filling in its defaults takes too much work",
+                "union branches and defaults take too much work: write unions as {\"type\": value} and give all fields",
             ));
         }
         Ok(())

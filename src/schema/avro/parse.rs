@@ -259,7 +259,7 @@ pub(super) fn full_name(attributes: &Attributes, enclosing: &str) -> Result<Stri
     if full != short && !namespace.split('.').all(is_identifier) {
         return Err(invalid_name("namespace", namespace));
     }
-    if Kind::primitive(short).is_some() {
+    if Kind::primitive(&full).is_some() {
         return Err(violation(format!(
             "the name {short} belongs to a primitive type"
         )));

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::json::Json;
-use super::model::split_name;
+use super::model::{Kind, split_name};
 use super::parse::full_name;
 
 /// The text without blanks, with keys in the author's order.
@@ -23,7 +23,7 @@ fn normalize(schema: &mut Value, namespace: &str) {
     match schema {
         Value::String(name) => {
             let (qualifier, short) = split_name(name);
-            if qualifier == namespace {
+            if qualifier == namespace && Kind::primitive(short).is_none() {
                 *name = short.to_owned();
             }
         }
