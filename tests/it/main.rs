@@ -9,6 +9,7 @@
 
 mod any_node;
 mod auth;
+mod autoscale;
 mod backlog;
 mod bench;
 mod cli;
