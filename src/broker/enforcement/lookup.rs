@@ -1,7 +1,9 @@
 //! Finds the schemas that records name, and runs the work on them off the async threads.
 
 use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
@@ -17,6 +19,13 @@ static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Semaphore::new(2 * cores.max(2))
 });
+
+/// An intricate schema can make even a small record slow. After a pass this long on an async thread, all passes
+/// run on blocking threads for [`INLINE_BACKOFF`] times its duration.
+const SLOW_PASS: Duration = Duration::from_millis(10);
+const INLINE_BACKOFF: u32 = 20;
+static INLINE_FROM: LazyLock<ArcSwap<Instant>> =
+    LazyLock::new(|| ArcSwap::from_pointee(Instant::now()));
 
 /// The registry, for one pass over some records.
 pub(super) struct Schemas {
@@ -137,8 +146,13 @@ impl Broker {
             missed_cache: false,
             may_be_stale: false,
         };
-        if is_small {
+        let began = Instant::now();
+        if is_small && **INLINE_FROM.load() <= began {
             let result = pass(&mut schemas);
+            let took = began.elapsed();
+            if SLOW_PASS < took {
+                INLINE_FROM.store(Arc::new(began + took * INLINE_BACKOFF));
+            }
             if !schemas.missed_cache {
                 return Some((pass, result, schemas));
             }
