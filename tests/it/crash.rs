@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pilgrimage::broker::MasterKeys;
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Outcome, Partition, TopicName, TopicPatch};
 
@@ -155,15 +156,26 @@ fn rounds() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn kill_9_under_load_loses_nothing_acknowledged_and_doubles_nothing() {
+    kill_loop(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kill_9_under_load_loses_nothing_with_encryption_at_rest() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, MasterKeys::generate().to_text().expose()).unwrap();
+    kill_loop(&["--master-key-file", key.path().to_str().unwrap()]).await;
+}
+
 // The count is what a passed run is worth.
 #[allow(clippy::print_stdout)]
-async fn kill_9_under_load_loses_nothing_acknowledged_and_doubles_nothing() {
+async fn kill_loop(arguments: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
     let topic: TopicName = "crash".parse().unwrap();
     let mut histories = vec![History::new(); PRODUCERS];
     for round in 0..rounds() {
-        let mut node = Node::start_in(&storage, &[]).await;
+        let mut node = Node::start_in(&storage, arguments).await;
         let client = node.client();
         if round == 0 {
             // Small segments, so that kills also hit rolls.
@@ -203,7 +215,7 @@ async fn kill_9_under_load_loses_nothing_acknowledged_and_doubles_nothing() {
             histories[producer].extend(task.await.unwrap());
         }
     }
-    let node = Node::start_in(&storage, &[]).await;
+    let node = Node::start_in(&storage, arguments).await;
     let log = read_all(&node.client(), &topic).await;
     let acknowledged = histories
         .iter()

@@ -1,0 +1,158 @@
+//! Several nodes: switching encryption on and changing keys while the cluster runs, and its replicas.
+
+use super::*;
+
+/// Stops a node and starts it again with this key file.
+async fn restart(site: &Site, nodes: &mut Vec<Node>, index: usize, key: Option<&str>) {
+    nodes.remove(index).terminate();
+    let node = site.start(NAMES[index], key, nodes).await;
+    nodes.insert(index, node);
+}
+
+async fn partition(node: &Node, topic: &str) -> Value {
+    get(node, &format!("/v1/topics/{topic}/partitions")).await["partitions"][0].take()
+}
+
+async fn wait_in_sync(node: &Node) {
+    wait_until("three replicas in sync", || async {
+        partition(node, "t").await["isr"].as_array().unwrap().len() == 3
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
+    let site = Site::new();
+    let keys = ["one.key", "two.key", "three.key"];
+    let copy_key = |to: &str| std::fs::copy(site.path(KEY), site.path(to)).unwrap();
+    let mut nodes = site.cluster(3, None).await;
+    let settings = json!({"replication_factor": 3});
+    send(&nodes[0], "PUT", "/v1/topics/t", settings).await;
+    for (index, key) in keys.into_iter().enumerate() {
+        let status = get(&nodes[0], "/v1/encryption").await;
+        assert_eq!(status["enabled"], false, "{status}");
+        produce(&nodes[0], "t", "old").await;
+        copy_key(key);
+        restart(&site, &mut nodes, index, Some(key)).await;
+        wait_in_sync(&nodes[index]).await;
+    }
+    let described = get(&nodes[0], "/v1/topics/t/encryption").await;
+    assert_eq!(described["partitions"][0]["encrypted_from"], 3);
+    produce(&nodes[0], "t", "classified-first").await;
+
+    let generated = site.run(&["keys", "generate", "--append", KEY, "-o", "json"]);
+    copy_key(keys[0]);
+    copy_key(keys[1]);
+    let rewrap = ["keys", "rewrap"];
+    site.run_at(&nodes[0], &rewrap)
+        .failed(1, "node three: add master key");
+    copy_key(keys[2]);
+    site.run_at(&nodes[0], &rewrap).ok();
+    site.run_at(&nodes[1], &["keys", "rotate"]).ok();
+    let status = site.run_at(&nodes[2], &["keys", "status", "-o", "json"]);
+    assert_eq!(status.json()["master_key"], generated.json()["master_key"]);
+    assert_eq!(
+        get(&nodes[0], "/v1/topics/t/encryption").await["data_key"],
+        2
+    );
+    produce(&nodes[2], "t", "classified-second").await;
+
+    // The leader fails, and returns with only the new key.
+    let text = std::fs::read_to_string(site.path(KEY)).unwrap();
+    std::fs::write(site.path(KEY), text.lines().last().unwrap()).unwrap();
+    let leader = partition(&nodes[0], "t").await["leader"].take();
+    let leader = NAMES.iter().position(|name| leader == *name).unwrap();
+    nodes.remove(leader).kill();
+    produce(&nodes[0], "t", "classified-third").await;
+    site.run_at(&nodes[0], &rewrap).failed(1, "unreachable");
+    nodes.push(site.start(NAMES[leader], Some(KEY), &nodes).await);
+    wait_in_sync(&nodes[2]).await;
+
+    let all = [
+        "old",
+        "old",
+        "old",
+        "classified-first",
+        "classified-second",
+        "classified-third",
+    ];
+    for node in &nodes {
+        assert_eq!(values(node, "t", "&replica=local", 6).await, all);
+        let log = log_of(node, "t").await;
+        assert_eq!(key_ids(&log), [0, 0, 0, 1, 2, 2]);
+    }
+    nodes.iter_mut().for_each(Node::kill);
+    assert_eq!(
+        Stolen::from(site.0.path()).holding("classified-"),
+        [Path::new(""); 0]
+    );
+
+    // One node goes on alone.
+    let recover = ["cluster", "recover", "--storage", NAMES[leader], "--yes"];
+    site.run(&recover).ok();
+    site.try_start(NAMES[leader], None, &[])
+        .failed(1, "no master key");
+    let node = site.start(NAMES[leader], Some(KEY), &[]).await;
+    assert_eq!(values(&node, "t", "", 6).await, all);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_of_one_process_share_the_key_and_scrub_repair_and_move_ciphertext() {
+    let site = Site::new();
+    let key = site.path(KEY);
+    let arguments = [
+        "--id=one",
+        "--scrub-interval-ms=1s",
+        "--master-key-file",
+        key.to_str().unwrap(),
+    ];
+    let node = Node::start_in(&site.path("one"), &arguments).await;
+    for value in ["classified-a", "classified-b", "classified-c"] {
+        produce(&node, "t", value).await;
+    }
+    let start =
+        json!({"id": "two", "partitions": 1, "replication": 1, "storage": site.path("two")});
+    send(&node, "POST", "/start", start).await;
+    let replicas = "/v1/topics/t/partitions/0/replicas";
+    send(&node, "PUT", replicas, json!({"nodes": ["one", "two"]})).await;
+    let first = log_of(&node, "t").await;
+    let second = site
+        .path("two")
+        .join(first.strip_prefix(node.storage()).unwrap());
+    let are_equal = || async {
+        let headers = |log| batches(log).into_iter().map(|(.., header)| header);
+        let is_in_sync = partition(&node, "t").await["isr"].as_array().unwrap().len() == 2;
+        is_in_sync && headers(&first).count() == 3 && headers(&first).eq(headers(&second))
+    };
+    wait_until("the second replica", are_equal).await;
+
+    // No client reads it: the scrubber finds it.
+    change_payload(&second, 1, &[1]);
+    wait_until("the repair", are_equal).await;
+
+    send(&node, "PUT", replicas, json!({"nodes": ["two"]})).await;
+    wait_until("the move", || async {
+        partition(&node, "t").await["replicas"] == json!(["two"])
+    })
+    .await;
+    produce(&node, "t", "classified-d").await;
+    assert_eq!(values(&node, "t", "", 4).await[1], "classified-b");
+    assert_eq!(
+        Stolen::from(site.0.path()).holding("classified-"),
+        [Path::new(""); 0]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_local_cluster_gives_the_key_to_all_its_nodes() {
+    let site = Site::new();
+    let key = site.path(KEY);
+    let arguments = ["--nodes=3", "--master-key-file", key.to_str().unwrap()];
+    let mut cluster = Node::start_in(&site.path("data"), &arguments).await;
+    let status = get(&cluster, "/v1/encryption").await;
+    assert!(cluster.terminate().success());
+    assert_eq!(status["enabled"], true, "{status}");
+    let nodes = status["nodes"].as_array().unwrap().iter();
+    let with_key = nodes.filter(|node| node["master_keys"][0] == status["master_key"]);
+    assert_eq!(with_key.count(), 3, "{status}");
+}
