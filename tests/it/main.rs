@@ -28,6 +28,7 @@ mod console_schemas;
 mod consumers;
 mod crash;
 mod disk_full;
+mod encryption;
 mod faces;
 mod followers;
 mod idempotence;
