@@ -1,4 +1,4 @@
-//! How the printer spells a type's name, whichever way the author qualified it.
+//! How the printer spells the name of a type or custom option, whichever way the author qualified it.
 
 use std::collections::HashSet;
 
@@ -16,6 +16,8 @@ pub(super) struct Names {
     declared: HashSet<String>,
     /// The types in the schema's own package.
     local: HashSet<String>,
+    /// The last components of the names that are declared inside another.
+    inner: HashSet<String>,
 }
 
 impl Names {
@@ -36,7 +38,24 @@ impl Names {
         for file in pool.files() {
             declared.extend(scopes(file.package_name()).map(str::to_owned));
         }
-        Self { declared, local }
+        let extensions: Vec<_> = pool.all_extensions().collect();
+        let inner = (declared.iter().map(String::as_str))
+            .chain(extensions.iter().map(|found| found.full_name()))
+            .filter_map(|name| Some(name.rsplit_once('.')?.1.to_owned()))
+            .collect();
+        Self {
+            declared,
+            local,
+            inner,
+        }
+    }
+
+    /// The spelling of a custom option in any scope. In the package `io.confluent`, for example,
+    /// `confluent.field_meta` needs the leading dot.
+    pub(super) fn spell_option(&self, full: &str) -> String {
+        let first = full.split('.').next().unwrap_or(full);
+        let dot = if self.inner.contains(first) { "." } else { "" };
+        format!("({dot}{full})")
     }
 
     /// The spelling of `.absolute.Name` in `scope`: relative within the package, in full outside it, and with

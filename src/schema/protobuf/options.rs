@@ -3,7 +3,7 @@
 //! An option that no import declares stays uninterpreted and is printed as it was written. In a descriptor
 //! such an option has only a number, so it is dropped.
 
-use std::{collections::HashSet, fmt::Write};
+use std::fmt::Write;
 
 use prost_reflect::{
     DescriptorPool,
@@ -16,7 +16,11 @@ use prost_reflect::{
     prost_types::{OneofOptions as Uninterpreted, UninterpretedOption},
 };
 
-use super::descriptor::{Enum, Field, File, join, scopes};
+use super::{
+    descriptor::{Enum, Field, File, join, scopes},
+    names::Names,
+    source::check_bounds,
+};
 
 /// The components of an option's name that is still interpreted.
 const NAME_PARTS: usize = 16;
@@ -39,8 +43,6 @@ pub(super) enum Target {
 /// The options that a schema can use.
 pub(super) struct Options {
     pool: DescriptorPool,
-    /// The full names of extensions that are also the end of another's name.
-    ambiguous: HashSet<String>,
 }
 
 impl Options {
@@ -50,16 +52,7 @@ impl Options {
             Some(_) => pool.clone(),
             None => DescriptorPool::global(),
         };
-        let mut ambiguous = HashSet::new();
-        for extension in pool.all_extensions() {
-            let name = extension.full_name();
-            let ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
-            ambiguous.extend(
-                ends.filter(|end| pool.get_extension_by_name(end).is_some())
-                    .map(str::to_owned),
-            );
-        }
-        Self { pool, ambiguous }
+        Self { pool }
     }
 
     fn message(&self, target: Target) -> Result<MessageDescriptor, String> {
@@ -120,9 +113,10 @@ impl Options {
         let mut kept = Uninterpreted::default();
         *encoded = known.encode_to_vec();
         for option in written {
-            let standard = option.name.first().is_some_and(|first| {
-                !first.is_extension && message.get_field_by_name(&first.name_part).is_some()
-            });
+            // The standard options that are messages have changed between releases of protoc.
+            let standard = (option.name.first().filter(|first| !first.is_extension))
+                .and_then(|first| message.get_field_by_name(&first.name_part))
+                .is_some_and(|field| field.kind().as_message().is_none());
             match self.parse(&message, scope, &option) {
                 // Concatenating encoded messages merges them.
                 Some(bytes) => encoded.extend(bytes),
@@ -166,16 +160,15 @@ impl Options {
         let (path, ends) = (steps.join(" { "), "}".repeat(steps.len() - 1));
         let text = format!("{path}: {} {ends}", written_value(option));
         // Text from a descriptor has not been through the bounds of `source` yet.
-        super::source::check_bounds(text.as_bytes()).ok()?;
-        let bytes = DynamicMessage::parse_text_format(message.clone(), &text)
-            .ok()?
-            .encode_to_vec();
-        Some(bytes)
+        check_bounds(text.as_bytes()).ok()?;
+        let parsed = DynamicMessage::parse_text_format(message.clone(), &text).ok()?;
+        Some(parsed.encode_to_vec())
     }
 
     /// The options as `name = value`: in order of number, then the uninterpreted ones.
     pub(super) fn print(
         &self,
+        names: &Names,
         target: Target,
         encoded: &[u8],
     ) -> Result<Vec<(String, String)>, String> {
@@ -184,15 +177,7 @@ impl Options {
             return Ok(printed);
         }
         let (known, written) = split(&self.message(target)?, encoded)?;
-        let extension_name = |name: &str| {
-            let dot = if self.ambiguous.contains(name) {
-                "."
-            } else {
-                ""
-            };
-            format!("({dot}{name})")
-        };
-        printed.extend(members(&known, &extension_name));
+        printed.extend(members(&known, &|name| names.spell_option(name)));
         printed.extend(
             written
                 .iter()
@@ -299,7 +284,24 @@ fn written_value(option: &UninterpretedOption) -> String {
         .or_else(|| option.negative_int_value.map(|value| value.to_string()))
         .or_else(|| option.double_value.as_ref().map(float))
         .or_else(|| option.string_value.as_deref().map(quote))
-        .unwrap_or_else(|| format!("{{ {} }}", option.aggregate_value()))
+        .unwrap_or_else(|| format!("{{ {} }}", tighten(option.aggregate_value())))
+}
+
+/// The parser puts a space between any two tokens, but protobufjs cannot read `- 1`.
+fn tighten(tokens: &str) -> String {
+    let mut tight = String::new();
+    let (mut quoted, mut escaped) = (false, false);
+    for letter in tokens.chars() {
+        if !quoted && tight.ends_with(' ') && matches!(letter, ':' | ',' | ']') {
+            tight.pop();
+        }
+        if quoted || letter != ' ' || !tight.ends_with(['-', '[']) {
+            tight.push(letter);
+        }
+        quoted ^= letter == '"' && !escaped;
+        escaped = letter == '\\' && !escaped;
+    }
+    tight
 }
 
 /// A string literal.

@@ -107,9 +107,10 @@ impl Printer<'_> {
     }
 
     fn assignments(&self, target: Target, encoded: &[u8]) -> Result<Vec<String>, String> {
-        let options = self.ordered(self.options.print(target, encoded)?, |(name, _)| {
-            name.clone()
-        });
+        let options = self.ordered(
+            self.options.print(self.names, target, encoded)?,
+            |(name, _)| name.clone(),
+        );
         Ok(options
             .iter()
             .map(|(name, value)| format!("{name} = {value}"))

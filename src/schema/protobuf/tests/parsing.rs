@@ -18,6 +18,7 @@ option optimize_for = CODE_SIZE;
 message Order {
   option deprecated = true;
   option (undeclared).size = -1.5;
+  option (other) = { a: [-1, 2], b: "\" - : " };
 
   reserved 9, 20 to 29, 1000 to max;
   reserved "old", "older";
@@ -152,6 +153,18 @@ fn a_hidden_type_keeps_its_qualifier() {
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }
+}
+
+#[test]
+fn a_hidden_option_keeps_its_leading_dot() {
+    let schema = proto3(
+        "package io.confluent; import 'confluent/meta.proto'; option (.confluent.file_meta).doc = 'a';",
+    );
+    assert!(
+        schema
+            .text(false)
+            .contains("(.confluent.file_meta) = { doc: \"a\" }")
+    );
 }
 
 #[test]
