@@ -43,6 +43,8 @@ async fn a_schema_is_registered_checked_compared_and_deleted() {
     shell.schema("register orders", &required).failed(4, "note");
     let compatible = shell.schema("check orders -", &optional);
     assert_eq!(compatible.text(), "compatible with orders");
+    let mistyped = shell.schema("check oders", &required);
+    assert!(compatible.err.is_empty() && mistyped.err.contains("oders has no versions"));
     shell.schema("register orders", &optional).ok();
 
     assert_eq!(run("list -o json").json(), json!(["orders"]));

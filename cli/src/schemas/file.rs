@@ -62,8 +62,10 @@ impl SchemaFile {
             return Err(Failure::usage("name a schema file, or pipe one to stdin"));
         }
         let path = self.file.as_deref().filter(|path| *path != Path::new("-"));
-        let schema_type = self.schema_type.or_else(|| type_of_extension(path?));
-        let definition = read_text(path).and_then(|text| definition(text, schema_type));
+        let extension = path.and_then(Path::extension).unwrap_or_default();
+        let extension = extension.to_string_lossy().to_ascii_lowercase();
+        let definition =
+            read_text(path).and_then(|text| definition(text, self.schema_type, &extension));
         let mut definition = definition.map_err(|mut failure| {
             let name = path.map_or("stdin".into(), Path::to_string_lossy);
             failure.message = format!("{name}: {}", failure.message);
@@ -104,15 +106,16 @@ fn read_text(path: Option<&Path>) -> Result<String, Failure> {
     })
 }
 
-fn type_of_extension(path: &Path) -> Option<SchemaType> {
-    match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
+fn definition(
+    text: String,
+    given: Option<SchemaType>,
+    extension: &str,
+) -> Result<SchemaDefinition, Failure> {
+    let given = given.or(match extension {
         "avsc" => Some(SchemaType::Avro),
         "proto" => Some(SchemaType::Protobuf),
         _ => None,
-    }
-}
-
-fn definition(text: String, given: Option<SchemaType>) -> Result<SchemaDefinition, Failure> {
+    });
     if text.trim().is_empty() {
         return Err(Failure::failed("the schema is empty"));
     }
@@ -135,7 +138,9 @@ fn definition(text: String, given: Option<SchemaType>) -> Result<SchemaDefinitio
             Failure::usage("cannot tell whether this is Avro or JSON Schema")
                 .hint("give --type avro or --type json")
         })?,
-        (None, Err(error)) if text.trim_start().starts_with(['{', '[', '"']) => {
+        (None, Err(error))
+            if extension == "json" || text.trim_start().starts_with(['{', '[', '"']) =>
+        {
             return Err(Failure::failed(format!("invalid JSON: {error}")));
         }
         (None, Err(_)) => SchemaType::Protobuf,
@@ -152,7 +157,7 @@ fn type_of_json(schema: &Value) -> Option<SchemaType> {
         | (_, Some("int" | "long" | "float" | "double" | "bytes")) => Some(SchemaType::Avro),
         (Value::Bool(_), _) | (_, Some("object" | "integer" | "number")) => Some(SchemaType::Json),
         _ if JSON_KEYWORDS.iter().any(has) => Some(SchemaType::Json),
-        _ if has(&"logicalType") => Some(SchemaType::Avro),
+        _ if ["fields", "symbols", "logicalType"].iter().any(has) => Some(SchemaType::Avro),
         // A list of items is a union in Avro and a tuple in JSON Schema.
         (_, Some("array")) if !schema["items"].is_array() => type_of_json(&schema["items"]),
         _ => None,

@@ -223,6 +223,14 @@ async fn check(
 ) -> Result<(), Failure> {
     let report = client.check_schema(subject, &schema.read()?).await?;
     if report.is_compatible {
+        // A mistyped subject would pass every check unnoticed.
+        if let Err(error) = client.schema_versions(subject).await
+            && error.error_code() == Some(RegistryError::SUBJECT_NOT_FOUND)
+        {
+            output::warn(&format!(
+                "{subject} has no versions, so every valid schema is compatible"
+            ));
+        }
         return output.one(&report, || format!("compatible with {subject}"));
     }
     if output != Output::Table {
