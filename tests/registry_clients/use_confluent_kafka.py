@@ -27,6 +27,7 @@ from google.protobuf import (
 )
 
 URL, LOGIN = sys.argv[1], tuple(sys.argv[2:])
+BINARY = {"Content-Type": "application/octet-stream"}
 ORDER = {"id": 7, "customer": {"name": "Łucja"}}
 
 
@@ -66,7 +67,7 @@ def round_trip(topic, serializer, deserializer, value, as_json):
 
     http("PUT", topic, json={"partitions": 1})
     http("PUT", f"{topic}/schema", json={"value": {"subject": f"{topic}-value"}})
-    http("POST", f"{topic}/publish", data=data, headers={"Content-Type": "application/octet-stream"})
+    http("POST", f"{topic}/publish", data=data, headers=BINARY)
     (record,) = http("GET", f"{topic}/records?from=earliest&decode=true").json()["records"]
     assert (record["value"], record["schema_id"]) == (as_json, int.from_bytes(data[1:5], "big")), record
     http("POST", f"{topic}/publish?encode=true", json=as_json)
@@ -121,19 +122,19 @@ def json_schema():
     )
 
 
-# Descriptors as protoc would generate them. Order is the second message, so its index is part of each record.
+# Descriptors as protoc would generate them.
 PROTO_FILES = [
     """name: "shop/customer.proto" package: "shop" syntax: "proto3"
     message_type { name: "Customer" field { name: "name" number: 1 label: LABEL_OPTIONAL type: TYPE_STRING } }""",
     """name: "shop/order.proto" package: "shop" syntax: "proto3"
     dependency: "shop/customer.proto" dependency: "google/protobuf/timestamp.proto"
-    message_type { name: "Other" field { name: "flag" number: 1 label: LABEL_OPTIONAL type: TYPE_BOOL } }
     message_type {
       name: "Order"
       field { name: "id" number: 1 label: LABEL_OPTIONAL type: TYPE_INT32 }
       field { name: "customer" number: 2 label: LABEL_OPTIONAL type: TYPE_MESSAGE type_name: ".shop.Customer" }
       field { name: "time" number: 3 label: LABEL_OPTIONAL type: TYPE_MESSAGE type_name: ".google.protobuf.Timestamp" }
-    }""",
+    }
+    message_type { name: "Other" field { name: "flag" number: 1 label: LABEL_OPTIONAL type: TYPE_BOOL } }""",
 ]
 
 
@@ -149,6 +150,12 @@ def protobuf():
         order_type(**ORDER, time=timestamp_pb2.Timestamp(seconds=86400)),
         ORDER | {"time": "1970-01-02T00:00:00Z"},
     )
+
+    # A record of any message but the first has that message's index.
+    data = ProtobufSerializer(other_type, connect())(other_type(flag=True), SerializationContext("shop-protobuf", MessageField.VALUE))
+    http("POST", "shop-protobuf/publish", data=data, headers=BINARY)
+    assert http("GET", "shop-protobuf/records?from=earliest&decode=true").json()["records"][-1]["value"] == {"flag": True}
+
     latest = connect().get_latest_version("shop-protobuf-value").schema
     assert "message Order {" in latest.schema_str, latest
     assert latest.references == [SchemaReference("shop/customer.proto", "shop/customer.proto", 1)], latest
