@@ -7,6 +7,9 @@ use crate::schema::{RegistryError, SubjectName, VersionId};
 /// Writes of one step of deleting a subject, so that a step fits into a Raft entry.
 const STEP_WRITES: usize = 1000;
 
+/// The versions that a step deletes, and whether it is the last step.
+type Step = (Vec<u32>, bool);
+
 fn referenced(version: &Version) -> RegistryError {
     let message = format!(
         "One or more references exist to the schema {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
@@ -73,13 +76,13 @@ impl Registry<'_> {
         Ok((edit.finish(self)?, version.number))
     }
 
-    /// One step of deleting a subject. Gives the versions that it deletes, and whether it is the last step.
+    /// One step of deleting a subject.
     pub(crate) fn delete_subject(
         self,
         subject: &SubjectName,
         permanent: bool,
         is_bound: bool,
-    ) -> Result<(Vec<Write>, (Vec<u32>, bool)), RegistryError> {
+    ) -> Result<(Vec<Write>, Step), RegistryError> {
         let mut versions: Vec<_> = self.versions(subject, true)?.collect();
         self.check_writable(subject)?;
         let deleted = versions.iter().all(|version| version.deleted);
