@@ -158,7 +158,7 @@ spec:
             - { name: {{ $kind }}, mountPath: /etc/pilgrimage/{{ $kind }}, readOnly: true }
             {{- end }}
       volumes:
-        # In memory, so that the copy of the cluster key never reaches a disk.
+        # In memory, so that the copy of the cluster key is not left on the host's disk.
         - { name: run, emptyDir: { medium: Memory, sizeLimit: 1Mi } }
         - { name: tmp, emptyDir: {} }
         {{- range $kind, $existing := $secrets }}
