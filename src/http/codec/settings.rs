@@ -12,9 +12,13 @@ use crate::api::v1::{QueuePatch, TopicPatch};
 use crate::http::App;
 use crate::http::error::ApiError;
 use crate::http::extract::{cut, json_body, parse};
+use crate::schema::nesting::parse_json;
 use crate::types::{parse_size, parse_span};
 
 type Fields = Map<String, Value>;
+
+/// Levels of objects and arrays in a body.
+const MAX_DEPTH: usize = 16;
 
 /// A body that changes settings.
 pub(crate) trait Patch: DeserializeOwned {
@@ -84,7 +88,7 @@ fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
         Ok(patch) => return Ok(patch),
         Err(error) => error,
     };
-    let Ok(given) = serde_json::from_slice::<Fields>(body) else {
+    let Ok(Value::Object(given)) = parse_json(body, MAX_DEPTH) else {
         return Err(strict_error);
     };
     let mut fields = Fields::new();

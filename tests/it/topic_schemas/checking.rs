@@ -272,3 +272,27 @@ async fn dead_letters_are_never_refused_and_only_genuine_ones_skip_the_check_on_
         json!([{"old": true}, {"old": true}, {"made_up": true}])
     );
 }
+
+#[tokio::test]
+async fn json_within_strings_cannot_exceed_the_bound_on_nesting() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"array"}"#});
+    api.bound_topic("orders", schema).await;
+    // `serde_json::Value` parses the string under this key, with a new bound on nesting each time.
+    let nested = (0..100).fold("0".to_owned(), |inner, _| {
+        let inner = inner.replace('\\', "\\u005c").replace('"', "\\u0022");
+        let (open, close) = ("[".repeat(50), "]".repeat(50));
+        format!("{open}{{\"$serde_json::private::RawValue\":\"{inner}\"}}{close}")
+    });
+    let settings = format!("{{\"retention_ms\":{nested}}}");
+    let headers = [("content-type", super::JSON)];
+    let patched = api.send(
+        reqwest::Method::PATCH,
+        "/v1/topics/orders",
+        &headers,
+        settings,
+    );
+    patched.await.refused(&[]);
+    api.post_as(PUBLISH, super::JSON, nested).await.ok();
+}
