@@ -155,12 +155,12 @@ async fn records_that_grow_when_decoded_come_in_bounded_pieces_and_none_is_skipp
     const COUNT: usize = 12;
     let node = Node::start().await;
     let api = Api::of(&node);
-    // Each stored byte decodes to this name.
-    let symbols = json!({"type": "enum", "name": "E", "symbols": ["A".repeat(10_000)]});
+    // Each of the 400 items of a record is one byte, and decodes to this name.
+    let symbols = json!({"type": "enum", "name": "E", "symbols": ["A".repeat(500)]});
     let schema = avro(json!({"type": "array", "items": symbols}));
     api.create("orders", 2).await;
     let id = api.register("orders", schema).await;
-    let value = base64(&framed(id, &[&[40][..], &[0; 21]].concat()));
+    let value = base64(&framed(id, &[&[0xa0, 6][..], &[0; 401]].concat()));
     let list = (0..COUNT).map(|n| json!({"partition": n % 2, "value_base64": value}));
     api.post(RECORDS, list.collect()).await.ok();
     let assert_all = |records: Vec<Value>| {
@@ -215,7 +215,7 @@ async fn defaults_cannot_make_a_request_arbitrarily_large() {
     let node = Node::start().await;
     let api = Api::of(&node);
     let mut note = note_field();
-    note["default"] = "x".repeat(500_000).into();
+    note["default"] = "x".repeat(20_000).into();
     api.bound_topic("orders", order(&[note])).await;
     let list = vec![json!({"value": {"id": 1}}); 10_000];
     assert_eq!(api.post(ENCODE, list.into()).await.status, 413);
