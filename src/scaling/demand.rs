@@ -230,9 +230,11 @@ fn percent(share: f64) -> String {
 }
 
 pub(super) fn rate(bytes: f64) -> String {
+    const KIB: f64 = 1024.0;
+    const MIB: f64 = KIB * KIB;
     match bytes {
-        1e6.. => format!("{:.1} MB/s", bytes / 1e6),
-        1e3.. => format!("{:.1} kB/s", bytes / 1e3),
+        MIB.. => format!("{:.1} MiB/s", bytes / MIB),
+        KIB.. => format!("{:.1} KiB/s", bytes / KIB),
         _ => format!("{bytes:.0} B/s"),
     }
 }

@@ -207,7 +207,7 @@ fn the_bounds_apply_at_once_and_without_a_target() {
 fn more_nodes_cannot_help_with_one_hot_partition() {
     let mut hot = sample(3, 8.0);
     hot.busiest = vec![partition(7, 160.0 * MB)];
-    assert_holds(&hot, Hold::Futile, "orders/7 alone takes 160.0 MB/s");
+    assert_holds(&hot, Hold::Futile, "orders/7 alone takes 152.6 MiB/s");
     // The rest of the load still counts.
     hot.busiest = vec![partition(7, 100.0 * MB)];
     assert_eq!(settled(&POLICY, &hot).desired, 4);

@@ -96,8 +96,13 @@ fn busiest(node: &Node, before: &Counters, now: &Counters, bytes_in: f64) -> Vec
     let total: f64 = loads.iter().map(|load| load.bytes_in).sum();
     loads.sort_by(|a, b| b.bytes_in.total_cmp(&a.bytes_in));
     loads.truncate(MAX_PARTITIONS);
+    // After a change of leaders, some of `bytes_in` went to partitions that are not listed.
+    let factor = match before.ends.keys().eq(now.ends.keys()) {
+        true => bytes_in / total,
+        false => (bytes_in / total).min(1.0 / (now.at - before.at).as_secs_f64()),
+    };
     for load in &mut loads {
-        load.bytes_in *= bytes_in / total;
+        load.bytes_in *= factor;
     }
     loads.retain(|load| 0.0 < load.bytes_in);
     loads
