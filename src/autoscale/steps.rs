@@ -130,7 +130,7 @@ impl Autoscaler {
         match provided.iter().position(|id| id == name) {
             // An earlier controller has made the request.
             None => {}
-            Some(at) if at + 1 < provided.len() => {
+            Some(at) if at == 0 || at + 1 < provided.len() => {
                 let why = format!("the provider would no longer stop {name} first");
                 return Ok(Outcome::Abandoned(node.clone(), why));
             }

@@ -150,18 +150,28 @@ impl Fleet {
 
     /// Serves the autoscaler, one request at a time.
     pub(super) async fn serve(&self, mut inbox: Inbox) -> Infallible {
-        while let Some((Request { id, resize }, responses)) = inbox.recv().await {
-            let resized = match &resize {
-                None => Ok(()),
-                Some(resize) => match &resize.leaving {
-                    Some(leaving) => self.stop(leaving).await,
-                    None => self.grow(resize).await,
-                },
-            };
-            let nodes = resized.map(|()| self.ids());
+        while let Some((request, responses)) = inbox.recv().await {
+            let (id, nodes) = (request.id, self.handle(request).await);
             responses.0.send_replace(Some(Response { id, nodes }));
         }
         std::future::pending().await
+    }
+
+    async fn handle(&self, request: Request) -> Result<Vec<BrokerId>, String> {
+        for node in self.nodes() {
+            // An operator has stopped and removed it.
+            if node.has_ended() && !request.members.contains(&node.config.base.id) {
+                self.forget(&node);
+                self.save(&self.ids())?;
+            }
+        }
+        if let Some(resize) = &request.resize {
+            match &resize.leaving {
+                Some(leaving) => self.stop(leaving).await?,
+                None => self.grow(resize).await?,
+            }
+        }
+        Ok(self.ids())
     }
 
     /// The ids of the nodes that `resize` adds to `ids`.
@@ -190,12 +200,7 @@ impl Fleet {
         };
         let wanted = (resize.count as usize).saturating_sub(ids.len());
         let free = self.candidates()?.into_iter().skip(1).filter(is_free);
-        let chosen: Vec<_> = free.take(wanted).collect();
-        if chosen.is_empty() && 0 < wanted {
-            let most = limits::LOCAL_NODES;
-            return Err(format!("one machine runs at most {most} nodes"));
-        }
-        Ok(chosen)
+        Ok(free.take(wanted).collect())
     }
 
     async fn grow(&self, resize: &Resize) -> Result<(), String> {
@@ -214,7 +219,12 @@ impl Fleet {
         });
         let added = join_all(added).await;
         self.save(&self.ids())?;
-        added.into_iter().collect()
+        added.into_iter().collect::<Result<(), _>>()?;
+        if self.ids().len() < resize.count as usize {
+            let most = limits::LOCAL_NODES;
+            return Err(format!("one machine runs at most {most} nodes"));
+        }
+        Ok(())
     }
 
     async fn stop(&self, id: &BrokerId) -> Result<(), String> {

@@ -21,6 +21,8 @@ const LINE_BYTES: u64 = 64 * 1024;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) id: u64,
+    /// The ids of the cluster's nodes.
+    pub(super) members: Vec<BrokerId>,
     pub(super) resize: Option<Resize>,
 }
 
@@ -67,9 +69,17 @@ impl Link {
         }
     }
 
-    async fn call(&self, resize: Option<Resize>) -> Result<Vec<BrokerId>, String> {
+    async fn call(
+        &self,
+        members: &[BrokerId],
+        resize: Option<&Resize>,
+    ) -> Result<Vec<BrokerId>, String> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let request = Request { id, resize };
+        let request = Request {
+            id,
+            members: members.to_vec(),
+            resize: resize.cloned(),
+        };
         let is_sent = match &self.local {
             Some(local) => local.send((request, self.responses.clone())).await.is_ok(),
             None => serde_json::to_string(&request).is_ok_and(|line| output::line(&line).is_ok()),
@@ -95,11 +105,14 @@ impl Provider for Link {
         true
     }
 
-    fn nodes<'a>(&'a self, _: &'a [BrokerId]) -> BoxFuture<'a, Result<Vec<BrokerId>, String>> {
-        Box::pin(self.call(None))
+    fn nodes<'a>(
+        &'a self,
+        members: &'a [BrokerId],
+    ) -> BoxFuture<'a, Result<Vec<BrokerId>, String>> {
+        Box::pin(self.call(members, None))
     }
 
     fn resize<'a>(&'a self, resize: &'a Resize) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async { self.call(Some(resize.clone())).await.map(drop) })
+        Box::pin(async { self.call(&resize.members, Some(resize)).await.map(drop) })
     }
 }

@@ -98,6 +98,10 @@ impl Node {
         ended.ok().and_then(|ended| ended.clone()).unwrap_or(Ok(()))
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.outcome.borrow().is_some()
+    }
+
     /// Returns when it has joined its cluster, or has ended without.
     pub(super) async fn started(&self) -> Result<(), Failure> {
         let mut reports = self.report.subscribe();

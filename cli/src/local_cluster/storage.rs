@@ -59,7 +59,8 @@ impl Formed {
 /// The nodes to start. The same `--nodes` as before means the cluster as the autoscaler has left it.
 pub(super) fn roster(formed: Option<&Formed>, requested: &[BrokerId]) -> Vec<BrokerId> {
     let mut ids = requested.to_vec();
-    if let Some(formed) = formed.filter(|formed| formed.nodes.first() == ids.first()) {
+    let has_same_ids = |formed: &&Formed| formed.nodes.iter().any(|id| requested.contains(id));
+    if let Some(formed) = formed.filter(has_same_ids) {
         match formed.requested {
             Some(before) if before == ids.len() => ids.clone_from(&formed.nodes),
             Some(before) if before < ids.len() => {

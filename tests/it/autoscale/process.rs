@@ -143,4 +143,15 @@ async fn a_node_that_was_joined_by_hand_is_not_removed() {
     set_bounds(&client, 3, 3).await;
     wait_for_size(&client, 3, 3).await;
     assert!(shell.run(&["node", "list"]).text().contains("broker3"));
+
+    // An added node that the operator removes is replaced.
+    let node = "broker3".parse().unwrap();
+    client.disable_autoscaler().await.unwrap();
+    shell.run(&["stop", "--id", "broker3"]).ok();
+    wait_until("the removal", || async {
+        client.remove_node(&node).await.is_ok()
+    })
+    .await;
+    set_bounds(&client, 3, 3).await;
+    wait_for_size(&client, 3, 3).await;
 }
