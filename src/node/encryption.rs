@@ -48,7 +48,7 @@ type NodeKeys = (BrokerId, Result<Vec<String>, String>);
 
 /// Why encryption was not switched on.
 enum NotEnabled {
-    /// This node runs without a master key.
+    /// This node has no master key, or is not known to have one.
     WaitsFor(BrokerId),
     Failed(EncryptionError),
 }
@@ -91,8 +91,8 @@ impl Node {
         Ok(())
     }
 
-    /// Does nothing on a node without a master key. Unreachable nodes are not waited for: they are refused if
-    /// they return without the key.
+    /// Does nothing on a node without a master key. An unreachable minority is not waited for: those nodes are
+    /// refused if they return without the key, and the quorum stays.
     async fn enable_encryption(&self) -> Result<(), NotEnabled> {
         let Some(masters) = self.keyring.masters() else {
             return Ok(());
@@ -100,7 +100,7 @@ impl Node {
         if self.keyring.is_enabled() {
             return Ok(());
         }
-        let (mut shared, mut keyless) = (masters.ids(), None);
+        let (mut shared, mut keyless, mut unreachable) = (masters.ids(), None, Vec::new());
         for (name, ids) in self.master_keys_of_nodes(false).await {
             match ids {
                 Ok(ids) if ids.is_empty() => keyless = Some(name),
@@ -112,10 +112,17 @@ impl Node {
                     return Err(NotEnabled::Failed(EncryptionError::conflict(why)));
                 }
                 Ok(ids) => shared.retain(|id| ids.contains(id)),
-                Err(_) => {}
+                Err(_) => unreachable.push(name),
             }
         }
-        if let Some(name) = keyless {
+        let (view, voters) = (self.view(), self.store.status().voters);
+        let is_voter = |name: &BrokerId| {
+            view.node_by_name(name)
+                .is_some_and(|node| voters.contains(&node.id))
+        };
+        unreachable.retain(is_voter);
+        let lacks_quorum = voters.len() <= 2 * unreachable.len();
+        if let Some(name) = keyless.or(unreachable.pop().filter(|_| lacks_quorum)) {
             return Err(NotEnabled::WaitsFor(name));
         }
         let state = KeyState::new(shared.pop().unwrap_or_default());
