@@ -84,7 +84,7 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
     nodes.iter_mut().for_each(Node::kill);
     assert_eq!(
         Stolen::from(site.0.path()).holding("classified-"),
-        [Path::new(""); 0]
+        Vec::<&Path>::new()
     );
 
     // One node goes on alone.
@@ -139,7 +139,7 @@ async fn brokers_of_one_process_share_the_key_and_scrub_repair_and_move_cipherte
     assert_eq!(values(&node, "t", "", 4).await[1], "classified-b");
     assert_eq!(
         Stolen::from(site.0.path()).holding("classified-"),
-        [Path::new(""); 0]
+        Vec::<&Path>::new()
     );
 }
 

@@ -80,7 +80,7 @@ async fn encrypted_segments_are_compressed_recompressed_and_deleted() {
     drop(broker);
     assert_eq!(
         Stolen::from(dir.path()).holding("classified-"),
-        [Path::new(""); 0]
+        Vec::<&Path>::new()
     );
 
     // Idempotency keys are read from the rewritten segments.
