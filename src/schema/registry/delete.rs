@@ -44,6 +44,11 @@ fn check_order(
         ),
         _ => return Ok(()),
     };
+    // Other registries have no space there for a subject, and clients' tests compare the text.
+    let why = match code {
+        RegistryError::SUBJECT_SOFT_DELETED => why.replace(". ", "."),
+        _ => why.to_owned(),
+    };
     Err(RegistryError::new(code, format!("{what} {why}")))
 }
 

@@ -103,7 +103,7 @@ impl Registry<'_> {
         })
     }
 
-    /// How the candidate breaks the subject's level, against the newest version where it does.
+    /// How the candidate breaks the subject's level, against the oldest version where it does.
     fn problems(
         self,
         subject: &SubjectName,
@@ -124,7 +124,7 @@ impl Registry<'_> {
         };
         let live = self.history(subject).filter(|version| !version.deleted);
         let versions = only.map_or_else(|| live.take(depth).collect(), |only| vec![only]);
-        for version in versions {
+        for version in versions.into_iter().rev() {
             let (new, old) = (&candidate.compiled, load(subject.context(), version.id)?);
             let mut problems = Vec::new();
             if backward {
