@@ -78,6 +78,7 @@ const AT_LEAST: &[(&str, [u64; 3], &str)] = &[
 /// A ratchet: an entry may go or shrink, and a new one needs a reason that a reviewer accepts.
 const DUPLICATES: &[(&str, usize, &str)] = &[
     ("base64", 2, "0.22: sqlx-core, metrics-exporter-prometheus"),
+    ("bit-vec", 2, "0.8: fancy-regex (jsonschema)"),
     ("block-buffer", 2, "0.10: sha2 0.10"),
     ("cpufeatures", 2, "0.2: sha2 0.10"),
     ("crypto-common", 2, "0.1: sha2 0.10"),
@@ -88,6 +89,7 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
         3,
         "0.14: dashmap (stateright, tests alone); 0.16: hashlink (sqlx-core), metrics-util",
     ),
+    ("heck", 2, "0.4: ouroboros_macro; not in the binary"),
     (
         "itertools",
         3,
@@ -108,6 +110,7 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
         "0.13: rcgen's optional parser, which is not built",
     ),
     ("tower-http", 2, "0.6: reqwest"),
+    ("unicode-width", 2, "0.1: miette (protox)"),
     ("windows-link", 3, "on Windows alone"),
     ("windows-sys", 3, "on Windows alone"),
     ("zstd", 2, "0.13: chitchat"),
