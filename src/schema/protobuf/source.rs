@@ -35,6 +35,8 @@ fn from_base64(text: &str) -> Option<File> {
 }
 
 fn from_text(text: &str) -> Result<File, String> {
+    // The parser ends a `//` comment only at LF, so with CR line endings one would hide the rest of the file.
+    let text = &text.replace("\r\n", "\n").replace('\r', "\n");
     check_bounds(text.as_bytes())?;
     let parsed = protox::file::File::from_source("", text).map_err(|error| syntax_error(&error))?;
     convert(parsed.into())

@@ -115,7 +115,13 @@ fn text_and_descriptor_give_the_same_text() {
     for text in [PROTO3, PROTO2] {
         let schema = parse_with(text, &[]).unwrap();
         let commented = text.replace('\n', " // note\r\n");
-        for form in [text, &commented, &format!("{}\r\n", schema.serialized())] {
+        let with_cr = commented.replace('\n', "");
+        for form in [
+            text,
+            &commented,
+            &with_cr,
+            &format!("{}\r\n", schema.serialized()),
+        ] {
             assert_eq!(parse_with(form, &[]).unwrap().text(false), text);
         }
         let normalized = schema.text(true);
