@@ -7,10 +7,6 @@ use crate::schema::limits;
 const FAN_OUT: usize = 20_000;
 /// The most subschemas that validation is inside of at once.
 const VALIDATION_DEPTH: usize = 400;
-/// The most subschemas that compilation is inside of at once.
-const COMPILATION_DEPTH: usize = 130;
-/// The references that `jsonschema` compiles inside one another before it defers the next.
-const NESTED_REFERENCES: usize = 8;
 /// The most subschemas that all `unevaluated…` keywords together look into; each compiles its own view.
 const UNEVALUATED_FAN_OUT: usize = 50_000;
 
@@ -51,10 +47,6 @@ impl Cost {
             ));
         }
 
-        let too_long = "its subschemas and references are nested too deeply";
-        if COMPILATION_DEPTH < compilation_depth(nodes) {
-            return Err(too_long.into());
-        }
         let below: Vec<Vec<Id>> = nodes.iter().map(|it| it.below().collect()).collect();
         let mut depths = vec![0; nodes.len()];
         let mut data_depth = None;
@@ -73,29 +65,12 @@ impl Cost {
             patterns.map(|(pattern, _)| pattern.byte_steps).sum()
         };
         Ok(Self {
-            data_depth: data_depth.ok_or(too_long)?,
+            data_depth: data_depth.ok_or("its subschemas and references are nested too deeply")?,
             fan_out,
             value_steps: 1 + idle.into_iter().max().unwrap_or(0) / 4,
             name_steps: nodes.iter().map(name_steps).max().unwrap_or(0),
         })
     }
-}
-
-/// The longest path that follows at most [`NESTED_REFERENCES`] references, from any subschema.
-fn compilation_depth(nodes: &[Node]) -> usize {
-    let references: Vec<_> = nodes.iter().map(|it| it.references.clone()).collect();
-    let written = |node: &Node| {
-        let in_place = node.in_place().skip(node.references.len());
-        in_place.chain(node.below()).collect()
-    };
-    let written: Vec<Vec<Id>> = nodes.iter().map(written).collect();
-    // A document is a tree, so there is an order.
-    let order = children_first(&written).unwrap_or_default();
-    let mut depths = vec![0; nodes.len()];
-    for _ in 0..=NESTED_REFERENCES {
-        depths = longest_paths(&written, &order, &references, &depths);
-    }
-    depths.into_iter().max().unwrap_or(0)
 }
 
 /// The longest path from each node along `edges`, and then along one of `jumps` to a path of `after`.

@@ -461,8 +461,13 @@ impl<'g> Diff<'g> {
     fn conditional(&mut self, new: Conditional, written: &Written, out: &mut Vec<Problem>) {
         let mut first = None;
         let parts = self.parts(written);
+        let marks = self.marks(
+            self.reader(),
+            &self.close(self.reader(), vec![new.test], ANY),
+        );
         for old in parts.into_iter().filter_map(|it| it.conditional) {
-            if self.are_equivalent(new.test, old.test) {
+            let clashes = marks.clashes(&self.marks(self.writer(), &self.written([old.test])));
+            if !clashes && self.are_equivalent(new.test, old.test) {
                 let mut problems = Vec::new();
                 for (new, old) in new.outcomes.into_iter().zip(old.outcomes) {
                     if let Some(new) = new {

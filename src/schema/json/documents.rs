@@ -1,18 +1,29 @@
 //! A schema and its imports, as the only documents that a `$ref` can reach.
 
-use std::error::Error;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{HashMap, HashSet};
 
-use jsonschema::{Draft, ReferencingError, Registry, Retrieve, Uri};
+use jsonschema::{Draft, ReferencingError, Registry, Uri, uri};
 use serde_json::Value;
 
 use crate::schema::{Import, limits, nesting};
 
 /// The URI of the schema that is being parsed.
-pub(super) const ROOT: &str = "json-schema:///~root";
-/// What `jsonschema` puts before a relative URI that has no base.
-const NO_BASE: &str = "json-schema:///";
+pub(super) const ROOT: &str = "subject:///~root";
+/// The base of relative names.
+const BASE: &str = "subject:///";
+/// The longest name of an import.
+const URI_BYTES: usize = 2048;
+/// The bound on [`uri_bytes`]: a long `$id` is copied for each subschema in it.
+const ALL_URI_BYTES: usize = 32 << 20;
+/// The keywords whose members have names of the author's choice.
+const BY_NAME: [&str; 6] = [
+    "properties",
+    "patternProperties",
+    "definitions",
+    "$defs",
+    "dependencies",
+    "dependentSchemas",
+];
 
 /// Parses one document and makes its draft explicit, so that an import keeps its own.
 pub(super) fn parse(text: &str) -> Result<Value, String> {
@@ -48,31 +59,60 @@ pub(super) fn meta_schema(draft: Draft) -> &'static str {
     }
 }
 
-/// Indexes `root` under [`ROOT`] and the imports under their names.
+/// Indexes `root` under [`ROOT`] and the imports under their names. The registry retrieves nothing.
 pub(super) fn registry(root: Value, imports: &[Import<'_>]) -> Result<Registry<'static>, String> {
-    let mut builder = Registry::new().draft(Draft::Draft7);
-    let mut relative = Vec::new();
-    let mut anchors = dynamic_anchors(&root);
+    let base = uri::from_str(BASE).map_err(describe)?;
+    let mut documents = Vec::new();
+    let mut links = Links {
+        bases: vec![base.clone()],
+        targets: HashMap::new(),
+    };
+    // A name can be relative to the schema's own `$id`.
+    let id = draft(&root)
+        .create_resource_ref(&root)
+        .id()
+        .and_then(|id| resolve(&base, id).ok());
+    links
+        .bases
+        .extend(id.filter(|id| id.as_str().len() <= URI_BYTES));
     for Import { name, text } in imports {
         let invalid = |error| format!("the reference {name:.200} is not valid: {error}");
-        let document = Arc::new(parse(text).map_err(invalid)?);
-        anchors += dynamic_anchors(&document);
-        builder = builder
-            .add(name, Arc::clone(&document))
-            .map_err(|error| invalid(describe(error)))?;
-        let path = name.trim_end_matches('#').trim_start_matches(['.', '/']);
-        relative.push((format!("/{path}"), document, text.len()));
+        if URI_BYTES < name.len() {
+            return Err(invalid(format!("it is longer than {URI_BYTES} bytes")));
+        }
+        let uri = resolve(&base, name).map_err(|error| invalid(describe(error)))?;
+        for alias in links.bases.iter().filter_map(|it| resolve(it, name).ok()) {
+            links.targets.entry(alias).or_insert_with(|| uri.clone());
+        }
+        links.targets.insert(uri.clone(), uri.clone());
+        documents.push((uri.into_string(), parse(text).map_err(invalid)?));
     }
-    // With a single anchor, a dynamic reference has the target of a static one.
-    if 1 < anchors {
-        return Err("only one $dynamicAnchor or $recursiveAnchor is supported".into());
+    documents.push((ROOT.into(), root));
+    let mut anchors = HashSet::new();
+    if !documents
+        .iter()
+        .all(|(_, it)| has_unique_anchors(it, &mut anchors))
+    {
+        return Err(
+            "a $dynamicAnchor or $recursiveAnchor that overrides another is not supported".into(),
+        );
     }
-    let retriever = RelativeImports {
-        imports: relative,
-        bytes: AtomicUsize::new(0),
-    };
-    let builder = builder.retriever(retriever).add(ROOT, root);
+    let mut bytes = 0;
+    for (uri, document) in &mut documents {
+        links.link(document);
+        bytes += uri_bytes(document, uri.len());
+    }
+    if ALL_URI_BYTES < bytes {
+        return Err("its $id values are too long".into());
+    }
+    let builder = Registry::new().extend(documents);
     builder.and_then(|all| all.prepare()).map_err(describe)
+}
+
+/// The document that `reference` names.
+fn resolve(base: &Uri<String>, reference: &str) -> Result<Uri<String>, ReferencingError> {
+    let document = reference.split('#').next().unwrap_or(reference);
+    uri::resolve_against(&base.borrow(), document)
 }
 
 /// An error about a reference, as a sentence for the user.
@@ -83,38 +123,71 @@ pub(super) fn describe(error: ReferencingError) -> String {
         }
         error => format!("a reference cannot be resolved: {:.300}", error.to_string()),
     };
-    text.replace(ROOT, "").replace(NO_BASE, "")
+    text.replace(ROOT, "").replace(BASE, "")
 }
 
-fn dynamic_anchors(value: &Value) -> usize {
+/// Whether no dynamic anchor is declared twice. Then a dynamic reference has the target of a static one.
+fn has_unique_anchors<'a>(value: &'a Value, seen: &mut HashSet<&'a str>) -> bool {
     match value {
-        Value::Array(items) => items.iter().map(dynamic_anchors).sum(),
+        Value::Array(items) => items.iter().all(|it| has_unique_anchors(it, seen)),
         Value::Object(members) => {
-            let own = value["$dynamicAnchor"].is_string() || value["$recursiveAnchor"] == true;
-            usize::from(own) + members.values().map(dynamic_anchors).sum::<usize>()
+            let recursive = (value["$recursiveAnchor"] == true).then_some("");
+            let name = value["$dynamicAnchor"].as_str().or(recursive);
+            name.is_none_or(|name| seen.insert(name))
+                && members.values().all(|it| has_unique_anchors(it, seen))
+        }
+        _ => true,
+    }
+}
+
+/// At least the length of the URIs that the `$id` and `$ref` keywords in `value` resolve to.
+fn uri_bytes(value: &Value, base: usize) -> usize {
+    match value {
+        Value::Array(items) => items.iter().map(|item| uri_bytes(item, base)).sum(),
+        Value::Object(members) => {
+            let len = |keyword| value[keyword].as_str().map_or(0, str::len);
+            let base = base + len("$id") + len("id");
+            let below = members.values().map(|member| uri_bytes(member, base));
+            base + len("$ref") + below.sum::<usize>()
         }
         _ => 0,
     }
 }
 
-/// Finds an import whose name is relative, after a `$ref` to it was resolved against an `$id`.
-struct RelativeImports {
-    /// The end of the URI, the document and the length of its text.
-    imports: Vec<(String, Arc<Value>, usize)>,
-    /// What was copied so far. A document that refers to itself by a relative path has endless URIs.
-    bytes: AtomicUsize,
+/// Points each `$ref` that names an import at that import, whichever `$id` surrounds it.
+struct Links {
+    bases: Vec<Uri<String>>,
+    /// The URI of the import, for its name under each of the bases.
+    targets: HashMap<Uri<String>, Uri<String>>,
 }
 
-impl Retrieve for RelativeImports {
-    fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        let (_, document, len) = (self.imports.iter())
-            .filter(|(end, ..)| uri.as_str().ends_with(end))
-            .max_by_key(|(end, ..)| end.len())
-            .ok_or("no such reference")?;
-        let bytes = len + uri.as_str().len() + limits::IMPORT_BYTES / limits::IMPORTS / 4;
-        if 2 * limits::IMPORT_BYTES < self.bytes.fetch_add(bytes, Ordering::Relaxed) {
-            return Err("too many references".into());
+impl Links {
+    fn link(&self, schema: &mut Value) {
+        match schema {
+            Value::Array(schemas) => schemas.iter_mut().for_each(|it| self.link(it)),
+            Value::Object(keywords) => {
+                for (keyword, value) in keywords {
+                    match (keyword.as_str(), value) {
+                        ("$ref", Value::String(reference)) => self.rewrite(reference),
+                        ("const" | "enum", _) => {}
+                        (keyword, Value::Object(named)) if BY_NAME.contains(&keyword) => {
+                            named.values_mut().for_each(|it| self.link(it));
+                        }
+                        (_, value) => self.link(value),
+                    }
+                }
+            }
+            _ => {}
         }
-        Ok(Value::clone(document))
+    }
+
+    fn rewrite(&self, reference: &mut String) {
+        let end = reference.find('#').unwrap_or(reference.len());
+        let target = |base| self.targets.get(&resolve(base, reference).ok()?);
+        if 0 < end
+            && let Some(target) = self.bases.iter().find_map(target)
+        {
+            reference.replace_range(..end, target.as_str());
+        }
     }
 }

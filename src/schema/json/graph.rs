@@ -8,6 +8,7 @@ use serde_json::{Number, Value};
 
 use super::documents::{self, ROOT};
 use super::pattern::Pattern;
+use super::validator;
 
 /// The most subschemas of one schema, with those that it uses from its imports.
 const SUBSCHEMAS: usize = 30_000;
@@ -38,6 +39,18 @@ pub(super) const TYPE_NAMES: [(&str, Types); 7] = [
     ("object", OBJECT),
 ];
 
+/// The fewest names that make up `types`.
+pub(super) fn type_names(mut types: Types) -> Vec<&'static str> {
+    let mut names = Vec::new();
+    for (name, bits) in TYPE_NAMES {
+        if types & bits == bits {
+            names.push(name);
+            types &= !bits;
+        }
+    }
+    names
+}
+
 /// The keywords that set a bound, and the types that they apply to.
 const BOUNDS: [(&str, Types); 8] = [
     ("minimum", NUMBER),
@@ -57,6 +70,17 @@ pub(super) struct Bound {
     pub(super) types: Types,
     pub(super) limit: Number,
     pub(super) exclusive: bool,
+}
+
+impl Bound {
+    /// The keyword as draft 6 and later spell it.
+    pub(super) fn name(&self) -> &'static str {
+        match (self.keyword, self.exclusive) {
+            ("minimum", true) => "exclusiveMinimum",
+            ("maximum", true) => "exclusiveMaximum",
+            (keyword, _) => keyword,
+        }
+    }
 }
 
 /// `anyOf` or `oneOf` with several branches.
@@ -161,7 +185,7 @@ impl Node {
 pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,
     pub(super) patterns: HashMap<String, Arc<Pattern>>,
-    /// An estimate of the largest part of the schema that a validation error copies.
+    /// The longest required name, which a validation error copies.
     pub(super) quoted_bytes: usize,
 }
 
@@ -231,6 +255,7 @@ impl<'r> Builder<'r> {
         if at.draft <= Draft::Draft7 && !node.references.is_empty() {
             return Ok(node);
         }
+        self.allocate(value_bytes(&value["enum"]) + value_bytes(&value["const"]))?;
         read_values(&mut node, at);
         read_bounds(&mut node, value);
         self.read_strings(&mut node, at)?;
@@ -253,10 +278,13 @@ impl<'r> Builder<'r> {
             self.pattern(pattern)?;
             node.string_rules.push(("pattern", pattern.to_owned()));
         }
-        // Later drafts make these annotations.
+        // Later drafts make these annotations, as is an unknown format.
         if at.draft <= Draft::Draft7 {
             for keyword in ["format", "contentEncoding", "contentMediaType"] {
-                let rule = at.value[keyword].as_str();
+                let known = |name: &&str| {
+                    keyword != "format" || jsonschema::options().is_known_format(at.draft, name)
+                };
+                let rule = at.value[keyword].as_str().filter(known);
                 node.string_rules
                     .extend(rule.map(|rule| (keyword, rule.to_owned())));
             }
@@ -272,13 +300,7 @@ impl<'r> Builder<'r> {
                 branches => node.unions.push(Union { one_of, branches }),
             }
         }
-        if let Some(not) = at.value.get("not") {
-            // The validator keeps a copy of this subschema.
-            let bytes = value_bytes(not);
-            self.quoted_bytes = self.quoted_bytes.max(bytes);
-            self.allocate(bytes)?;
-            node.not = self.single(at, "not")?;
-        }
+        node.not = self.single(at, "not")?;
         if Draft::Draft7 <= at.draft
             && let Some(test) = self.single(at, "if")?
         {
@@ -404,15 +426,22 @@ impl<'r> Builder<'r> {
         let resolver = self.registry.resolver(base.clone());
         let target = resolver.lookup(reference).map_err(documents::describe)?;
         let (value, resolver, draft) = target.into_inner();
-        if !value.is_object() && !value.is_boolean() {
-            return Err(format!("the $ref {reference:.200} is not a schema"));
-        }
-        self.add(Source {
+        let known = self.sources.len();
+        let draft = draft.detect(value);
+        let id = self.add(Source {
             value,
             base: resolver.base_uri(),
-            draft: draft.detect(value),
-            location_bytes: reference.len(),
-        })
+            draft,
+            location_bytes: 0,
+        })?;
+        // The check of a whole document skips unknown keywords, such as `$defs` in draft 7.
+        if id == known && id != 0 {
+            let text = value.to_string();
+            self.allocate(text.len())?;
+            validator::check_schema(&text, draft)
+                .map_err(|error| format!("in the target of $ref {reference:.200}, {error}"))?;
+        }
+        Ok(id)
     }
 
     fn add(&mut self, source: Source<'r>) -> Result<Id, String> {
@@ -437,7 +466,7 @@ impl<'r> Builder<'r> {
         if MEMORY_BYTES < self.memory {
             let limit = MEMORY_BYTES >> 20;
             return Err(format!(
-                "its patterns, names and negations would take over {limit} MiB once compiled"
+                "its patterns, names and constants would take over {limit} MiB once compiled"
             ));
         }
         Ok(())

@@ -7,7 +7,7 @@ use serde_json::Number;
 
 use super::diff::{Diff, Problem, Written};
 use super::graph::{
-    ANY, ARRAY, Bound, Graph, INTEGER, Id, NUMBER, Node, OBJECT, STRING, TYPE_NAMES, Types,
+    ANY, ARRAY, Bound, Graph, INTEGER, Id, NUMBER, Node, OBJECT, STRING, Types, type_names,
 };
 use crate::schema::limits;
 
@@ -28,7 +28,7 @@ impl<'g> Diff<'g> {
         if new.types == 0 {
             report!(out, "the writer allows a value, but the reader does not");
         } else if refused != 0 {
-            let (old, new) = (type_names(written.types), type_names(new.types));
+            let (old, new) = (describe_types(written.types), describe_types(new.types));
             report!(out, "the writer's type is {old}, but the reader's is {new}");
         }
         let types = written.types & new.types;
@@ -124,7 +124,7 @@ impl<'g> Diff<'g> {
             }
             let member = self.member(old, name);
             for id in self.schemas_of(new, name) {
-                if added && member.parts.is_empty() {
+                if added && self.is_open(&member) {
                     if !self.reads(id, &member) {
                         report!(
                             out,
@@ -210,7 +210,7 @@ impl<'g> Diff<'g> {
         let rest = self.written(old.iter().filter_map(|it| it.additional_properties));
         let closes = self.reader().nodes[additional].types == 0;
         if !self.reads_others(additional, old, dropped) {
-            if !closes && !rest.parts.is_empty() && !self.reads(additional, &rest) {
+            if !closes && !self.is_open(&rest) && !self.reads(additional, &rest) {
                 self.require(additional, &rest, "/*", out);
             } else if !self.is_lenient() {
                 report!(
@@ -335,7 +335,7 @@ impl<'g> Diff<'g> {
                 return;
             }
             // As in other registries, the `items` of a list do not vouch for a position of a tuple.
-            let is_open = old_len == 0 || item.parts.is_empty();
+            let is_open = old_len == 0 || self.is_open(&item);
             if index == last {
                 self.require(id, &item, "/*", out);
             } else if !is_open {
@@ -416,6 +416,12 @@ impl<'g> Diff<'g> {
         family
     }
 
+    /// Whether the writer allows any value.
+    fn is_open(&self, written: &Written) -> bool {
+        let is_empty = |node: &&Node| node.only_combines() && node.in_place().next().is_none();
+        self.parts(written).iter().all(is_empty)
+    }
+
     /// Charges for looking `text` up in `places`, and returns whether the comparison may go on.
     fn pay(&self, text: &str, places: usize) -> bool {
         self.meter.charge((1 + text.len() / 64) * (1 + places))
@@ -441,12 +447,7 @@ fn bounds(new: &Node, old: &[&Node], types: Types, out: &mut Vec<Problem>) {
 }
 
 fn describe(bound: &Bound) -> String {
-    let keyword = match (bound.keyword, bound.exclusive) {
-        ("minimum", true) => "exclusiveMinimum",
-        ("maximum", true) => "exclusiveMaximum",
-        (keyword, _) => keyword,
-    };
-    format!("{keyword} {}", bound.limit)
+    format!("{} {}", bound.name(), bound.limit)
 }
 
 fn compare(a: &Number, b: &Number) -> Ordering {
@@ -507,18 +508,11 @@ fn may_overlap(a: &str, b: &str) -> bool {
     a.starts_with(b) || b.starts_with(a)
 }
 
-fn type_names(mut types: Types) -> String {
-    if types == ANY {
-        return "any".into();
+fn describe_types(types: Types) -> String {
+    match types {
+        ANY => "any".into(),
+        types => type_names(types).join(" or "),
     }
-    let mut names = Vec::new();
-    for (name, bits) in TYPE_NAMES {
-        if types & bits == bits {
-            names.push(name);
-            types &= !bits;
-        }
-    }
-    names.join(" or ")
 }
 
 /// The step of a JSON pointer to a member.

@@ -1,11 +1,12 @@
 //! JSON Schema: parsing, validation and compatibility.
 //!
-//! The `jsonschema` crate validates. [`graph`] is a second reading of the same schema, for the
-//! compatibility rules in [`diff`] and for the bounds in [`cost`].
+//! [`documents`] and [`graph`] turn a schema and its imports into one graph. [`diff`] compares two
+//! graphs. The `jsonschema` crate validates against the graph's [`flat`] form, within [`cost`].
 
 mod cost;
 mod diff;
 mod documents;
+mod flat;
 mod graph;
 mod keywords;
 mod matching;
@@ -35,11 +36,9 @@ impl Schema {
     pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         let root = documents::parse(text)?;
         validator::check_schema(text, documents::draft(&root))?;
-        let registry = documents::registry(root, imports)?;
-        let graph = Graph::new(&registry)?;
-        // Before compiling, which recurses along the references.
+        let graph = Graph::new(&documents::registry(root, imports)?)?;
         let cost = Cost::of(&graph)?;
-        let validator = Validator::new(&registry, &graph, cost)?;
+        let validator = Validator::new(&graph, cost)?;
         Ok(Self {
             text: text::compact(text),
             graph,

@@ -45,6 +45,10 @@ impl Pattern {
             return Err(format!("a pattern is longer than {SOURCE_BYTES} bytes"));
         }
         let size = Size::of(source);
+        let folding = folding_bytes(source);
+        if COMPILED_BYTES < folding {
+            return Err(too_large());
+        }
         let schema = json!({ "pattern": source });
         let options = || jsonschema::options_for::<Text>().offline();
         let (engine, memory) = match options().with_pattern_options(linear()).build(&schema) {
@@ -66,7 +70,7 @@ impl Pattern {
         };
         Ok(Self {
             source: source.to_owned(),
-            memory,
+            memory: memory + folding,
             byte_steps: 1 + size.active / 8,
             engine,
         })
@@ -102,6 +106,24 @@ impl Pattern {
             self.matches(string, name.len(), meter)
         })
     }
+}
+
+/// What ignoring case adds to the cost of compiling: a class that may be wide takes milliseconds.
+fn folding_bytes(source: &str) -> usize {
+    let sets_flag = |group: &str| {
+        group.split([')', ':']).next().is_some_and(|flags| {
+            flags.contains('i')
+                && flags
+                    .chars()
+                    .all(|it| it.is_ascii_alphabetic() || it == '-')
+        })
+    };
+    if !source.split("(?").skip(1).any(sets_flag) {
+        return 0;
+    }
+    let is_wide = |class: &&str| class.contains('\\') || !class.is_ascii();
+    let classes = source.split('[').skip(1).filter(is_wide).count();
+    (classes + source.matches(r"\p").count() + source.matches(r"\P").count()) << 18
 }
 
 /// The size of a pattern with its counted repetitions written out.

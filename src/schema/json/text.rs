@@ -7,6 +7,10 @@ use serde_json::{Value, value::RawValue};
 /// The longest number. The validator parses a number again for each rule about it.
 const NUMBER_BYTES: usize = 2048;
 
+/// The start of the keys that make `serde_json` parse a string as JSON, with no bound on its depth.
+/// The validator builds values for syntax errors and for `uniqueItems`.
+const RESERVED_KEY: &str = "$serde_json::private::";
+
 /// Valid JSON without blanks, and with only the escapes that are necessary.
 pub(super) fn compact(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
@@ -48,10 +52,10 @@ pub(super) fn sorted(json: &str) -> String {
     }
 }
 
-/// Checks the nesting and the length of numbers in text that may not be valid JSON.
+/// Checks the nesting, the keys and the length of numbers in text that may not be valid JSON.
 pub(super) fn check_bounds(json: &[u8], max_depth: usize) -> Result<(), String> {
-    // Most records are too short and have too few brackets to break either bound.
-    if json.len() <= NUMBER_BYTES && count_opening(json) <= max_depth {
+    // Most records are too short and too plain to break a bound.
+    if json.len() <= NUMBER_BYTES && count_opening(json) <= max_depth && !may_have_dollar(json) {
         return Ok(());
     }
     let (mut at, mut depth) = (0, 0_usize);
@@ -59,7 +63,13 @@ pub(super) fn check_bounds(json: &[u8], max_depth: usize) -> Result<(), String> 
         let rest = &json[at..];
         let mut len = 1;
         match byte {
-            b'"' => len = string_len(rest),
+            b'"' => {
+                len = string_len(rest);
+                let (string, after) = rest.split_at(len);
+                if after.trim_ascii_start().starts_with(b":") && is_reserved(string) {
+                    return Err(format!("a key may not start with {RESERVED_KEY}"));
+                }
+            }
             b'[' | b'{' if depth == max_depth => {
                 return Err(format!("it is nested more than {max_depth} levels deep"));
             }
@@ -84,6 +94,17 @@ fn count_opening(json: &[u8]) -> usize {
     let add = |sum: u8, byte: &u8| sum.wrapping_add(u8::from(byte | 0x20 == b'{'));
     let count = |chunk: &[u8]| usize::from(chunk.iter().fold(0, add));
     json.chunks(128).map(count).sum()
+}
+
+/// Whether there is a `$`, or an escape that may stand for one. It does not stop early, for the same reason.
+fn may_have_dollar(json: &[u8]) -> bool {
+    let add = |found: u8, byte: &u8| found | u8::from(matches!(byte, b'$' | b'\\'));
+    json.iter().fold(0, add) != 0
+}
+
+fn is_reserved(quoted: &[u8]) -> bool {
+    matches!(quoted.get(1), Some(b'$' | b'\\'))
+        && serde_json::from_slice::<String>(quoted).is_ok_and(|key| key.starts_with(RESERVED_KEY))
 }
 
 /// The length, with quotes, of the string that `json` starts with.

@@ -4,15 +4,14 @@ use std::sync::{Arc, OnceLock};
 
 use jsonschema::error::ValidationErrorKind as Kind;
 use jsonschema::json::Node;
-use jsonschema::{Draft, Keyword, Registry, ValidationError};
+use jsonschema::{Draft, Keyword, ValidationError};
 use serde_json::{Value, json};
 
 use super::cost::Cost;
-use super::documents::{self, ROOT};
 use super::graph::Graph;
 use super::metered::{Meter, Metered, MeteredJson, MeteredNode, Text, TextNode};
 use super::pattern::{self, Pattern};
-use super::{not_json, text, violation};
+use super::{documents, flat, not_json, text, violation};
 use crate::schema::{Violation, limits};
 
 /// The budget of every record, and what each of its bytes adds. A plain schema needs under one step for a byte.
@@ -33,19 +32,19 @@ pub(super) struct Validator {
 }
 
 impl Validator {
-    pub(super) fn new(registry: &Registry<'_>, graph: &Graph, cost: Cost) -> Result<Self, String> {
+    pub(super) fn new(graph: &Graph, cost: Cost) -> Result<Self, String> {
         let patterns = graph.patterns.clone();
         let compiled = jsonschema::options_for::<MeteredJson>()
             .offline()
-            .with_registry(registry)
+            .with_draft(Draft::Draft202012)
+            .should_validate_formats(true)
             .with_pattern_options(pattern::linear())
             .with_keyword("pattern", move |_, source, _| {
                 let known = source.as_str().and_then(|source| patterns.get(source));
                 let known = known.ok_or_else(|| ValidationError::schema("invalid pattern"))?;
                 Ok(Box::new(MeteredPattern(Arc::clone(known))))
             })
-            // By reference, so that the validator sees the very documents that `graph` was made of.
-            .build(&json!({ "$ref": ROOT }))
+            .build(&flat::document(graph))
             .map_err(|error| format!("{:.300}", error.to_string()))?;
         // When the budget ends, the subschemas of the current value still report.
         let errors = ERRORS + cost.fan_out;
@@ -171,6 +170,7 @@ fn describe(error: &ValidationError<'_>) -> Violation {
         }
         Kind::AdditionalItems { limit } => format!("it has more than {limit} items"),
         Kind::UnevaluatedItems { .. } => "it has items that the schema does not allow".into(),
+        Kind::Not { .. } => "the value matches the schema under `not`".into(),
         Kind::FalseSchema => "the schema does not allow this value".into(),
         Kind::PropertyNames { error } => error.masked_with("a property's name").to_string(),
         _ => error.masked_with("the value").to_string(),
