@@ -353,6 +353,16 @@ mod tests {
     }
 
     #[test]
+    fn a_log_takes_the_largest_batch_with_what_encryption_adds() {
+        let batch = plain("a", 4);
+        let mut header = Header::parse(&stored(&batch, 1, 0)).unwrap();
+        header.batch_len += limits::BATCH_BYTES as u32 - batch.header.batch_len;
+        assert!(!header.is_too_long());
+        header.key_id = 0;
+        assert!(header.is_too_long());
+    }
+
+    #[test]
     fn a_producer_cannot_send_an_encrypted_batch() {
         let mut bytes = Bytes::from(stored(&plain("a", 0), 1, 0));
         let checked = Batch::take(&mut bytes).unwrap().check(1024, None);

@@ -45,7 +45,7 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
     copy_key(keys[1]);
     let rewrap = ["keys", "rewrap"];
     site.run_at(&nodes[0], &rewrap)
-        .failed(1, "node three: add master key");
+        .failed(4, "node three: add master key");
     copy_key(keys[2]);
     site.run_at(&nodes[0], &rewrap).ok();
     site.run_at(&nodes[1], &["keys", "rotate"]).ok();
@@ -64,7 +64,7 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
     let leader = NAMES.iter().position(|name| leader == *name).unwrap();
     nodes.remove(leader).kill();
     produce(&nodes[0], "t", "classified-third").await;
-    site.run_at(&nodes[0], &rewrap).failed(1, "unreachable");
+    site.run_at(&nodes[0], &rewrap).failed(4, "unreachable");
     nodes.push(site.start(NAMES[leader], Some(KEY), &nodes).await);
     wait_in_sync(&nodes[2]).await;
 
@@ -113,8 +113,20 @@ async fn brokers_of_one_process_share_the_key_and_scrub_repair_and_move_cipherte
     let start =
         json!({"id": "two", "partitions": 1, "replication": 1, "storage": site.path("two")});
     send(&node, "POST", "/start", start).await;
-    let replicas = "/v1/topics/t/partitions/0/replicas";
-    send(&node, "PUT", replicas, json!({"nodes": ["one", "two"]})).await;
+    send(
+        &node,
+        "PUT",
+        "/v1/topics/moved",
+        json!({"replication_factor": 1}),
+    )
+    .await;
+    send(
+        &node,
+        "PATCH",
+        "/v1/topics/t",
+        json!({"replication_factor": 2}),
+    )
+    .await;
     let first = log_of(&node, "t").await;
     let second = site
         .path("two")
@@ -130,13 +142,21 @@ async fn brokers_of_one_process_share_the_key_and_scrub_repair_and_move_cipherte
     change_payload(&second, 1, &[1]);
     wait_until("the repair", are_equal).await;
 
-    send(&node, "PUT", replicas, json!({"nodes": ["two"]})).await;
+    produce(&node, "moved", "classified-d").await;
+    let is_on_one = partition(&node, "moved").await["leader"] == "one";
+    let to = json!([if is_on_one { "two" } else { "one" }]);
+    let replicas = "/v1/topics/moved/partitions/0/replicas";
+    send(&node, "PUT", replicas, json!({"nodes": to})).await;
     wait_until("the move", || async {
-        partition(&node, "t").await["replicas"] == json!(["two"])
+        partition(&node, "moved").await["replicas"] == to
     })
     .await;
-    produce(&node, "t", "classified-d").await;
-    assert_eq!(values(&node, "t", "", 4).await[1], "classified-b");
+    produce(&node, "moved", "classified-e").await;
+    assert_eq!(
+        values(&node, "moved", "", 2).await,
+        ["classified-d", "classified-e"]
+    );
+    assert_eq!(values(&node, "t", "", 3).await[1], "classified-b");
     assert_eq!(
         Stolen::from(site.0.path()).holding("classified-"),
         Vec::<&Path>::new()

@@ -1,10 +1,10 @@
-//! The embedded broker: compression, retention, and the bounds of batches and of key changes.
+//! The embedded broker: compression, retention, and key changes in several steps.
 
 use std::time::Duration;
 
 use pilgrimage::broker::{Acks, Broker, ExtraOptions, MasterKeys, Once, Options, Produce};
-use pilgrimage::record::{Batch, BatchBuilder, Codec, Producer, Record, split_batches};
-use pilgrimage::types::{Compression, Offset, Partition, Timestamp, TopicName, TopicPatch, limits};
+use pilgrimage::record::{Batch, Record, split_batches};
+use pilgrimage::types::{Compression, Offset, Partition, TopicName, TopicPatch};
 
 use super::*;
 
@@ -102,37 +102,6 @@ async fn encrypted_segments_are_compressed_recompressed_and_deleted() {
     .await;
     let described = broker.topic_encryption(&topic).await.unwrap();
     assert!(!described.partitions[0].has_plaintext);
-    broker.close().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: encrypts 32 MiB without optimisation"]
-async fn a_batch_of_the_largest_size_is_stored_and_recovered() {
-    let (dir, keys) = (tempfile::tempdir().unwrap(), MasterKeys::generate());
-    let broker = open(dir.path(), &keys).await;
-    let topic: TopicName = "t".parse().unwrap();
-    let producer = broker.new_producer().await.unwrap();
-    let build = |last: usize, producer: Producer| {
-        let mut builder = BatchBuilder::default();
-        for len in [1_000_000; 33].into_iter().chain([last]) {
-            builder.push(&Record::binary(vec![7; len]), Timestamp(1));
-        }
-        builder.build(Codec::None, producer).unwrap()
-    };
-    let spare = limits::BATCH_BYTES - build(100_000, producer).bytes().len();
-    let batch = build(100_000 + spare, producer);
-    assert_eq!(batch.bytes().len(), limits::BATCH_BYTES);
-    let how = Produce {
-        acks: Acks::All,
-        expected: None,
-        once: Once::No,
-    };
-    let produced = broker.produce_batches(&topic, Some(Partition(0)), vec![batch], &how);
-    produced.await.unwrap();
-    broker.close().await;
-    drop(broker);
-    let broker = open(dir.path(), &keys).await;
-    assert_eq!(fetch_all(&broker, &topic, Offset::ZERO).await.len(), 34);
     broker.close().await;
 }
 

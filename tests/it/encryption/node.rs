@@ -52,7 +52,7 @@ async fn an_existing_directory_switches_it_on_and_clients_notice_nothing() {
     assert!(!publish_once(&node, "a", "old keyed").await.1);
     assert!(send_sequenced(&node, id, 0, "old sequenced").await);
     site.run_at(&node, &["keys", "rotate"])
-        .failed(1, "encryption is off");
+        .failed(4, "encryption is off");
     node.kill();
 
     node = site.start("one", Some(KEY), &[]).await;
@@ -202,7 +202,8 @@ async fn ciphertext_that_is_changed_with_valid_checksums_is_never_served() {
         request.send().await.unwrap().text().await.unwrap()
     };
     assert_eq!(read(record(0)).await, "before");
-    assert!(read(record(1)).await.contains("record_corrupt"));
+    let refused: Value = serde_json::from_str(&read(record(1)).await).unwrap();
+    assert_eq!(refused["code"], "corrupt", "{refused}");
     assert_eq!(read(record(2)).await, "after");
     let dump = ["log", "dump", "one", "--master-key-file", KEY];
     site.run(&dump).failed(1, "offset 1 is corrupt");
