@@ -1,4 +1,4 @@
-//! What the documents name exists: tests, files, settings.
+//! The documentation agrees with the repository: its links, tests, files, settings and metrics exist.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::BTreeSet;
@@ -62,93 +62,152 @@ fn every_promise_names_tests_that_exist() {
     assert_eq!(absent, Vec::<&&str>::new());
 }
 
+/// The Markdown files of the repository.
+fn documents() -> Vec<String> {
+    let manual = fs::read_dir(Path::new(ROOT).join("src/docs")).unwrap();
+    let others = [
+        "README.md",
+        "CONTRIBUTING.md",
+        "CHANGELOG.md",
+        "cli/README.md",
+        "tests/fixtures/README.md",
+    ];
+    manual
+        .map(|entry| format!("src/docs/{}", entry.unwrap().file_name().display()))
+        .filter(|path| path.ends_with(".md"))
+        .chain(others.map(String::from))
+        .collect()
+}
+
+/// The text outside code blocks.
+fn prose(text: &str) -> String {
+    text.split("```").step_by(2).collect()
+}
+
+/// The anchors that a code host gives to the headings of `text`.
+fn anchors(text: &str) -> Vec<String> {
+    prose(text)
+        .lines()
+        .filter_map(|line| line.strip_prefix('#'))
+        .map(|heading| {
+            let title = heading.trim_start_matches('#').trim().to_lowercase();
+            let kept = |c: &char| c.is_alphanumeric() || "-_".contains(*c);
+            title.replace(' ', "-").chars().filter(kept).collect()
+        })
+        .collect()
+}
+
+/// Rustdoc's `crate::` links count as broken, because a code host cannot follow them.
 #[test]
-fn every_path_and_link_leads_somewhere() {
-    for document in ["README.md", "CONTRIBUTING.md"] {
-        let text = read(document);
-        let links = text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next());
-        let files = links.filter(|link| !link.contains("://") && !link.starts_with('#'));
-        let paths = quoted(&text).into_iter().filter(|word| {
-            let starts = [
-                ".ci/",
-                ".github/",
-                "src/",
-                "cli/",
-                "static/",
-                "openapi/",
-                "migrations/",
-                "tests/",
-            ];
-            let more = ["examples/", "benches/"];
-            starts
-                .iter()
-                .chain(&more)
-                .any(|start| word.starts_with(start))
-                && !word.contains(' ')
-        });
-        let absent: Vec<&str> = files
-            .chain(paths)
+fn every_relative_link_and_anchor_resolves() {
+    let (mut checked, mut broken) = (0, Vec::new());
+    for document in documents() {
+        let text = prose(&read(&document));
+        let links = text.split("](").skip(1);
+        let links = links.filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let mut target = Path::new(ROOT).join(&document);
+            if !file.is_empty() {
+                target = target.parent().unwrap().join(file);
+            }
+            let resolves = target.exists()
+                && (anchor.is_empty() || anchors(&read(&target)).iter().any(|a| a == anchor));
+            if !resolves {
+                broken.push(format!("{document}: {link}"));
+            }
+            checked += 1;
+        }
+    }
+    assert!(100 < checked, "only {checked} links were found");
+    assert_eq!(broken, Vec::<String>::new());
+}
+
+#[test]
+fn every_quoted_path_exists() {
+    let folders = ".ci .github benches cli examples migrations openapi packaging src static tests";
+    for document in documents() {
+        let text = read(&document);
+        let absent: Vec<&str> = quoted(&text)
+            .into_iter()
+            .filter(|word| !word.contains(' '))
+            .filter(|word| {
+                word.split_once('/')
+                    .is_some_and(|(first, _)| folders.split(' ').any(|folder| folder == first))
+            })
             .filter(|path| !Path::new(ROOT).join(path).exists())
             .collect();
         assert_eq!(absent, Vec::<&str>::new(), "{document}");
-        let headings: BTreeSet<String> = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("## "))
-            .map(|heading| heading.to_lowercase().replace(' ', "-"))
-            .collect();
-        for anchor in text
-            .split("](#")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next())
-        {
-            assert!(headings.contains(anchor), "{document}: #{anchor}");
-        }
     }
+}
+
+#[test]
+fn the_readme_is_short_and_lists_every_page() {
+    let readme = read("README.md");
+    assert!(readme.lines().count() <= 130);
+    let unlisted: Vec<String> = documents()
+        .into_iter()
+        // `crate.md` is the front page of the API reference.
+        .filter(|path| path.starts_with("src/docs/") && path != "src/docs/crate.md")
+        .filter(|path| !readme.contains(&format!("]({path})")))
+        .collect();
+    assert_eq!(unlisted, Vec::<String>::new());
+}
+
+/// The public fields of a struct.
+fn fields(path: &str, name: &str) -> BTreeSet<String> {
+    let source = read(path);
+    let (_, rest) = source.split_once(&format!("pub struct {name} {{")).unwrap();
+    let (body, _) = rest.split_once("\n}").unwrap();
+    body.lines()
+        .filter_map(|line| line.trim().strip_prefix("pub ")?.split(':').next())
+        .map(String::from)
+        .collect()
+}
+
+/// The names in the first column of the tables in a section of the settings page.
+fn documented_settings(heading: &str) -> BTreeSet<String> {
+    let text = read("src/docs/settings.md");
+    let rows = section(&text, heading)
+        .lines()
+        .filter(|line| line.starts_with("| `"));
+    let first_cells = rows.filter_map(|line| line.split('|').nth(1));
+    first_cells.flat_map(quoted).map(String::from).collect()
 }
 
 #[test]
 fn every_setting_is_documented_and_no_other() {
-    let fields = |path: &str, head: &str| {
-        let source = read(path);
-        let (_, rest) = source.split_once(head).unwrap();
-        rest.split_once("\n}").unwrap().0.to_owned()
-    };
-    let options = fields("src/config.rs", "pub struct Options {")
-        + &fields("src/config/node_config.rs", "pub struct NodeOptions {");
-    let settings: BTreeSet<&str> = options
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("pub ")?.split(':').next())
-        .filter(|field| *field != "base")
-        .collect();
-    let text = read("src/docs/operations.md");
-    let table = section(&text, "# Configuration")
-        .lines()
-        .filter(|line| line.starts_with("| `"));
-    let first_cells = table.filter_map(|line| line.split('|').nth(1));
-    let documented: BTreeSet<&str> = first_cells.flat_map(quoted).collect();
-    assert_eq!(documented, settings);
+    let mut node = fields("src/config.rs", "Options");
+    node.extend(fields("src/config/node_config.rs", "NodeOptions"));
+    node.remove("base");
+    assert_eq!(documented_settings("## Node settings"), node);
+    let topic = fields("src/types/settings.rs", "TopicSettings");
+    assert_eq!(documented_settings("## Topic settings"), topic);
 }
 
 #[test]
-fn every_metric_in_the_documents_is_exported() {
+fn every_metric_is_documented_and_no_other() {
     let telemetry = read("src/telemetry.rs");
-    let exported: Vec<&str> = telemetry
-        .split("&str = \"")
+    let exported: BTreeSet<&str> = telemetry
+        .split(": &str =")
         .skip(1)
-        .map(|s| s.split('"').next().unwrap())
+        .filter_map(|rest| rest.split('"').nth(1))
         .collect();
     assert!(10 < exported.len());
-    for document in ["README.md", "src/docs/operations.md"] {
-        let text = read(document);
-        let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-        let metrics =
-            words.filter(|word| word.starts_with("pilgrimage_") && *word != "pilgrimage_");
-        let unknown: Vec<&str> = metrics.filter(|word| !exported.contains(word)).collect();
-        assert_eq!(unknown, Vec::<&str>::new(), "{document}");
-    }
+    let manual: String = documents().into_iter().map(read).collect();
+    let unknown: Vec<&str> = manual
+        .split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
+        .filter(|word| word.starts_with("pilgrimage_") && !exported.contains(word))
+        .collect();
+    assert_eq!(unknown, Vec::<&str>::new());
+    let page = read("src/docs/metrics.md");
+    let listed = quoted(&page);
+    let missing: Vec<&str> = exported
+        .into_iter()
+        // These are on the autoscaler's page.
+        .filter(|name| !name.starts_with("pilgrimage_autoscaler_") && !listed.contains(name))
+        .collect();
+    assert_eq!(missing, Vec::<&str>::new());
 }
 
 /// The lines of the code blocks in `text`, split into words, without prompts and comments.
@@ -182,7 +241,7 @@ fn the_readme_installs_from_git_and_never_from_crates_io() {
         ["cargo install --locked --git URL pilgrimage-cli"]
     );
     assert!(read("cli/Cargo.toml").contains("\nname = \"pilgrimage-cli\"\n"));
-    for line in readme.lines() {
+    for line in (readme + &read("src/docs/embedding.md")).lines() {
         if let Some(source) = line.strip_prefix("pilgrimage = ") {
             assert!(
                 source.starts_with("{ path = ") || source.starts_with("{ git = "),
@@ -204,10 +263,10 @@ fn no_manifest_names_a_repository() {
 
 #[test]
 fn the_three_node_examples_reuse_no_running_id_port_or_data_directory() {
-    let readme = read("README.md");
-    let (examples, _) = readme.split_once("\n## The crate\n").unwrap();
-    // The reader is told in prose to press Ctrl-C, which stops every node of `start --nodes`.
-    let examples = examples.replace("with Ctrl-C", "```^C```");
+    let deployment = read("src/docs/deployment.md");
+    let by_hand = section(&deployment, "## Joining nodes by hand");
+    // The reader is told in prose to stop any running nodes before the second example.
+    let examples = read("README.md") + "```^C```" + by_hand;
     let mut running: Vec<(String, u16)> = Vec::new();
     let mut directories = BTreeSet::new();
     let mut started = 0;
