@@ -1,4 +1,4 @@
-//! Pilgrimage: a partitioned, durable message log with an HTTP face.
+#![doc = include_str!("docs/crate.md")]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod api;
