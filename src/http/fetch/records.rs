@@ -44,30 +44,32 @@ pub(crate) struct ReadParams {
     /// `earliest` (the default), `latest`, an offset, a time (`2026-01-31`, RFC 3339, `-1h`,
     /// `timestamp:MILLISECONDS`), or the `next` of an earlier response.
     pub(crate) from: Option<String>,
-    /// Which copy is read: the leader's, or that of this node if it has one in sync.
+    /// The replica to read: the leader, or the one on this node if it is in sync.
     #[serde(default)]
     #[param(inline, required = false)]
     pub(crate) replica: ReadReplica,
-    /// Read only from a copy that has come so far: an offset, or what an earlier answer gave as `next`. With it no
-    /// node shows less than another has shown.
+    /// Read only from a replica that has reached this position: an offset, or the `next` of an earlier response.
+    /// Gives monotonic reads across nodes.
     pub(crate) min_offset: Option<String>,
-    /// Most records, 1 to 100,000; absent = 100, or unbounded with `follow`.
+    /// Maximum number of records, 1 to 100,000. Default: 100, or unbounded with `follow`.
     pub(crate) limit: Option<usize>,
-    /// Most bytes to read, up to 64 MiB; absent = 1 MiB, and 64 MiB with a filter, which counts
-    /// what it holds back as well. One batch is always read whole.
+    /// Maximum bytes to read, up to 64 MiB. Default: 1 MiB, or 64 MiB with a filter. Records that a filter
+    /// rejects count too. One batch is always read whole.
     #[serde(default, deserialize_with = "crate::api::v1::size::optional")]
     pub(crate) max_bytes: Option<usize>,
     /// How long to wait for the first record, such as `10s` or `500ms`; at most 60 s.
     pub(crate) wait: Option<String>,
-    /// Go on for ever: for lines and events.
+    /// Keep the response open and send new records. For NDJSON and SSE.
     pub(crate) follow: Option<bool>,
     /// Only records with this key.
     pub(crate) key: Option<String>,
-    /// Only records with this header: `NAME:VALUE`; with all of several, each in a line of its own. A
+    /// Only records with this header: `NAME:VALUE`; separate several with line feeds, and all must match. A
     /// name or value therefore cannot contain a line feed.
     pub(crate) header: Option<String>,
     /// Only JSON records that have this value there: `/POINTER:VALUE`; or several, as with `header`.
     pub(crate) json: Option<String>,
+    /// Only records whose key, value or headers contain this text. Ignores case and JSON escapes.
+    pub(crate) text: Option<String>,
     /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
     /// `schema_id` to their records. Filters see the JSON.
     #[serde(default)]
@@ -103,6 +105,7 @@ impl Wanted {
         let key = params.key.and_then(|_| query::bytes(uri, "key"));
         let header = params.header.and_then(|_| query::bytes(uri, "header"));
         let filter = Filter::parse(key, header.as_deref(), params.json.as_deref())?;
+        let filter = filter.containing(params.text.as_deref());
         let max_bytes = params.max_bytes.unwrap_or(if filter.is_open() {
             limits::READ_BYTES_DEFAULT
         } else {
@@ -166,12 +169,12 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
     match acceptable.rev().max_by_key(|(preference, _)| *preference) {
         None if preference(headers, JSON).is_some() => Err(ApiError::new(
             Code::NotAcceptable,
-            format!("follow=true never ends: ask for {NDJSON} or {SSE}"),
+            format!("follow=true never ends: set Accept to {NDJSON} or {SSE}"),
         )),
         None => Err(ApiError::new(
             Code::NotAcceptable,
             format!(
-                "records are given as application/json, {NDJSON}, {SSE}, {BATCHES} or, singly, as application/octet-stream"
+                "records are available as application/json, {NDJSON}, {SSE}, {BATCHES} or, one at a time, as application/octet-stream"
             ),
         )),
 
@@ -187,17 +190,17 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
 #[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), ReadParams, ValuesHeader),
     responses(
-        (status = 200, description = "In the form that Accept names", content(
+        (status = 200, description = "In the format that Accept requests", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
             (Binary = "application/octet-stream"),
         )),
-        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
+        (status = 204, description = "With `replica=local`: this node's replica has not reached the position; retry. Unlike a raw tombstone it has `Retry-After`"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 406, body = Problem, content_type = "application/problem+json"),
-        (status = 410, description = "The records there are deleted", body = Problem, content_type = "application/problem+json"),
-        (status = 416, description = "The offset lies beyond the end", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "The records there are damaged and are not served", body = Problem, content_type = "application/problem+json"),
+        (status = 410, description = "The records at this position were deleted", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "The offset is beyond the end of the log", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The records at this position are corrupt", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn read_topic(
     State(app): State<Arc<App>>,
@@ -220,18 +223,18 @@ pub(crate) async fn read_topic(
         ValuesHeader,
     ),
     responses(
-        (status = 200, description = "In the form that Accept names", content(
+        (status = 200, description = "In the format that Accept requests", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
             (Binary = "application/octet-stream"), (Binary = "application/vnd.pilgrimage.batches"),
         )),
-        (status = 204, description = "With `replica=local`: this node's copy has not come so far; ask again. Unlike a raw tombstone it has `Retry-After`"),
-        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
+        (status = 204, description = "With `replica=local`: this node's replica has not reached the position; retry. Unlike a raw tombstone it has `Retry-After`"),
+        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is another node"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 406, body = Problem, content_type = "application/problem+json"),
-        (status = 410, description = "The records there are deleted", body = Problem, content_type = "application/problem+json"),
-        (status = 416, description = "The offset lies beyond the end", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "The records there are damaged and are not served", body = Problem, content_type = "application/problem+json"),
+        (status = 410, description = "The records at this position were deleted", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "The offset is beyond the end of the log", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The records at this position are corrupt", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn read_partition(
     State(app): State<Arc<App>>,
@@ -256,7 +259,7 @@ async fn read(
     let shape = shape(headers, wanted.follow)?;
     match (shape, partition) {
         (Shape::Batches, _) if !wanted.filter.is_open() => Err(ApiError::invalid(
-            "batches are given as they stand in the log: filters do not go with them",
+            "batches are returned as stored and cannot be filtered; remove the filter, or request JSON",
         )),
         (Shape::Batches, _) if wanted.decode => Err(batches_are_not_decoded()),
         (Shape::Batches, Some(partition)) => {
@@ -264,7 +267,7 @@ async fn read(
         }
         (Shape::Batches, None) => Err(ApiError::new(
             Code::NotAcceptable,
-            "batches are given for one partition at a time: read …/partitions/{partition}/records",
+            "batches are available for one partition at a time: read …/partitions/{partition}/records",
         )),
         (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, desk).await,
         (Shape::Page | Shape::Lines | Shape::Events, _) => {

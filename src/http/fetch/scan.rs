@@ -5,6 +5,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use super::position::{Cursor, From, Start};
+use super::text_search::TextSearch;
 use crate::broker::{Broker, Decoded, FetchError, Portion};
 use crate::http::codec::decoded::{decode_portions, json_bytes};
 use crate::http::codec::json_pointer;
@@ -26,6 +27,7 @@ pub(crate) struct Filter {
     headers: Vec<(Vec<u8>, Vec<u8>)>,
     /// Pointers, each with the JSON text of its value.
     json: Vec<(String, String)>,
+    text: Option<TextSearch>,
 }
 
 impl Filter {
@@ -49,7 +51,7 @@ impl Filter {
         let headers: Result<_, ApiError> = lines.map(header).collect();
         let part = |line: &str| {
             pointer_and_value(line).ok_or_else(|| {
-                ApiError::invalid("json must be /POINTER:VALUE, a JSON pointer and a JSON value (texts in quotes)")
+                ApiError::invalid("json must be /POINTER:VALUE, a JSON pointer and a JSON value (strings in quotes)")
             })
         };
         let lines = json.into_iter().flat_map(|lines| lines.split('\n'));
@@ -58,15 +60,26 @@ impl Filter {
         let pointed = json.iter().flat_map(|(pointer, _)| pointer.matches('/'));
         if CONDITIONS < headers.len() + json.len() || POINTED < pointed.count() {
             return Err(ApiError::invalid(format!(
-                "a filter may ask for {CONDITIONS} headers and JSON values, whose pointers have {POINTED} names in all"
+                "a filter can have at most {CONDITIONS} header and JSON conditions, with at most {POINTED} pointer segments in total"
             )));
         }
-        Ok(Self { key, headers, json })
+        Ok(Self {
+            key,
+            headers,
+            json,
+            text: None,
+        })
+    }
+
+    /// Adds `text=`. Every record contains the empty text.
+    pub(crate) fn containing(self, text: Option<&str>) -> Self {
+        let text = text.filter(|text| !text.is_empty()).map(TextSearch::new);
+        Self { text, ..self }
     }
 
     /// Whether it lets everything through.
     pub(crate) fn is_open(&self) -> bool {
-        self.key.is_none() && self.headers.is_empty() && self.json.is_empty()
+        self.key.is_none() && self.headers.is_empty() && self.json.is_empty() && self.text.is_none()
     }
 
     fn lets_through(&self, record: &RecordRef<'_>, decoded: &Decoded) -> bool {
@@ -88,7 +101,8 @@ impl Filter {
                 .headers()
                 .any(|(n, v)| n.as_bytes().eq_ignore_ascii_case(name) && v == value)
         };
-        if !self.headers.iter().all(has) {
+        let contains = |text: &TextSearch| text.matches(record, decoded);
+        if !self.headers.iter().all(has) || !self.text.as_ref().is_none_or(contains) {
             return false;
         }
         if self.json.is_empty() {
@@ -209,7 +223,7 @@ impl Scan {
             return Err(ApiError::new(
                 Code::PartitionNotFound,
                 format!(
-                    "min_offset names partition {stranger}; topic {topic} has {count}, as far as this node has heard"
+                    "min_offset names partition {stranger}; topic {topic} has {count}, according to this node"
                 ),
             ));
         }
