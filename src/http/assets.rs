@@ -46,7 +46,7 @@ pub(super) async fn fallback(request: Request<Body>) -> Response<Body> {
         }
         None => ApiError::new(
             Code::RouteNotFound,
-            "there is no such route; /docs lists those there are",
+            "there is no such route; see /docs for the list of routes",
         )
         .into_response(),
     }

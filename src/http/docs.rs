@@ -29,7 +29,9 @@ pub(super) fn is_page(path: &str) -> bool {
 pub(super) fn page(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
     let file = match path {
         // The start of every route, which people open to see what there is.
-        "/docs" | "/v1" | "/v1/" => return Some(to_docs()),
+        // Relative, so that it works under a reverse proxy's sub-path.
+        "/docs" | "/v1" => return Some(to_docs("docs/")),
+        "/v1/" => return Some(to_docs("../docs/")),
         "/docs/problems" => return Some(problems_page(headers)),
         "/docs/" | "/docs/index.html" => {
             let mut page = console("/docs/index.html", headers)?;
@@ -57,12 +59,12 @@ pub(super) fn page(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
 }
 
 /// Browsers follow; people with curl read it.
-fn to_docs() -> Response<Body> {
+fn to_docs(location: &'static str) -> Response<Body> {
     let text = "The routes are at /docs/ and in /openapi.json.\n";
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = StatusCode::SEE_OTHER;
     let headers = response.headers_mut();
-    headers.insert(header::LOCATION, HeaderValue::from_static("/docs/"));
+    headers.insert(header::LOCATION, HeaderValue::from_static(location));
     headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("text/plain; charset=utf-8"),
@@ -87,13 +89,13 @@ fn problems() -> String {
     let mut page = String::from(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
-         <title>Problems · Pilgrimage</title><link rel=\"icon\" href=\"/favicon.svg\">\
-         <link rel=\"stylesheet\" href=\"/base.css\"><link rel=\"stylesheet\" href=\"/docs/docs.css\">\
-         <script src=\"/js/theme.js\"></script></head><body><main>\
-         <p class=\"crumbs\"><a href=\"/docs/\">API</a></p><h1>Problems</h1>\
+         <title>Problems · Pilgrimage</title><link rel=\"icon\" href=\"../favicon.svg\">\
+         <link rel=\"stylesheet\" href=\"../base.css\"><link rel=\"stylesheet\" href=\"docs.css\">\
+         <script src=\"../js/theme.js\"></script></head><body><main>\
+         <p class=\"crumbs\"><a href=\"./\">API</a></p><h1>Problems</h1>\
          <p>Every error is a problem document (RFC 9457) with one of these codes. \
-         <em>Retry</em>: the same request may succeed later. <em>Outcome</em>: refused = it did not \
-         happen; unknown = it may have happened; applied = it happened before.</p>\
+         <em>Retry</em>: the same request may succeed later. <em>Outcome</em>: refused = the request \
+         had no effect; unknown = it may have taken effect; applied = it had already taken effect.</p>\
          <table class=\"codes\"><tr><th>Code<th>Status<th>Meaning<th>Retry<th>Outcome",
     );
     for code in Code::ALL {

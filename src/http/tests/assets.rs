@@ -33,8 +33,8 @@ async fn the_console_is_served_under_a_strict_policy_and_not_sent_twice() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documentation_works_without_a_network() {
     let node = Node::start().await;
-    assert_eq!(node.get("/docs").await.header("location"), Some("/docs/"));
-    assert_eq!(node.get("/v1").await.header("location"), Some("/docs/"));
+    assert_eq!(node.get("/docs").await.header("location"), Some("docs/"));
+    assert_eq!(node.get("/v1").await.header("location"), Some("docs/"));
     for page in ["/docs/", "/docs/problems"] {
         let page = node.get(page).await;
         let files: Vec<_> = page.text().split(['"', '\'']).collect();
@@ -42,7 +42,11 @@ async fn the_documentation_works_without_a_network() {
             .iter()
             .filter(|file| file.ends_with(".js") || file.ends_with(".css"));
         for file in files.clone() {
-            assert_eq!(node.get(file).await.status, 200, "{file}");
+            let path = match file.strip_prefix("..") {
+                Some(path) => path.to_owned(),
+                None => format!("/docs/{file}"),
+            };
+            assert_eq!(node.get(&path).await.status, 200, "{file}");
         }
         assert!(2 < files.count(), "{page:?}");
         assert!(page.text().contains("name=\"viewport\""));
