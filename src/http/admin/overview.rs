@@ -1,0 +1,29 @@
+//! What dashboards need: the load of the last hour, and the health of each topic.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+
+use crate::api::v1::{ClusterHistory, TopicHealthList};
+use crate::auth::Resource;
+use crate::http::App;
+use crate::http::auth::caller::Caller;
+
+/// The load of every node over the last hour, one point every 10 seconds.
+#[utoipa::path(get, path = "/v1/cluster/history", tag = "Cluster", responses((status = 200, body = ClusterHistory)))]
+pub(crate) async fn get_cluster_history(State(app): State<Arc<App>>) -> Json<ClusterHistory> {
+    Json(app.broker.cluster_history().await)
+}
+
+/// Lists the topics that have an offline or under-replicated partition.
+#[utoipa::path(get, path = "/v1/topic-health", tag = "Topics", responses((status = 200, body = TopicHealthList)))]
+pub(crate) async fn list_topic_health(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+) -> Json<TopicHealthList> {
+    let unhealthy = app.broker.unhealthy_topics().into_iter();
+    let visible = unhealthy.filter(|(name, _)| caller.sees(Resource::Topic(name.clone())));
+    let topics = visible.map(|(_, health)| health).collect();
+    Json(TopicHealthList { topics })
+}
