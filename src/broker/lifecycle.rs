@@ -11,6 +11,7 @@ use super::admin::{self, reassign};
 use super::auth::Auth;
 use super::coordinators::{Coordinators, stable_offset};
 use super::groups::read_budget::Reading;
+use super::history::{self, History};
 use super::queues::retention_floor;
 use super::queues::waiters::Looking;
 use super::read::positions::{self, Desks};
@@ -73,6 +74,7 @@ impl Broker {
             reading: Reading::default(),
             looking: Looking::default(),
             load: LoadMeter::default(),
+            history: History::default(),
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
@@ -110,6 +112,7 @@ impl Broker {
             "load",
             load::measure(node.clone(), broker.parts.load.clone()),
         );
+        tasks.spawn("history", history::record(weak.clone()));
         tasks.spawn("cluster-gauges", admin::publish_gauges(node.clone()));
         tasks.spawn(
             "queue-needs",

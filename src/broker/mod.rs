@@ -11,6 +11,7 @@ mod encryption;
 mod enforcement;
 mod error;
 mod groups;
+mod history;
 mod lifecycle;
 mod peer_server;
 mod queues;
@@ -18,6 +19,8 @@ mod read;
 mod schemas;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "server")]
+mod topic_health;
 mod topics;
 mod transactions;
 mod write;
@@ -71,6 +74,7 @@ use self::admin::load::LoadMeter;
 use self::auth::Auth;
 use self::coordinators::Coordinators;
 use self::groups::read_budget::Reading;
+use self::history::History;
 use self::queues::waiters::Looking;
 use self::read::positions::Desks;
 use self::read::remote_watch::Watches;
@@ -105,6 +109,7 @@ struct Parts {
     reading: Reading,
     looking: Looking,
     load: LoadMeter,
+    history: History,
     autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,

@@ -15,6 +15,7 @@ use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
 use super::encryption::DescribeEncryption;
 use super::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
+use super::history::ReadHistory;
 use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
@@ -94,6 +95,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Trim::PATH => plain(bytes, |ask: Trim| broker.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| broker.led(ask.topics)).await,
         Report::PATH => plain(bytes, |_: Report| broker.report()).await,
+        ReadHistory::PATH => plain(bytes, |_: ReadHistory| async { parts.history.points() }).await,
         MeasureUsage::PATH => plain(bytes, |_: MeasureUsage| broker.measure_usage()).await,
         ShareReading::PATH => plain(bytes, |ask: ShareReading| broker.keep_reading(ask)).await,
         Progress::PATH => plain(bytes, |ask: Progress| broker.copied(ask.keys)).await,

@@ -13,7 +13,9 @@ use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
-use super::admin::{autoscaler, cluster, encryption, lag, legacy, node, topic_schemas, topics};
+use super::admin::{
+    autoscaler, cluster, encryption, lag, legacy, node, overview, topic_schemas, topics,
+};
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
@@ -64,6 +66,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
     use Operation::{Admin, Alter, Create, Delete, Describe, Read, Write};
     registry::add_routes(ApiRouter::new(Document::openapi(), broker))
         .on_list(on(Describe, On::Any), routes!(topics::list_topics))
+        .on_list(on(Describe, On::Any), routes!(overview::list_topic_health))
         .on(on(Create, On::Topic), routes!(topics::put_topic))
         .on(on(Describe, On::Topic), routes!(topics::get_topic))
         .on(on(Alter, On::Topic), routes!(topics::patch_topic))
@@ -110,6 +113,10 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
+        .on_list(
+            on(Describe, On::Node),
+            routes!(overview::get_cluster_history),
+        )
         .on_list(on(Describe, On::Node), routes!(cluster::list_nodes))
         .on(on(Describe, On::Node), routes!(cluster::describe_node))
         .on_list(

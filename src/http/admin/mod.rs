@@ -7,5 +7,6 @@ pub(super) mod lag;
 pub(super) mod legacy;
 mod metrics_help;
 pub(super) mod node;
+pub(super) mod overview;
 pub(super) mod topic_schemas;
 pub(super) mod topics;

@@ -41,6 +41,8 @@ pub(crate) struct ListParams {
     page_token: Option<String>,
     /// Only topics whose names begin with this.
     prefix: Option<String>,
+    /// Only topics whose names contain this, in any case.
+    contains: Option<String>,
 }
 
 /// Topics by name, page by page.
@@ -62,8 +64,11 @@ pub(crate) async fn list_topics(
         ),
     };
     let prefix = params.prefix.unwrap_or_default();
+    let part = params.contains.unwrap_or_default().to_ascii_lowercase();
     let is_listed = |name: &TopicName| {
-        name.as_str().starts_with(&prefix) && caller.sees(Resource::Topic(name.clone()))
+        name.as_str().starts_with(&prefix)
+            && name.as_str().to_ascii_lowercase().contains(&part)
+            && caller.sees(Resource::Topic(name.clone()))
     };
     let (topics, more) = app
         .broker

@@ -40,6 +40,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /metrics", &[], OK),
     ("GET /v1/groups", &[], OK),
     ("GET /v1/queues", &[], OK),
+    ("GET /v1/topic-health", &[], OK),
     ("GET /v1/topics", &[], OK),
     ("POST /v1/producers", &[], OK),
 
@@ -121,6 +122,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/autoscaler", &["describe cluster"], OK),
     ("GET /v1/autoscaler/history", &["describe cluster"], OK),
     ("GET /v1/cluster", &["describe cluster"], OK),
+    ("GET /v1/cluster/history", &["describe cluster"], OK),
     ("GET /v1/encryption", &["describe cluster"], OK),
     ("GET /v1/node", &["describe cluster"], OK),
     ("GET /v1/nodes", &["describe cluster"], OK),
