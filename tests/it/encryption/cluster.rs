@@ -87,12 +87,23 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
         Vec::<&Path>::new()
     );
 
-    // One node goes on alone.
+    // One node founds the cluster again. Records are committed once a second one has followed it.
     let recover = ["cluster", "recover", "--storage", NAMES[leader], "--yes"];
     site.run(&recover).ok();
     site.try_start(NAMES[leader], None, &[])
         .failed(1, "no master key");
-    let node = site.start(NAMES[leader], Some(KEY), &[]).await;
+    let recovered = [site.start(NAMES[leader], Some(KEY), &[]).await];
+    let second = NAMES[(leader + 1) % 3];
+    site.run(&[
+        "cluster",
+        "recover",
+        "--storage",
+        second,
+        "--follow",
+        "--yes",
+    ])
+    .ok();
+    let node = site.start(second, Some(KEY), &recovered).await;
     assert_eq!(values(&node, "t", "", 6).await, all);
 }
 
