@@ -20,5 +20,7 @@ pub(crate) const MESSAGES: usize = 20;
 pub(crate) const NAME_BYTES: usize = 512;
 /// A schema's metadata and rules together.
 pub(crate) const METADATA_BYTES: usize = 64 << 10;
+/// The schemas of one list. Many versions can share one schema, so the registry's size does not bound it.
+pub(crate) const LIST_BYTES: usize = 16 << 20;
 /// All entries of the registry. Every node holds them in memory.
 pub(crate) const REGISTRY_BYTES: usize = 256 << 20;

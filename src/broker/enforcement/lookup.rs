@@ -1,10 +1,12 @@
 //! Finds the schemas that records name, and runs the work on them off the async threads.
 
+use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::broker::Broker;
@@ -20,6 +22,12 @@ static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new(2 * cores.max(2))
 });
 
+/// A pass that takes longer than [`LONG_PASS`] trades its permit for one of these, so that it holds up no others.
+static LONG_WORKERS: Semaphore = Semaphore::const_new(16);
+const LONG_PASS: Duration = Duration::from_millis(50);
+/// The schemas that one pass keeps, whether or not the cache does.
+const KEPT_SCHEMAS: usize = 32;
+
 /// An intricate schema can make even a small record slow. After a pass this long on an async thread, all passes
 /// run on blocking threads for [`INLINE_BACKOFF`] times its duration.
 const SLOW_PASS: Duration = Duration::from_millis(10);
@@ -31,12 +39,36 @@ static INLINE_FROM: LazyLock<ArcSwap<Instant>> =
 pub(super) struct Schemas {
     pub(super) catalog: Arc<Catalog>,
     cache: Arc<SchemaCache>,
-    /// The pass runs on a blocking thread.
-    may_compile: bool,
     /// The pass needed a schema that it could not compile.
     missed_cache: bool,
     /// The pass failed on a record, which a newer catalog may change.
     pub(super) may_be_stale: bool,
+    /// None on an async thread, where nothing may be compiled.
+    turn: Option<Turn>,
+}
+
+/// A pass on a blocking thread.
+struct Turn {
+    permit: SemaphorePermit<'static>,
+    /// None once the permit is one of [`LONG_WORKERS`].
+    began: Option<Instant>,
+    abandoned: CancellationToken,
+}
+
+impl Turn {
+    /// Called for each record. False if nobody waits for the result any more.
+    fn goes_on(&mut self) -> bool {
+        if self.began.is_some_and(|began| began.elapsed() < LONG_PASS) {
+            return true;
+        }
+        if self.began.is_some()
+            && let Ok(permit) = LONG_WORKERS.try_acquire()
+        {
+            drop(std::mem::replace(&mut self.permit, permit));
+            self.began = None;
+        }
+        !self.abandoned.is_cancelled()
+    }
 }
 
 /// A schema with its id.
@@ -48,6 +80,7 @@ pub(super) struct Resolver {
     /// Gives the context of ids; none means the default context.
     subject: Option<SubjectName>,
     last: Option<(SchemaKey, Found)>,
+    kept: HashMap<u32, Arc<Compiled>>,
     /// Only versions of the subject are accepted.
     is_strict: bool,
 }
@@ -75,6 +108,9 @@ impl Resolver {
         schemas: &mut Schemas,
         key: SchemaKey,
     ) -> Result<&Found, String> {
+        if schemas.turn.as_mut().is_some_and(|turn| !turn.goes_on()) {
+            return Err("the request was cancelled".into());
+        }
         let found = match self.last.take() {
             Some((last, found)) if last == key => found,
             _ => self
@@ -84,7 +120,7 @@ impl Resolver {
         Ok(&self.last.insert((key, found)).1)
     }
 
-    fn find(&self, schemas: &mut Schemas, key: SchemaKey) -> Result<Found, String> {
+    fn find(&mut self, schemas: &mut Schemas, key: SchemaKey) -> Result<Found, String> {
         let registry = registry(&schemas.catalog);
         let context = self.subject.as_ref().map_or("", SubjectName::context);
         let id = match key {
@@ -97,9 +133,16 @@ impl Resolver {
         if strict.is_some_and(|subject| !registry.has_id(subject, id)) {
             return Err(format!("schema id {id} is not a version of the subject"));
         }
-        if schemas.may_compile {
+        if let Some(kept) = self.kept.get(&id) {
+            return Ok((id, kept.clone()));
+        }
+        if schemas.turn.is_some() {
             let loaded = schemas.cache.load(registry, context, id);
-            return Ok((id, loaded.map_err(|error| error.message)?));
+            let loaded = loaded.map_err(|error| error.message)?;
+            if self.kept.len() < KEPT_SCHEMAS {
+                self.kept.insert(id, loaded.clone());
+            }
+            return Ok((id, loaded));
         }
         let cached = schemas.cache.cached(registry, context, id);
         schemas.missed_cache |= cached.is_none();
@@ -142,7 +185,7 @@ impl Broker {
         let mut schemas = Schemas {
             catalog,
             cache: self.schema_cache().clone(),
-            may_compile: false,
+            turn: None,
             missed_cache: false,
             may_be_stale: false,
         };
@@ -157,11 +200,17 @@ impl Broker {
                 return Some((pass, result, schemas));
             }
         }
-        (schemas.may_compile, schemas.may_be_stale) = (true, false);
-        let permit = WORKERS.acquire().await.ok()?;
+        let abandoned = CancellationToken::new();
+        let _waiting = abandoned.clone().drop_guard();
+        schemas.may_be_stale = false;
+        schemas.turn = Some(Turn {
+            permit: WORKERS.acquire().await.ok()?,
+            began: Some(Instant::now()),
+            abandoned,
+        });
         let run = move || {
             let result = pass(&mut schemas);
-            drop(permit);
+            schemas.turn = None;
             (pass, result, schemas)
         };
         tokio::task::spawn_blocking(run).await.ok()

@@ -150,11 +150,13 @@ pub(super) async fn list_schemas(call: Call) -> Reply {
             versions.push(version);
         }
         versions.retain(|one| call.selects(&one.subject) && call.may(Read, &one.subject));
-        let page = call.page(versions)?;
-        let described: Result<Vec<_>, _> = page.iter().map(|one| registry.describe(one)).collect();
-        Ok(call.json(described?))
+        call.page(versions)
     });
-    listed.await
+    let page = listed.await?;
+    let json = call.broker().query_registry(move |registry, _| {
+        Ok(serde_json::to_string(&registry.describe_all(&page)?).unwrap_or_default())
+    });
+    Ok(call.text(json.await?))
 }
 
 /// The schema types that the registry supports.

@@ -157,6 +157,13 @@ impl Registry<'_> {
             metadata: present(&given.metadata),
             rule_set: present(&given.rule_set),
         };
+        // Printed Protobuf can be longer than its source, and what is returned must be accepted again.
+        if limits::SCHEMA_BYTES < definition.schema.len() {
+            return Err(too_large(
+                "A schema in its stored form",
+                limits::SCHEMA_BYTES,
+            ));
+        }
         Ok(Candidate {
             guid: hash(&json!([definition, references])),
             shape: hash(&json!([given.schema_type, compiled.text(true), sorted])),

@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 pub(crate) use self::edit::Write;
 pub(crate) use self::register::{Load, Requested};
-use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId};
+use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits};
 
 /// Makes a key, or the prefix of all keys that start with these parts.
 macro_rules! key {
@@ -245,6 +245,33 @@ impl<'a> Registry<'a> {
             definition: self.definition(context, version.id)?,
             deleted: version.deleted,
         })
+    }
+
+    /// Versions with their schemas, except those that are gone.
+    pub(crate) fn describe_all(
+        self,
+        versions: &[Version],
+    ) -> Result<Vec<SchemaVersion>, RegistryError> {
+        let (mut described, mut bytes) = (Vec::new(), 0);
+        for version in versions {
+            let (context, id) = (version.subject.context(), Padded(version.id));
+            let parts = [key!("text", context, id), key!("definition", context, id)];
+            bytes += parts
+                .iter()
+                .filter_map(|key| self.0.value(key))
+                .map(str::len)
+                .sum::<usize>();
+            if limits::LIST_BYTES < bytes {
+                let message = format!(
+                    "The list is larger than {} MiB. Get it in parts with offset and limit; its first {} entries fit",
+                    limits::LIST_BYTES >> 20,
+                    described.len()
+                );
+                return Err(RegistryError::new(RegistryError::TOO_LARGE, message));
+            }
+            described.extend(self.describe(version));
+        }
+        Ok(described)
     }
 
     /// The latest version whose metadata has all these properties.

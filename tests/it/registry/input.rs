@@ -77,3 +77,24 @@ async fn oversized_deep_and_unresolved_schemas_are_refused() {
     assert!(listener.accept().is_err());
     assert_eq!(http.read_json("/subjects").await, json!([]));
 }
+
+#[tokio::test]
+async fn a_list_of_schemas_is_bounded_although_versions_share_one() {
+    let node = Node::start().await;
+    let http = Caller::anonymous(&node);
+    let large = typed("JSON", json!({"description": "a".repeat(1_000_000)}));
+    for n in 0..17 {
+        http.register(&format!("s{n}"), large.clone())
+            .await
+            .expect(200);
+    }
+    assert!(http.get("/schemas").await.error(42209).contains("first 16"));
+    assert_eq!(
+        http.read_json("/schemas?offset=16")
+            .await
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+}
