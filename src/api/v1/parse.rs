@@ -45,8 +45,8 @@ pub(crate) struct WireRecord<'a> {
     #[serde(default, rename = "lock_ms")]
     _lock_ms: Option<IgnoredAny>,
     /// The schemas that decoded a record that is sent on.
-    #[serde(default, rename = "schema_id")]
-    _schema_id: Option<IgnoredAny>,
+    #[serde(default)]
+    schema_id: Option<IgnoredAny>,
     #[serde(default, rename = "key_schema_id")]
     _key_schema_id: Option<IgnoredAny>,
     /// `"json"`: a string or `null` in `value` is a JSON value, not text or a tombstone.
@@ -274,7 +274,10 @@ impl WireRecord<'_> {
             return Err("format must be \"json\" and needs a value".into());
         }
         let (mut value, format) = match (self.value, self.value_base64) {
-            (Some(value), None) if self.format.is_some() => json_of(body, value.get())?,
+            // A decoded value is JSON, even if it is a string or null.
+            (Some(value), None) if self.format.is_some() || self.schema_id.is_some() => {
+                json_of(body, value.get())?
+            }
             (Some(value), None) => value_of(body, value)?,
             (None, Some(value)) => (
                 Some(decode_base64(body, value.get(), "value_base64")?),

@@ -77,7 +77,7 @@ pub(super) fn bits(ty: Type, value: Scalar<'_>) -> Result<u64, Violation> {
 
 fn integer(value: Scalar<'_>) -> Option<i128> {
     let exact =
-        |value: f64| (value.fract() == 0.0 && value.abs() <= EXACT_FLOAT).then_some(value as i128);
+        |value: f64| (value.fract() == 0.0 && value.abs() < EXACT_FLOAT).then_some(value as i128);
     match value {
         Scalar::Integer(value) => Some(value),
         Scalar::Float(value) => exact(value),

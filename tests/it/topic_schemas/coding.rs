@@ -221,3 +221,48 @@ async fn defaults_cannot_make_a_request_arbitrarily_large() {
     assert_eq!(api.post(ENCODE, list.into()).await.status, 413);
     assert_eq!(api.count("orders").await, 0);
 }
+
+#[tokio::test]
+async fn decoded_strings_and_nulls_are_produced_again_unchanged() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.bound_topic("orders", super::avro(json!(["null", "string"])))
+        .await;
+    let values = [json!(null), json!("\"hi\""), json!("[1]")];
+    let records = values.map(|value| json!({"key": "k", "value": value, "format": "json"}));
+    let encode = format!("{}?encode=true", super::RECORDS);
+    api.post(&encode, json!({"records": records})).await.ok();
+    let read = format!("{}?from=earliest", super::RECORDS);
+    let decoded = api.get(&format!("{read}&decode=true")).await.ok();
+    api.post(&encode, json!({"records": decoded["records"]}))
+        .await
+        .ok();
+    let stored = super::each(&api.get(&read).await.ok()["records"], "value_base64");
+    assert!(stored.iter().all(|value| value.is_string()), "{stored:?}");
+    assert_eq!(stored[..3], stored[3..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_checks_hold_up_no_other_topic() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    let slow = json!({"type": "string", "pattern": "^(?:(a|aa)+(?=b)b|a*)$"});
+    api.bound_topic(
+        "slow",
+        json!({"schemaType": "JSON", "schema": slow.to_string()}),
+    )
+    .await;
+    api.bound_topic("orders", super::avro(json!("string")))
+        .await;
+    let records = |count| json!({"records": vec![json!({"value": "a".repeat(16)}); count]});
+    let slow = (0..4).map(|_| Box::pin(api.post("/v1/topics/slow/records", records(50_000))));
+    let quick = async {
+        for _ in 0..50 {
+            api.post(super::RECORDS, records(5)).await.ok();
+        }
+    };
+    tokio::select! {
+        (reply, ..) = futures_util::future::select_all(slow) => panic!("a slow request ended first: {}", reply.status),
+        () = quick => {}
+    }
+}

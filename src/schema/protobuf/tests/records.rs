@@ -141,6 +141,11 @@ fn invalid_json_names_the_field() {
             r#"{"by_id":{"a/b":{}}}"#,
             "field /by_id/a~1b: expected int32",
         ),
+        (
+            &all,
+            r#"{"a":9007199254740993.0}"#,
+            "field /a: expected int32",
+        ),
         (&all, r#"{"a":1.5}"#, "field /a: expected int32, found 1.5"),
         (
             &all,
