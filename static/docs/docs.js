@@ -9,8 +9,14 @@
   };
   system.addEventListener("change", paint);
   paint();
+  const base = new URL("..", location.href).href.replace(/\/$/, "");
   SwaggerUIBundle({
-    url: "/openapi.json",
+    url: `${base}/openapi.json`,
+    // The document's paths start at the root of the node, which a reverse proxy may put under a sub-path.
+    requestInterceptor(request) {
+      if (!request.loadSpec) request.url = base + request.url.slice(location.origin.length);
+      return request;
+    },
     dom_id: "#swagger-ui",
     deepLinking: true,
     tryItOutEnabled: true,

@@ -15,6 +15,6 @@ try {
   if (method !== "anonymous" && roles.includes("admin")) document.getElementById("nav-security")?.removeAttribute("hidden");
 } catch (error) {
   if (error instanceof ApiError && error.status === 401) {
-    show("This node requires authentication. ", h("a", { href: "/#/api" }, "Log in"), " to try out requests, or enter a token under Authorize.");
+    show("This node requires authentication. ", h("a", { href: "../#/api" }, "Log in"), " to try out requests, or enter a token under Authorize.");
   }
 }

@@ -1,5 +1,7 @@
 // The public API of the node that served this page; nothing else is ever asked.
 
+import { BASE_URL } from "./base.js";
+import { byName } from "./format.js";
 import { elements, members } from "./json.js";
 import { isAnonymous, user } from "./session.js";
 
@@ -22,7 +24,7 @@ async function problemOf(response) {
     const { detail, title, message, code, error_code, start_offset } = await response.json();
     return new ApiError(detail || title || message, { status: response.status, code: code ?? error_code, start_offset });
   } catch {
-    return new ApiError(`The node answered ${response.status} ${response.statusText}.`, { status: response.status, code: "unknown" });
+    return new ApiError(`The node responded with ${response.status} ${response.statusText}.`, { status: response.status, code: "unknown" });
   }
 }
 
@@ -52,10 +54,10 @@ async function request(method, path, { query, body, signal } = {}) {
   if (body !== undefined) headers["Content-Type"] = "application/json";
   let response;
   try {
-    response = await fetch(address, { method, headers, body, signal, cache: "no-store" });
+    response = await fetch(BASE_URL + address, { method, headers, body, signal, cache: "no-store" });
   } catch (cause) {
     if (signal?.aborted) throw cause;
-    throw new ApiError(`No answer from ${location.host}. Check that the node is running and reachable from here.`);
+    throw new ApiError(`No response from ${location.host}. Check that the node is running and reachable from here.`);
   }
   if (response.ok) return response;
   const error = await problemOf(response);
@@ -94,9 +96,14 @@ export async function isReady(signal) {
   }
 }
 
-/** A page of topics whose names begin with `prefix`. */
-export async function topics({ prefix, limit, signal }) {
-  return (await json("GET", "/v1/topics", { query: { prefix, limit }, signal })).body;
+/** A page of the topics whose names begin with `prefix` and have `contains` in them. */
+export async function topics({ prefix, contains, limit, signal }) {
+  return (await json("GET", "/v1/topics", { query: { prefix, contains, limit }, signal })).body;
+}
+
+/** The topics that have an offline or under-replicated partition. */
+export async function topicHealth(signal) {
+  return (await json("GET", "/v1/topic-health", { signal })).body.topics;
 }
 
 /** One topic and its settings. */
@@ -146,7 +153,9 @@ const nodePath = (node) => `/v1/nodes/${encodeURIComponent(node)}`;
 
 /** The cluster: its nodes, what is moved, and what is wrong. */
 export async function cluster(signal) {
-  return (await json("GET", "/v1/cluster", { signal })).body;
+  const { body } = await json("GET", "/v1/cluster", { signal });
+  body.nodes.sort((a, b) => byName(a.id, b.id));
+  return body;
 }
 
 /** A page of the partitions of which a node has a copy. */

@@ -3,30 +3,41 @@
 
 import * as api from "./api.js";
 import { announce, button, curlHint, failure, field, h, notice, saveFile, select } from "./dom.js";
-import { compact, plural, time } from "./format.js";
+import { compact, count, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { pages } from "./read.js";
 import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
 
 /** The newest of all are read from each partition by itself; with more partitions than this, from one. */
 const PARTITIONS_AT_ONCE = 32;
-/** So many of the newest of each partition are looked through for a filter at a time. */
-const SEARCHED = 5000;
+/** Records of each partition that one step of a backward search covers: the first step, and at most. */
+const SEARCH_WINDOW = { first: 5000, max: 80_000 };
 const FILTERS = {
-  key: { label: "Key is", placeholder: "customer-7" },
-  header: { label: "Header is", placeholder: "name:value" },
-  json: { label: "JSON value is", placeholder: '/order/status:"paid"' },
+  key: { label: "Key equals", placeholder: "customer-7" },
+  header: { label: "Header equals", placeholder: "name:value" },
+  json: { label: "JSON field equals", placeholder: '/order/status:"paid"' },
 };
+
+/** Records between the start and the end of these ranges. */
+const sizeOf = (ranges) => [...ranges.values()].reduce((total, { start, end }) => total + Math.max(0, end - start), 0);
+
+/** The parts of `ranges` at or after `next`, which is `OFFSET` for one partition and `PARTITION:OFFSET,...` for all. */
+function rangesFrom(ranges, next, partition) {
+  const entries = partition === null ? next.split(",").map((entry) => entry.split(":")) : [[partition, next]];
+  const offsets = new Map(entries.map(([p, offset]) => [Number(p), Number.parseInt(offset, 10) || 0]));
+  return new Map([...ranges].map(([p, range]) => [p, { ...range, start: Math.max(range.start, offsets.get(p) ?? 0) }]));
+}
 
 /** Fills the view. */
 export function browse(root, signal, topic, partitions) {
-  const from = select([["newest", "The newest"], ["earliest", "The beginning"], ["offset", "An offset"], ["time", "A time"]], "newest", { name: "from" });
+  const from = select([["newest", "Newest"], ["earliest", "Oldest"], ["offset", "Offset"], ["time", "Time"]], "newest", { name: "from" });
   const offset = h("input", { type: "text", name: "offset", inputmode: "numeric", value: "0", autocomplete: "off" });
   const moment = h("input", { type: "datetime-local", name: "time", step: "1", value: time(Date.now() - 3_600_000).slice(0, 19).replace(" ", "T") });
   const partition = partitionChoice(topic.partitions);
   const limit = select(["25", "50", "100", "500"].map((n) => [n, n]), "50", { name: "limit" });
-  const by = select([["", "Nothing"], ...Object.entries(FILTERS).map(([id, { label }]) => [id, label])], "", { name: "filter" });
+  const by = select([["", "None"], ...Object.entries(FILTERS).map(([id, { label }]) => [id, label])], "", { name: "filter" });
   const value = h("input", { type: "text", name: "filter-value", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const text = h("input", { type: "search", name: "text", placeholder: "Text in key, value or headers", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const decoding = decodeChoice();
   const offsetField = field("Offset", offset);
   const momentField = field("Time", moment);
@@ -37,8 +48,14 @@ export function browse(root, signal, topic, partitions) {
   const list = h("ol", { class: "records", "aria-label": "Messages" });
   const card = h("div", { class: "card flush", hidden: true }, recordHead(), list);
   const state = h("div", {});
+  const bar = h("progress", { max: 1, value: 0, "aria-label": "Search progress" });
+  const searched = h("span", { class: "progress-text" });
+  // The search ends after its current step, so that it can continue from there.
+  const stop = button("Stop", { onclick: () => { stop.disabled = true; } });
+  const progress = h("div", { class: "search-progress", hidden: true }, h("div", { class: "progress" }, bar, searched), stop);
   const foot = h("div", { class: "row center" });
   let shown = [];
+  let corrupt = false;
   let reading = new AbortController();
   signal.addEventListener("abort", () => reading.abort());
 
@@ -54,27 +71,30 @@ export function browse(root, signal, topic, partitions) {
     saveFile(`${topic.name}.ndjson`, [shown.map(ndjsonLine).join("")], "application/x-ndjson");
   }
 
-  /** `rest`: there are more to look through; `damaged`: some were left out. */
-  function append(records, wanted, { rest, damaged }) {
+  function append(records, damaged) {
     shown = shown.concat(records);
+    corrupt ||= damaged;
     list.append(...records.map((record) => recordLine(record)));
     card.hidden = shown.length === 0;
     save.disabled = shown.length === 0;
-    const text = shown.length === 0 ? "" : `${plural(shown.length, "message")} shown`;
-    summary.textContent = text;
-    announce(text || "No messages");
+    summary.textContent = shown.length === 0 ? "" : `${plural(shown.length, "message")} shown`;
+  }
+
+  /** Ends a read. `rest`: there are more records to search. */
+  function finish(wanted, rest) {
+    announce(summary.textContent || "No messages");
     if (shown.length === 0) state.replaceChildren(emptyNotice(wanted, rest));
-    if (damaged) {
-      state.append(notice("error", "Some messages are damaged", "They are left out here. The topic's partitions tell which, and whether another copy has them."));
+    if (corrupt) {
+      state.append(notice("error", "Some messages are corrupt", "They are skipped here. The Partitions tab lists them and shows whether another replica has them."));
     }
   }
 
   function emptyNotice(wanted, rest) {
-    if (wanted.filter && rest) return notice("empty", "Nothing matches so far", "There are more messages to look through.");
-    if (wanted.filter) return notice("empty", "Nothing matches the filter", "Read from another place, choose a greater limit, or write the value exactly as it was produced.");
+    if (wanted.filter && rest) return notice("empty", "No matches so far", "There are more messages to search.");
+    if (wanted.filter) return notice("empty", "No matching messages", "Change the search, the filter or the start position. A filter matches the exact value.");
     const mine = partitions().filter((p) => wanted.partition === null || p.partition === wanted.partition);
-    if (mine.some((p) => p.state !== "online")) return notice("empty", "What is there cannot be told now", "A partition has no leader that answers. The cluster page says what to do.");
-    if (mine.some((p) => p.log_start < p.high_watermark)) return notice("empty", "No messages from there on", "Read from the newest or from the beginning instead.");
+    if (mine.some((p) => p.state !== "online")) return notice("empty", "The messages are unavailable", "A partition has no reachable leader. See the Cluster page for what to do.");
+    if (mine.some((p) => p.log_start < p.high_watermark)) return notice("empty", "No messages after this position", "Start from the newest or the oldest message instead.");
     return notice("empty", "No messages yet", "Produce one with the form, or from a terminal:",
       curlHint(topic.name));
   }
@@ -83,29 +103,67 @@ export function browse(root, signal, topic, partitions) {
     foot.replaceChildren(button(label, { onclick: () => guarded(step) }));
   }
 
-  async function forward(wanted, start) {
-    const { found, next, ended, damaged } = await pages(topic.name, wanted, start, wanted.limit);
-    append(found, wanted, { rest: !ended, damaged });
-    const done = found.length < wanted.limit;
-    offerMore(done ? "Look for more" : "Show more", (current) => forward({ ...wanted, signal: current }, next));
+  /** Shows how much of `wanted.ranges` a search has covered; `rest` are the ranges that remain. */
+  function showProgress(wanted, rest) {
+    if (!wanted.filter) return;
+    const total = sizeOf(wanted.ranges);
+    const done = total - sizeOf(rest);
+    bar.value = total === 0 ? 1 : done / total;
+    searched.textContent = `Searched ${count(done)} of ${plural(total, "message")}`;
+    progress.hidden = false;
+    stop.hidden = false;
   }
 
-  /** The newest `limit` records below `ends`: each partition is read from that far before its end. */
-  async function backward(wanted, ends) {
+  /** Reads up to `limit` records from `start` on. A search continues until it has them, or is stopped. */
+  async function forward(wanted, start) {
+    const goal = shown.length + wanted.limit;
+    let [at, rest] = [start, true];
+    showProgress(wanted, /^\d/.test(at) ? rangesFrom(wanted.ranges, at, wanted.partition) : wanted.ranges);
+    do {
+      const { found, next, ended, damaged } = await pages(topic.name, { ...wanted, maxPages: wanted.filter ? 1 : undefined }, at, goal - shown.length);
+      append(found, damaged);
+      const remaining = ended ? new Map() : rangesFrom(wanted.ranges, next, wanted.partition);
+      // Without the second condition, the search of a busy topic would never end.
+      rest = !ended && sizeOf(remaining) !== 0;
+      at = next;
+      showProgress(wanted, remaining);
+    } while (wanted.filter && rest && shown.length < goal && !stop.disabled);
+    finish(wanted, rest);
+    offerMore(rest ? "Show more" : "Check for new messages", (current) => forward({ ...wanted, signal: current }, at));
+  }
+
+  /** Reads the newest `limit` records of `ranges`. A search continues until it has them, or is stopped. */
+  async function backward(wanted, ranges) {
+    const goal = shown.length + wanted.limit;
+    let rest = ranges;
+    let window = wanted.filter ? SEARCH_WINDOW.first : wanted.limit;
+    showProgress(wanted, rest);
+    do {
+      rest = await stepBack(wanted, rest, window, goal - shown.length);
+      window = Math.min(2 * window, SEARCH_WINDOW.max);
+      showProgress(wanted, rest);
+    } while (wanted.filter && sizeOf(rest) !== 0 && shown.length < goal && !stop.disabled);
+    finish(wanted, sizeOf(rest) !== 0);
+    if (sizeOf(rest) !== 0) offerMore("Show older", (current) => backward({ ...wanted, signal: current }, rest));
+  }
+
+  /** Shows the newest `most` records among the last `window` of each range. Returns the ranges that remain. */
+  async function stepBack(wanted, ends, window, most) {
     const starts = new Map();
-    const window = wanted.filter ? SEARCHED : wanted.limit;
     for (const [p, { start, end }] of ends) if (start < end) starts.set(p, Math.max(start, end - window));
     let damaged = false;
     // One read per partition: what is appended meanwhile to one cannot push out another's.
     const windows = await Promise.all([...starts].map(async ([p, at]) => {
       const { end } = ends.get(p);
-      const { found, ...more } = await pages(topic.name, { ...wanted, partition: p }, String(at), end - at, end);
+      // A filtered read has no end offset, so its size keeps it from scanning far beyond the window.
+      const pageBytes = wanted.filter ? Math.max(256 * 1024, Math.ceil((end - at) * wanted.ranges.get(p).recordBytes)) : undefined;
+      const { found, ...more } = await pages(topic.name, { ...wanted, partition: p, pageBytes }, String(at), end - at, end);
       damaged ||= more.damaged;
       return found.filter((record) => Number(record.offset) < end);
     }));
     const found = windows.flat();
     found.sort((a, b) => b.timestamp - a.timestamp || a.partition - b.partition || Number(b.offset) - Number(a.offset));
-    const kept = takeNewest(found, wanted.limit);
+    const kept = takeNewest(found, most);
     const taken = new Set(kept);
     const rest = new Map();
     for (const [p, { start, end }] of ends) {
@@ -115,10 +173,8 @@ export function browse(root, signal, topic, partitions) {
       // Without anything left over, all from the start of the window on has been seen.
       rest.set(p, { start, end: untaken ? low : starts.get(p) ?? start });
     }
-    const older = [...rest.values()].some(({ start, end }) => start < end);
-    append(kept, wanted, { rest: older, damaged });
-    if (older) offerMore("Show older", (current) => backward({ ...wanted, signal: current }, rest));
-    else foot.replaceChildren();
+    append(kept, damaged);
+    return rest;
   }
 
   function takeNewest(found, most) {
@@ -147,6 +203,7 @@ export function browse(root, signal, topic, partitions) {
     reading = new AbortController();
     const { signal: current } = reading;
     foot.replaceChildren();
+    stop.disabled = false;
     state.replaceChildren(notice("loading", "Reading"));
     try {
       const before = state.firstChild;
@@ -156,20 +213,28 @@ export function browse(root, signal, topic, partitions) {
       if (current.aborted) return;
       state.replaceChildren(failure(error.title ?? "The messages could not be read", error));
     }
+    if (!current.aborted) stop.hidden = true;
   }
 
   async function read(current) {
     shown = [];
+    corrupt = false;
+    progress.hidden = true;
     list.replaceChildren();
     card.hidden = true;
     summary.textContent = "";
+    const exact = by.value === "" || value.value === "" ? null : { [by.value]: value.value };
     const wanted = {
       signal: current,
       partition: partition.value() ?? (topic.partitions === 1 ? 0 : null),
       limit: Number(limit.value),
       decode: decoding.control.checked,
-      filter: by.value === "" || value.value === "" ? null : { [by.value]: value.value },
+      filter: text.value === "" && exact === null ? null : { ...exact, text: text.value },
     };
+    const all = await api.partitions(topic.name, current);
+    const chosen = all.filter((p) => wanted.partition === null || p.partition === wanted.partition);
+    wanted.ranges = new Map(chosen.map((p) =>
+      [p.partition, { start: p.log_start, end: p.high_watermark, recordBytes: p.unpacked_bytes / Math.max(1, p.log_end - p.log_start) }]));
     if (from.value === "earliest") return forward(wanted, "earliest");
     if (from.value === "time") {
       const at = new Date(moment.value).getTime();
@@ -177,21 +242,19 @@ export function browse(root, signal, topic, partitions) {
       return forward(wanted, `timestamp:${at}`);
     }
     if (from.value === "offset") {
-      if (!/^\d+$/.test(offset.value.trim())) throw new Error("Write the offset as a whole number, as in 42.");
+      if (!/^\d+$/.test(offset.value.trim())) throw new Error("Enter the offset as a whole number, such as 42.");
       return forward(wanted, offset.value.trim());
     }
-    const all = await api.partitions(topic.name, wanted.signal);
-    const chosen = all.filter((p) => wanted.partition === null || p.partition === wanted.partition);
     if (PARTITIONS_AT_ONCE < chosen.length) {
-      throw new Error(`The newest of ${compact(chosen.length)} partitions cannot be read at once. Choose a partition, or read from the beginning or from a time.`);
+      throw new Error(`The newest messages of ${compact(chosen.length)} partitions cannot be read at once. Choose a partition, or start from the oldest message or from a time.`);
     }
-    return backward(wanted, new Map(chosen.map((p) => [p.partition, { start: p.log_start, end: p.high_watermark }])));
+    return backward(wanted, wanted.ranges);
   }
 
   const form = h("form", { class: "filters" },
-    field("Read from", from), offsetField, momentField,
+    field("Search", text), field("Start from", from), offsetField, momentField,
     1 < topic.partitions && field("Partition", partition.control),
-    field("At most", limit), field("Only where", by), valueField,
+    field("Limit", limit), field("Filter", by), valueField,
     h("button", { type: "submit", class: "button plain" }, h("span", {}, "Read")));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
@@ -199,10 +262,10 @@ export function browse(root, signal, topic, partitions) {
   });
   form.addEventListener("change", (event) => {
     arrange();
-    if (event.target !== offset && event.target !== moment && event.target !== value) guarded(read);
+    if (![offset, moment, value, text].includes(event.target)) guarded(read);
   });
   decoding.control.addEventListener("change", () => guarded(read));
   arrange();
-  root.append(form, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, decoding.element, save)), card, state, foot);
+  root.append(form, progress, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, decoding.element, save)), card, state, foot);
   guarded(read);
 }

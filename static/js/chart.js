@@ -1,17 +1,16 @@
-// A line chart of the recent past, drawn as SVG. What it shows is also in its legend as text.
+// A time series chart, drawn by uPlot. The legend has the current values as text.
 
-import { h, setText, svg } from "./dom.js";
-import { span } from "./format.js";
+import { h, setText } from "./dom.js";
+import { time } from "./format.js";
 import { WINDOW_MS } from "./monitor.js";
 
-const HEIGHT = 128;
-const TOP = 16;
-const BOTTOM = 4;
-/** A chart with less of a past than this leaves room for it. */
+const HEIGHT = 160;
+/** The shortest time that the x axis covers. */
 const SHORTEST_MS = 30_000;
-/** Two samples further apart than this are not joined: nobody was looking in between. */
+/** Samples further apart than this are not joined. */
 const GAP_MS = 4000;
 
+/** The top of the y axis: a round number that is at least `max`. */
 function ceiling(max, base) {
   const unit = base === 1024 ? 1024 ** Math.max(0, Math.floor(Math.log2(max) / 10)) : 1;
   const scaled = max / unit;
@@ -21,10 +20,7 @@ function ceiling(max, base) {
   return step * power * unit;
 }
 
-/** @param {number} ms */
-const ago = (ms) => `${ms < 120_000 ? `${Math.round(ms / 1000)} s` : ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : span(ms)} ago`;
-
-/** Gives a function that takes in a sample and draws the last two minutes on `charts`. */
+/** Returns a function that adds a sample and draws the last two minutes on `charts`. */
 export function recorder(charts) {
   const samples = [];
   return (sample) => {
@@ -41,115 +37,96 @@ export function recorder(charts) {
  * series has no area, and `counts` are whole numbers that hold until the next sample.
  */
 export function chart({ title, series, format, floor = 1, base = 10, windowMs = WINDOW_MS, gapMs = GAP_MS, counts = false }) {
-  const grid = [0.5, 1].map((share) => ({
-    share,
-    line: svg("line", { class: "chart-grid" }),
-    label: svg("text", { class: "chart-label", x: 0 }),
-  }));
-  const lines = series.map(({ dashed }, n) => ({
-    area: svg("path", { class: `chart-area series-${n}`, visibility: dashed && "hidden" }),
-    line: svg("path", { class: `chart-line series-${n}`, "stroke-dasharray": dashed && "5 4" }),
-    dot: svg("circle", { class: `chart-dot series-${n}`, r: 3.5, visibility: "hidden" }),
-    value: h("span", { class: "chart-value" }, "–"),
-  }));
-  const cursor = svg("line", { class: "chart-cursor", y1: TOP, y2: HEIGHT - BOTTOM, visibility: "hidden" });
-  const plot = svg("svg", { class: "chart-plot", height: HEIGHT, overflow: "hidden", "aria-hidden": "true" },
-    grid.map((g) => [g.line, g.label]),
-    svg("line", { class: "chart-base", x1: 0, x2: "100%", y1: HEIGHT - BOTTOM, y2: HEIGHT - BOTTOM }),
-    lines.map((l) => l.area), lines.map((l) => l.line), cursor, lines.map((l) => l.dot));
-  const since = h("span", {});
+  const legend = series.map((_, n) => ({ swatch: h("span", { class: `swatch series-${n}` }), value: h("span", { class: "chart-value" }, "–") }));
+  const pointedAt = h("span", { class: "hint" });
+  const frame = h("div", { class: "chart-plot", "aria-hidden": "true" });
   const element = h("figure", { class: "card chart" },
     h("figcaption", { class: "chart-head" },
-      h("h2", {}, title),
+      h("div", { class: "row" }, h("h2", {}, title), pointedAt),
       h("div", { class: "legend" }, series.map((one, n) =>
-        h("span", { class: "legend-item" }, h("span", { class: `swatch series-${n}` }), h("span", {}, one.name), lines[n].value)))),
-    plot,
-    h("div", { class: "chart-foot", "aria-hidden": "true" }, since, h("span", {}, "now")));
+        h("span", { class: "legend-item" }, legend[n].swatch, h("span", {}, one.name), legend[n].value)))),
+    frame);
 
-  let samples = [];
-  let now = 0;
-  let pointed = null;
-  let width = 0;
+  /** Times in milliseconds since 1970, then the values of each series. */
+  let data = [[], ...series.map(() => [])];
+  let range = [0, 1];
+  let plot = null;
 
-  function draw() {
-    if (width === 0) return;
-    const end = now;
-    const max = Math.max(floor, ...samples.flatMap((s) => series.map((one) => one.of(s))));
-    const top = counts ? 2 * Math.ceil((max + 1) / 2) : ceiling(max, base);
-    const reach = Math.min(windowMs, Math.max(SHORTEST_MS, end - (samples[0]?.at ?? end)));
-    const x = (at) => width - ((end - at) / reach) * width;
-    const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - TOP - BOTTOM);
-    for (const { share, line, label } of grid) {
-      const at = y(top * share);
-      line.setAttribute("x2", width);
-      line.setAttribute("y1", at);
-      line.setAttribute("y2", at);
-      label.setAttribute("y", at - 4);
-      setText(label, format(top * share));
-    }
-    const fresh = samples.length !== 0 && end - samples.at(-1).at < gapMs ? samples.at(-1) : null;
-    const shown = pointed === null ? fresh
-      : samples.reduce((best, s) => (best === null || Math.abs(x(s.at) - pointed) <= Math.abs(x(best.at) - pointed) ? s : best), null);
-    series.forEach((one, n) => {
-      let line = "";
-      let area = "";
-      let last = null;
-      for (const sample of samples) {
-        if (one.of(sample) === null) continue;
-        const point = `${x(sample.at).toFixed(1)} ${y(one.of(sample)).toFixed(1)}`;
-        if (last === null || gapMs < sample.at - last.at) {
-          if (last !== null) area += `L${x(last.at).toFixed(1)} ${y(0)}Z`;
-          line += `M${point}`;
-          area += `M${x(sample.at).toFixed(1)} ${y(0)}L${point}`;
-        } else {
-          const segment = `${counts ? `H${x(sample.at).toFixed(1)}` : ""}L${point}`;
-          line += segment;
-          area += segment;
-        }
-        last = sample;
-      }
-      if (last !== null) area += `L${x(last.at).toFixed(1)} ${y(0)}Z`;
-      lines[n].line.setAttribute("d", line);
-      lines[n].area.setAttribute("d", area);
-      const known = shown !== null && one.of(shown) !== null;
-      setText(lines[n].value, known ? format(one.of(shown)) : "–");
-      const { dot } = lines[n];
-      dot.setAttribute("visibility", known && pointed !== null ? "visible" : "hidden");
-      if (shown) {
-        dot.setAttribute("cx", x(shown.at));
-        dot.setAttribute("cy", y(one.of(shown)));
-      }
+  function showValues() {
+    const [times] = data;
+    const pointed = plot?.cursor.idx ?? null;
+    const index = pointed ?? (range[1] - times.at(-1) < gapMs ? times.length - 1 : null);
+    legend.forEach(({ value }, n) => {
+      const found = data[n + 1][index] ?? null;
+      setText(value, found === null ? "–" : format(found));
     });
-    cursor.setAttribute("visibility", shown && pointed !== null ? "visible" : "hidden");
-    if (shown && pointed !== null) {
-      cursor.setAttribute("x1", x(shown.at));
-      cursor.setAttribute("x2", x(shown.at));
-      setText(since, ago(end - shown.at));
-    } else {
-      setText(since, ago(reach));
-    }
+    setText(pointedAt, pointed === null ? "" : time(times[pointed]).slice(11, 19));
   }
 
-  plot.addEventListener("pointermove", (event) => {
-    pointed = event.clientX - plot.getBoundingClientRect().left;
-    draw();
-  });
-  plot.addEventListener("pointerleave", () => {
-    pointed = null;
-    draw();
-  });
-  new ResizeObserver(([entry]) => {
-    width = entry.contentRect.width;
-    draw();
-  }).observe(plot);
+  function create(width) {
+    // A canvas cannot use CSS variables. uPlot calls these functions on every draw, so they follow the theme.
+    const color = (n) => getComputedStyle(legend[n].swatch).backgroundColor;
+    const axis = { stroke: () => getComputedStyle(frame).color, font: "11px system-ui, sans-serif", ticks: { show: false } };
+    const yRange = (_, __, max) => {
+      const most = Math.max(floor, max ?? 0);
+      return [0, counts ? 2 * Math.ceil((most + 1) / 2) : ceiling(most, base)];
+    };
+    return new uPlot({
+      width,
+      height: HEIGHT,
+      ms: 1,
+      padding: [8, 16, 0, 0],
+      legend: { show: false },
+      cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
+      scales: { x: { range: () => range }, y: { range: yRange } },
+      axes: [
+        { ...axis, size: 22, space: 80, grid: { show: false }, values: (_, ticks, __, ___, step) => ticks.map((at) => time(at).slice(11, step < 60_000 ? 19 : 16)) },
+        {
+          ...axis,
+          size: 72,
+          grid: { stroke: () => getComputedStyle(element).borderTopColor, width: 1 },
+          splits: (_, __, ___, max) => [0, max / 2, max],
+          values: (_, ticks) => ticks.map((value) => format(value)),
+        },
+      ],
+      series: [{}, ...series.map(({ dashed }, n) => ({
+        stroke: () => color(n),
+        fill: dashed ? undefined : () => color(n).replace(")", ", 0.1)"),
+        dash: dashed ? [5, 4] : undefined,
+        width: 1.75,
+        points: { show: false },
+        paths: counts ? uPlot.paths.stepped({ align: 1 }) : uPlot.paths.linear(),
+      }))],
+      hooks: { setCursor: [showValues] },
+    }, data, frame);
+  }
+
+  // The width is 0 once the chart has left the page, and uPlot must then remove its listeners from the window.
+  new ResizeObserver(([{ contentRect: { width } }]) => {
+    if (width === 0) {
+      plot?.destroy();
+      plot = null;
+    } else if (plot === null) plot = create(width);
+    else plot.setSize({ width, height: HEIGHT });
+  }).observe(frame);
 
   return {
     element,
-    /** Shows these samples, the present being `at` on their clock. */
-    update(next, at) {
-      samples = next;
-      now = at;
-      draw();
+    /** Shows these samples, oldest first. `now` is the current time on the clock of their `at`. */
+    update(samples, now) {
+      const end = Date.now();
+      data = [[], ...series.map(() => [])];
+      const add = (at, valueOf) => {
+        data[0].push(end - (now - at));
+        series.forEach((one, n) => data[n + 1].push(valueOf(one)));
+      };
+      samples.forEach((sample, n) => {
+        if (n !== 0 && gapMs < sample.at - samples[n - 1].at) add(sample.at - 1, () => null);
+        add(sample.at, (one) => one.of(sample));
+      });
+      range = [end - Math.min(windowMs, Math.max(SHORTEST_MS, end - (data[0][0] ?? end))), end];
+      plot?.setData(data);
+      showValues();
     },
   };
 }

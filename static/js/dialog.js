@@ -28,7 +28,7 @@ export function formDialog({ title, intro, content, action, kind = "primary", ca
       await submit();
       close();
     } catch (error) {
-      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "That did not work", error.message));
+      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "The request failed", error.message));
       error.control?.focus();
       // Browsers let who insists out all the same.
       if (!dialog.open) toast(error.message);

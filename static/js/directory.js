@@ -25,7 +25,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
   let limit = PAGE;
 
   const empty = isAdmin() ? nothing : noneVisible(noun);
-  const none = notice("empty", `No ${noun} has that in its name`, "Names are compared letter by letter, capitals included.");
+  const none = notice("empty", `No ${noun} matches the search`, "The search is case-sensitive.");
   const state = ({ found }) => {
     if (found === undefined) return { state: "unknown", text: "…" };
     return found === null ? { state: "down", text: "Could not be read" } : stateOf(found);
@@ -55,11 +55,11 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
     try {
       const listed = await list();
       names = listed.names;
-      errors.replaceChildren(...(listed.missing === undefined ? [] : [notice("warning", "These may not be all", listed.missing)]));
+      errors.replaceChildren(...(listed.missing === undefined ? [] : [notice("warning", "The list may be incomplete", listed.missing)]));
     } catch (error) {
       if (signal.aborted) return;
       errors.replaceChildren(notice("error", `The ${noun}s could not be read`, error.message));
-      setText(summary, names.length === 0 ? "" : "As they were read last");
+      setText(summary, names.length === 0 ? "" : "Showing the last known state");
       if (body.firstChild !== card) body.replaceChildren();
       return;
     }

@@ -1,6 +1,7 @@
 // Building the page. Nothing here parses markup: strings only ever become text nodes, so what a
 // message holds can be shown but never run.
 
+import { BASE_URL } from "./base.js";
 import { count } from "./format.js";
 import { curl } from "./session.js";
 
@@ -163,7 +164,7 @@ export function command(text) {
 
 /** The command that sends a first message to `topic`. */
 export function curlHint(topic) {
-  return command(`${curl()} -d 'hello' ${location.origin}/v1/topics/${topic}/publish`);
+  return command(`${curl()} -d 'hello' ${BASE_URL}/v1/topics/${topic}/publish`);
 }
 
 /** A coloured dot with words; `of(thing)` gives the `state` for the colour and the `text`. */

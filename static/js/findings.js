@@ -36,7 +36,7 @@ function line(finding, links) {
  * picks those to show; `links` lead to what they are about: a finding's own `link` is a label, by
  * which it is known, and where to, or what to do.
  */
-export function findingsList({ quiet = false, only = () => true, links = true, well: fine = "All is well: every partition has a leader and all of its copies." } = {}) {
+export function findingsList({ quiet = false, only = () => true, links = true, well: fine = "Healthy: every partition has a leader, and all replicas are in sync." } = {}) {
   const list = h("ul", { class: "findings" });
   const well = h("p", { class: "well" }, icon("check"), fine);
   const element = h("section", { class: "card health", "aria-label": "Health", hidden: true }, list, well);

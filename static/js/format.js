@@ -5,6 +5,9 @@ const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSigni
 const SIZES = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 const SPANS = [["d", 86_400_000], ["h", 3_600_000], ["m", 60_000], ["s", 1000], ["ms", 1]];
 
+/** Compares names so that `node-2` comes before `node-10`. */
+export const byName = new Intl.Collator("en-US", { numeric: true }).compare;
+
 /** `12,345`. */
 export function count(n) {
   return whole.format(n);
@@ -92,7 +95,7 @@ export function plural(n, one, many = `${one}s`) {
 /** Milliseconds of `7 d`, `12h`, `500 ms`; throws a sentence for people. */
 export function parseSpan(text) {
   const found = /^\s*(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d|w)\s*$/i.exec(text);
-  if (!found) throw new Error(`“${text}” is not a span of time. Write a number and ms, s, m, h or d, as in “7 d”.`);
+  if (!found) throw new Error(`“${text}” is not a duration. Enter a number and ms, s, m, h or d, such as “7 d”.`);
   const unit = found[2].toLowerCase().replace("min", "m");
   const size = unit === "w" ? 7 * 86_400_000 : SPANS.find(([name]) => name === unit)[1];
   return Math.round(Number(found[1]) * size);
@@ -101,7 +104,7 @@ export function parseSpan(text) {
 /** Bytes of `256 MiB`, `1 GB`, `4096`; throws a sentence for people. */
 export function parseSize(text) {
   const found = /^\s*(\d+(?:\.\d+)?)\s*([kmgtp]?)(i?)(b?)\s*$/i.exec(text);
-  if (!found) throw new Error(`“${text}” is not a size. Write a number and B, KiB, MiB or GiB, as in “256 MiB”.`);
+  if (!found) throw new Error(`“${text}” is not a size. Enter a number and B, KiB, MiB or GiB, such as “256 MiB”.`);
   const power = "kmgtp".indexOf(found[2].toLowerCase()) + (found[2] ? 1 : 0);
   // "MB" is a million; "MiB" and a bare "M" are powers of two.
   const base = found[2] && !found[3] && found[4] ? 1000 : 1024;

@@ -23,7 +23,7 @@ function has({ assignment }) {
     const rest = partitions.length - LISTED;
     return `${topic} ${partitions.slice(0, LISTED).join(", ")}${0 < rest ? ` and ${count(rest)} more` : ""}`;
   });
-  return lists.join("; ") || "nothing";
+  return lists.join("; ") || "none";
 }
 
 /** Shows the record at which a partition stands, and offers to go on after it. */
@@ -31,20 +31,20 @@ async function nextRecord(name, at, skip) {
   let record;
   try {
     const page = await api.records(at.topic, at.partition, { from: String(doneOf(at) ?? at.offset ?? "earliest"), limit: 1 });
-    record = page.records.map(decode)[0];
+    record = page.records.map((raw) => ({ ...decode(raw), topic: at.topic }))[0];
   } catch (error) {
     toast(error.message);
     return;
   }
   if (record === undefined) {
-    toast(`There is no next record in ${placeOf(at)}: all are finished.`);
+    toast(`There is no next record in ${placeOf(at)}: the group has caught up.`);
     return;
   }
   formDialog({
     title: `Next record of ${placeOf(at)}`,
-    intro: `Group ${name} has not finished it yet.`,
+    intro: `Group ${name} has not committed it yet.`,
     content: recordFacts(record),
-    action: "Skip it",
+    action: "Skip record",
     kind: "plain",
     submit: async () => skip({ topic: at.topic, partition: at.partition, place: "offset", number: String(Number(record.offset) + 1) }),
   });
@@ -52,11 +52,11 @@ async function nextRecord(name, at, skip) {
 
 /** Fills the page of the group `name`. */
 export function group(root, signal, name) {
-  const health = findingsList({ well: "All is well: nothing holds the group up." });
-  const tiles = Object.fromEntries(["Lag", "Oldest record", "Arrive", "Finished", "Members", "Partitions"].map((label) => [label, tile(label)]));
+  const health = findingsList({ well: "Healthy: the group has no problems." });
+  const tiles = Object.fromEntries(["Lag", "Oldest record", "Produced", "Committed", "Members", "Partitions"].map((label) => [label, tile(label)]));
   const charts = [
     chart({ title: "Lag", format: amount, floor: 10, series: [{ name: "Records", of: (s) => s.lag }] }),
-    chart({ title: "Pace", format: rate, floor: 10, series: [{ name: "Finished", of: (s) => s.finished }, { name: "Arrive", of: (s) => s.arrived }] }),
+    chart({ title: "Rate", format: rate, floor: 10, series: [{ name: "Committed", of: (s) => s.finished }, { name: "Produced", of: (s) => s.arrived }] }),
   ];
   const steps = pace();
   const draw = recorder(charts);
@@ -70,7 +70,7 @@ export function group(root, signal, name) {
   const ageOf = (at) => at.lag_ms ?? null;
   const greatest = (lags) => lags.reduce((most, lag) => Math.max(most, lag ?? 0), 0);
   const offsetsOf = (chosen) => resetDialog({ group: name }, found.offsets, {
-    intro: found.members.length === 0 ? "Who reads for the group next goes on from there." : "Its members go on from there at once; what they have not committed yet does not count.",
+    intro: found.members.length === 0 ? "The group's next consumer starts at the new offsets." : "The members continue at the new offsets immediately. Their uncommitted progress is discarded.",
     chosen,
     done: () => load(),
   });
@@ -79,20 +79,20 @@ export function group(root, signal, name) {
   const members = pagedTable("Members", [
     { label: "Member", align: "main", text: memberName },
     { label: "Client", align: "wrap", text: (member) => member.client ?? "–" },
-    { label: "Asks for", align: "wrap", text: (member) => member.topics.join(", ") },
-    { label: "Has", align: "wrap", text: has },
+    { label: "Subscriptions", align: "wrap", text: (member) => member.topics.join(", ") },
+    { label: "Assignment", align: "wrap", text: has },
     { label: "Lag", align: "end", paint: painted(() => gauge(({ member }) => lags.get(member) ?? 0, () => most.member)) },
   ], (member) => member.member);
   const partitions = pagedTable("Partitions", [
     { label: "Partition", align: "main", node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
-    { label: "Member", align: "wrap", text: (at) => (at.member === undefined ? "nobody" : memberName(found.members.find((one) => one.member === at.member) ?? at)) },
+    { label: "Member", align: "wrap", text: (at) => (at.member === undefined ? "unassigned" : memberName(found.members.find((one) => one.member === at.member) ?? at)) },
     { label: "Committed", align: "end", text: (at) => (at.offset === undefined ? "none" : count(at.offset)) },
     { label: "End", align: "end", text: (at) => (at.high_watermark === undefined ? "unknown" : count(at.high_watermark)) },
     { label: "Lag", align: "end", paint: painted(() => gauge((at) => at.lag, () => most.partition)) },
     { label: "Oldest", align: "end", text: (at) => (ageOf(at) === null ? "–" : span(ageOf(at))) },
-    { label: "Finished", align: "end", text: (at) => (steps.rates(placeOf(at)) === null ? "–" : rate(steps.rates(placeOf(at)).finished)) },
+    { label: "Commit rate", align: "end", text: (at) => (steps.rates(placeOf(at)) === null ? "–" : rate(steps.rates(placeOf(at)).finished)) },
     {
-      label: "", align: "end", node: (at) => h("span", { class: "row tight nowrap" },
+      label: "Actions", align: "end", node: (at) => h("span", { class: "row tight nowrap" },
         iconButton(`Next record of ${placeOf(at)}`, "look", { onclick: () => look(at) }),
         iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) })),
     },
@@ -123,21 +123,21 @@ export function group(root, signal, name) {
       noun: "group",
       name,
       intro: found.members.length === 0
-        ? `How far it is in ${plural(found.offsets.length, "partition")} is forgotten. Who reads under this name afterwards begins anew. The topics stay as they are.`
-        : `It has ${plural(found.members.length, "member")}: stop ${found.members.length === 1 ? "it" : "them"} first, or the group stays.`,
+        ? `This deletes the group's committed offsets in ${plural(found.offsets.length, "partition")}. A new group with this name starts without offsets. The topics are not changed.`
+        : `The group has ${plural(found.members.length, "member")}: stop ${found.members.length === 1 ? "it" : "them"} first, or it cannot be deleted.`,
       remove: () => api.deleteGroup(name),
     });
   }
   function forget(topic) {
     formDialog({
-      title: `Forget offsets in ${topic}?`,
-      intro: `Group ${name} no longer counts the records of ${topic} as its own. A member that asks for the topic again begins anew in it.`,
+      title: `Delete offsets in ${topic}?`,
+      intro: `Group ${name} will no longer report lag in ${topic}. A member that subscribes to the topic again starts without offsets.`,
       content: [],
-      action: "Forget offsets",
+      action: "Delete offsets",
       kind: "danger",
       async submit() {
         await api.deleteGroup(name, topic);
-        toast(`Group ${name} has forgotten how far it was in ${topic}.`);
+        toast(`Offsets of ${name} in ${topic} deleted.`);
         load();
       },
     });
@@ -149,18 +149,18 @@ export function group(root, signal, name) {
   function paint(findings) {
     health.update(findings.map(({ at, forget: topic, ...told }) => {
       if (at) return { ...told, link: [`Next record of ${placeOf(at)}`, () => look(at)] };
-      return topic === undefined ? told : { ...told, link: [`Forget offsets in ${topic}`, () => forget(topic)] };
+      return topic === undefined ? told : { ...told, link: [`Delete offsets in ${topic}`, () => forget(topic)] };
     }));
     const total = steps.total();
     // Early rates are rough, and what stands still is never caught up.
     const steady = total !== null && 10 < total.seconds && findings.every((one) => one.brief === undefined);
     const ahead = steady ? total.finished - total.arrived : 0;
     const unknown = found.offsets.some((at) => at.lag === undefined);
-    tiles.Lag.set(lagOf(found, amount), unknown ? "not all leaders say" : found.lag === 0 ? "all is finished" : 0 < ahead ? `caught up in ${span((1000 * found.lag) / ahead)}` : "");
+    tiles.Lag.set(lagOf(found, amount), unknown ? "some leaders do not respond" : found.lag === 0 ? "caught up" : 0 < ahead ? `catches up in ${span((1000 * found.lag) / ahead)}` : "");
     const oldest = found.offsets.filter((at) => ageOf(at) !== null).sort((a, b) => ageOf(b) - ageOf(a))[0];
-    tiles["Oldest record"].set(oldest ? span(ageOf(oldest)) : "–", oldest ? `waits in ${placeOf(oldest)}` : "");
-    tiles.Arrive.set(total === null ? "–" : rate(total.arrived), "records");
-    tiles.Finished.set(total === null ? "–" : rate(total.finished), "records");
+    tiles["Oldest record"].set(oldest ? span(ageOf(oldest)) : "–", oldest ? `in ${placeOf(oldest)}` : "");
+    tiles.Produced.set(total === null ? "–" : rate(total.arrived), "records");
+    tiles.Committed.set(total === null ? "–" : rate(total.finished), "records");
     tiles.Members.set(count(found.members.length), `generation ${count(found.generation)}`);
     tiles.Partitions.set(count(found.offsets.length), plural(new Set(found.offsets.map((at) => at.topic)).size, "topic"));
     if (total !== null) draw({ lag: found.lag, ...total });

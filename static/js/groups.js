@@ -1,6 +1,7 @@
 // Consumer groups: how one is and what holds it up, in words, and the list of them.
 
 import * as api from "./api.js";
+import { BASE_URL } from "./base.js";
 import { directory } from "./directory.js";
 import { command, notice } from "./dom.js";
 import { compact, count, plural, span } from "./format.js";
@@ -15,7 +16,7 @@ const OLD_MS = 60_000;
 const BEHIND_S = 30;
 
 /** Where the page of a group is. */
-const groupHref = (name) => `#/groups/${encodeURIComponent(name)}`;
+export const groupHref = (name) => `#/groups/${encodeURIComponent(name)}`;
 
 /** What a partition is called. */
 export const placeOf = ({ topic, partition }) => `${topic}/${partition}`;
@@ -50,8 +51,8 @@ export function groupFindings(group, steps, ageOf = () => null) {
   const behind = (at) => `${plural(at.lag, "record")} behind`;
   if (group.members.length === 0) {
     if (waiting.length !== 0) {
-      warn("Nobody reads", `nobody reads: the group has no members and is ${behind(group)}`, {
-        hint: `start a reader, such as pilgrimage consume --group ${group.group} --topic ${waiting[0].topic}`,
+      warn("No consumers", `the group has no members and is ${behind(group)}`, {
+        hint: `start a consumer, such as pilgrimage consume --group ${group.group} --topic ${waiting[0].topic}`,
       });
     }
   } else {
@@ -59,42 +60,42 @@ export function groupFindings(group, steps, ageOf = () => null) {
     if (still.length !== 0) {
       const [at] = still;
       const owner = memberName(group.members.find((one) => one.member === at.member) ?? at);
-      const which = still.length === 1 ? `partition ${placeOf(at)} stands still` : `${count(still.length)} partitions stand still, ${placeOf(at)} the farthest behind`;
-      warn(`${plural(still.length, "partition")} stuck`, `${which}: ${owner} has it, is ${behind(at)} and has finished nothing for ${span(steps.still(placeOf(at)))}`, {
-        hint: "a record that its reader cannot handle holds up all that come after it",
+      const which = still.length === 1 ? `partition ${placeOf(at)} is stuck` : `${count(still.length)} partitions are stuck, and ${placeOf(at)} has the largest lag`;
+      warn(`${plural(still.length, "partition")} stuck`, `${which}: its consumer ${owner} is ${behind(at)} and has not committed for ${span(steps.still(placeOf(at)))}`, {
+        hint: "a record that the consumer cannot process blocks all later records of its partition",
         at,
       });
     }
     if (group.state === "reconciling") {
-      found.push({ severity: "notice", text: "partitions are on their way from one member to another", hint: "a member gives them up when it polls next, or when its session ends" });
+      found.push({ severity: "notice", text: "the group is rebalancing", hint: "a member releases its partitions at its next poll, or when its session expires" });
     }
     const left = group.state === "stable" ? waiting.filter((at) => at.member === undefined) : [];
     for (const topic of new Set(left.map((at) => at.topic))) {
-      warn("A topic without reader", `no member asks for topic ${topic}, in which the group has offsets`, { forget: topic });
+      warn("Topic without consumer", `no member subscribes to topic ${topic}, in which the group has offsets`, { forget: topic });
     }
     const total = steps.total();
     if (still.length === 0 && total !== null && 10 < total.seconds && total.finished < 0.9 * total.arrived && BEHIND_S * total.arrived < group.lag) {
-      warn("Falls behind", `the group falls behind: ${compact(total.arrived)} records arrive per second, and ${compact(total.finished)} are finished`, {
-        hint: "more members share the work, up to one for each partition",
+      warn("Falling behind", `the group is falling behind: ${compact(total.arrived)} records arrive per second, and ${compact(total.finished)} are committed`, {
+        hint: "add members, up to one per partition",
       });
     }
     const oldest = still.length === 0 && waiting.filter((at) => OLD_MS <= ageOf(at)).sort((a, b) => ageOf(b) - ageOf(a))[0];
     if (oldest) found.push({ severity: "notice", text: `in ${placeOf(oldest)} the group is ${span(ageOf(oldest))} and ${behind(oldest)}`, at: oldest });
     const idle = group.members.filter((one) => one.assignment.length === 0);
     if (group.state === "stable" && idle.length !== 0) {
-      const why = idle.length === group.members.length ? "none of the topics that they ask for is there" : "there are not enough for all";
+      const why = idle.length === group.members.length ? "none of the subscribed topics exists" : "there are more members than partitions";
       found.push({ severity: "notice", text: `${plural(idle.length, "member")} of ${count(group.members.length)} ${idle.length === 1 ? "has" : "have"} no partition: ${why}` });
     }
   }
   const lost = group.offsets.filter((at) => at.offset < doneOf(at));
   if (lost.length !== 0) {
     const records = lost.reduce((total, at) => total + doneOf(at) - at.offset, 0);
-    warn("Records deleted unread", `${plural(records, "record")} of ${lost.slice(0, 3).map(placeOf).join(", ")} ${records === 1 ? "was" : "were"} deleted before the group had finished them`, {
-      hint: "readers go on with the first that is left",
+    warn("Records deleted unread", `${plural(records, "record")} of ${lost.slice(0, 3).map(placeOf).join(", ")} ${records === 1 ? "was" : "were"} deleted before the group committed them`, {
+      hint: "consumers continue with the oldest remaining record",
     });
   }
   const silent = group.offsets.filter((at) => at.lag === undefined);
-  if (silent.length !== 0) warn("Lag not known", `the leader of ${placeOf(silent[0])} does not say where the partition ends`, { topic: silent[0].topic });
+  if (silent.length !== 0) warn("Lag unknown", `the leader of ${placeOf(silent[0])} does not respond, so the lag is unknown`, { topic: silent[0].topic });
   return found;
 }
 
@@ -105,7 +106,7 @@ export function groupStateOf({ group, findings }) {
   if (group.state === "reconciling") return { state: "unknown", text: "Rebalancing" };
   if (group.state === "empty") return { state: "unknown", text: "No members" };
   if (group.offsets.length === 0) return { state: "unknown", text: "Nothing to read" };
-  return { state: "ready", text: "Reading" };
+  return { state: "ready", text: "Consuming" };
 }
 
 /** The group that keeps how far the dead letters of a queue were sent back. */
@@ -137,9 +138,9 @@ export function groups(root, signal) {
       { label: "Topics", align: "wrap", text: text((group) => [...new Set(group.offsets.map((at) => at.topic))].join(", ") || "–") },
       { label: "Members", align: "end", text: text((group) => count(group.members.length)) },
       { label: "Lag", align: "end", text: text((group) => lagOf(group, count)) },
-      { label: "Finished", align: "end", text: text((_, { total }) => (total() === null ? "–" : `${compact(total().finished)}/s`)) },
+      { label: "Commit rate", align: "end", text: text((_, { total }) => (total() === null ? "–" : `${compact(total().finished)}/s`)) },
     ],
-    nothing: notice("empty", "No consumer groups yet", "Members of a group share the records of its topics. The first one to read makes the group:",
-      command(`${curl()} --json '{"topics": ["greetings"]}' ${location.origin}/v1/groups/readers/poll`)),
+    nothing: notice("empty", "No consumer groups yet", "The members of a group share the partitions of its topics. The first poll creates the group:",
+      command(`${curl()} --json '{"topics": ["greetings"]}' ${BASE_URL}/v1/groups/readers/poll`)),
   });
 }

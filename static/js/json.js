@@ -120,6 +120,15 @@ export function pretty(text) {
   return pieces;
 }
 
+/** JSON text with `\u00e9` shown as `é`. Escapes of ASCII and of invisible characters stay as they are. */
+export function readable(text) {
+  return text.replace(/\\u(d[89ab][\da-f]{2})\\u(d[c-f][\da-f]{2})|\\u([\da-f]{4})|\\./gi, (escape, high, low, unit) => {
+    const units = [high, low, unit].filter(Boolean).map((hex) => Number.parseInt(hex, 16));
+    const character = String.fromCharCode(...units);
+    return /^[^\p{ASCII}\p{C}\p{Z}]$/u.test(character) ? character : escape;
+  });
+}
+
 /** Whether the text is a JSON object or array. */
 export function isStructured(text) {
   if (!/^\s*[[{]/.test(text)) return false;

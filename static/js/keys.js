@@ -1,6 +1,7 @@
 // The list of API keys, and the dialogs that create and revoke one.
 
 import * as api from "./api.js";
+import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { button, command, copyText, field, h, iconButton, select, toast } from "./dom.js";
 import { parseSpan } from "./format.js";
@@ -20,7 +21,7 @@ function keyDialog({ key, name, user }) {
     content: [
       h("div", { class: "secret" }, h("pre", { class: "code", tabindex: "0", "aria-label": "API key" }, key), copy),
       h("p", { class: "hint" }, "Set PILGRIMAGE_TOKEN to it for the pilgrimage command, or send it as a bearer token:"),
-      command(`curl -H "Authorization: Bearer $PILGRIMAGE_TOKEN" ${location.origin}/v1/whoami`),
+      command(`curl -H "Authorization: Bearer $PILGRIMAGE_TOKEN" ${BASE_URL}/v1/whoami`),
     ],
     action: "Done",
     cancel: false,

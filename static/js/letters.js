@@ -108,12 +108,12 @@ export function reasonsOf(letters) {
 /** A card of the reasons of those that wait. */
 export function reasonsCard() {
   let most = 0;
-  const list = table("Reasons of dead letters", [
+  const list = table("Dead letters by reason", [
     { label: "Reason", align: "main", text: ([reason]) => reason },
-    { label: "Letters", align: "end", paint: painted(() => gauge(([, letters]) => letters.length, () => most)) },
+    { label: "Messages", align: "end", paint: painted(() => gauge(([, letters]) => letters.length, () => most)) },
   ], ([reason]) => reason);
   return {
-    element: h("section", { class: "card flush reasons" }, h("h2", {}, "Why messages died"), list.element),
+    element: h("section", { class: "card flush titled" }, h("h2", {}, "Failure reasons"), list.element),
     update({ waiting }) {
       const reasons = reasonsOf(waiting).slice(0, REASONS);
       most = reasons[0]?.[1].length ?? 0;
@@ -127,14 +127,14 @@ function letterLine({ record, topic, partition, offset, attempts, reason, back }
     h("span", { class: "record-time" }, shortTime(record.timestamp)),
     h("span", { class: "letter-from" }, `${topic}/${partition}:${offset}`),
     h("span", { class: "letter-attempts" }, count(attempts), h("span", { class: "letter-word" }, attempts === 1 ? " delivery" : " deliveries")),
-    h("span", { class: "letter-reason" }, back && h("span", { class: "badge" }, "sent back"), reason),
+    h("span", { class: "letter-reason" }, back && h("span", { class: "badge" }, "redriven"), reason),
     valueCell(record),
   ]);
 }
 
 /** The list of letters, each of which opens. */
 export function letterList() {
-  const list = h("ol", { class: "records", "aria-label": "Dead letters, the newest first" });
+  const list = h("ol", { class: "records", "aria-label": "Dead letters, newest first" });
   const rest = button("Show all", { onclick: () => show(MOST * 100) });
   const more = h("div", { class: "row center" }, rest);
   let shown = null;
@@ -156,25 +156,25 @@ export function letterList() {
 /** Shows what would go where, asks, and sends dead letters back. */
 export function redriveDialog(queue, { waiting, more }, done) {
   const most = h("input", { type: "text", name: "max", inputmode: "numeric", autocomplete: "off", value: String(more ? 1000 : waiting.length) });
-  const where = table("What would go where", [
+  const where = table("Messages to redrive", [
     { label: "To topic", align: "main", text: ([topic]) => topic },
     { label: "Reason", align: "wrap", text: ([, reason]) => reason },
-    { label: "Letters", align: "end", text: ([, , letters]) => count(letters.length) },
+    { label: "Messages", align: "end", text: ([, , letters]) => count(letters.length) },
   ], ([topic, reason]) => `${topic} ${reason}`);
   const topics = Map.groupBy(waiting, (letter) => letter.topic);
   where.update([...topics].flatMap(([topic, letters]) => reasonsOf(letters).map(([reason, same]) => [topic, reason, same])));
   formDialog({
-    title: `Send dead letters of ${queue} back?`,
-    intro: "They are appended anew to the topics that they came from. Everybody who reads those topics gets them again, not only this queue.",
+    title: `Redrive the dead letters of ${queue}?`,
+    intro: "The messages are appended to their original topics again. Every consumer of those topics receives them, not only this queue.",
     content: [
-      h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "What would go where" }, where.element),
-      more && h("p", { class: "hint" }, "There are older ones, which are not in this list."),
-      field("At most", most, "Partition by partition, the oldest of each first."),
+      h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "Messages to redrive" }, where.element),
+      more && h("p", { class: "hint" }, "Older dead letters are not listed here."),
+      field("Maximum messages", most, "Partition by partition, oldest first."),
     ],
-    action: "Send back",
+    action: "Redrive",
     async submit() {
-      if (!/^[1-9]\d{0,8}$/.test(most.value.trim())) throw new FormError("Write how many to send back, as in 10.", most);
-      toast(`${plural(await api.redrive(queue, Number(most.value)), "dead letter")} sent back.`);
+      if (!/^[1-9]\d{0,8}$/.test(most.value.trim())) throw new FormError("Enter the number of messages to redrive, such as 10.", most);
+      toast(`${plural(await api.redrive(queue, Number(most.value)), "dead letter")} redriven.`);
       done();
     },
   });

@@ -34,7 +34,7 @@ let session = null;
 
 function notFound(root) {
   root.append(h("h1", { tabindex: "-1" }, "Not found"),
-    notice("empty", "There is no such page.", "The address may be mistyped, or from another version of the console.",
+    notice("empty", "There is no such page.", "The URL may be mistyped, or from another version of the console.",
       h("a", { class: "button primary", href: "#/" }, "Go to the overview")));
 }
 
@@ -49,8 +49,8 @@ function route() {
   const [page, name, tab] = names;
   if (page === undefined) return { title: "Overview", page: "overview", show: overview };
   if (page === "topics" && name === undefined) return { title: "Topics", page: "topics", show: topics };
-  if (page === "topics" && names.length <= 3) {
-    return { title: name, page: "topics", show: (root, signal) => topic(root, signal, name, tab ?? "messages") };
+  if (page === "topics" && (names.length <= 3 || (tab === "messages" && names.length === 5))) {
+    return { title: name, page: "topics", show: (root, signal) => topic(root, signal, name, tab ?? "messages", names.slice(3)) };
   }
   if (page === "groups" && name === undefined) return { title: "Consumer groups", page, show: groups };
   if (page === "groups" && names.length === 2) return { title: `Group ${name}`, page, show: (root, signal) => group(root, signal, name) };
@@ -67,7 +67,7 @@ function route() {
   if (page === "api-keys" && name === undefined) return { title: "API keys", page: "security", show: apiKeys };
   if (page === "acls" && name === undefined) return { title: "ACLs", page: "security", show: acls };
   // The API documentation links here to log in and come back.
-  if (page === "api" && name === undefined) return { title: "API", page: null, show: () => location.replace("/docs/") };
+  if (page === "api" && name === undefined) return { title: "API", page: null, show: () => location.replace("docs/") };
   return { title: "Not found", page: null, show: notFound };
 }
 
@@ -183,8 +183,8 @@ function showHealth({ node, ready, error }) {
   const state = limited ? "degraded" : error ? "down" : ready === null ? "unknown" : ready ? "ready" : "degraded";
   status.dataset.state = state;
   setText(document.getElementById("status-text"), limited ? "Rate limited" : { down: "Offline", unknown: "Connecting", ready: "Ready", degraded: "Degraded" }[state]);
-  const text = error ? `${sentence(error.message)} Trying again every second.`
-    : ready !== false ? "" : node ? `The node is not well: ${node.state}` : "The node is not ready.";
+  const text = error ? `${sentence(error.message)} Retrying every second.`
+    : ready !== false ? "" : node ? `The node is degraded: ${node.state}` : "The node is not ready.";
   setText(banner, text);
   banner.dataset.state = state;
   banner.hidden = text === "";

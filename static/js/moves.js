@@ -1,4 +1,4 @@
-// Copies on their way: how far each is, and a way to take its move back.
+// Replica moves: how far each is, and a way to take its move back.
 
 import * as api from "./api.js";
 import { button, h, painted, setText, table, toast } from "./dom.js";
@@ -22,14 +22,14 @@ function shareOf(copy) {
 }
 
 function words(copy) {
-  if (copy === null) return "Ending";
-  if (copy.in_sync) return "In sync, ending";
-  if (copy.total === null) return "Its leader does not say";
-  return `${count(copy.copied)} of ${count(copy.total)} records, ${bytes(copy.bytes)} in all`;
+  if (copy === null) return "Finishing";
+  if (copy.in_sync) return "In sync, finishing";
+  if (copy.total === null) return "Unknown: the leader does not respond";
+  return `${count(copy.copied)} of ${count(copy.total)} records, ${bytes(copy.bytes)} in total`;
 }
 
 function progress() {
-  const bar = h("progress", { max: 1, "aria-label": "Copied" });
+  const bar = h("progress", { max: 1, "aria-label": "Progress" });
   const text = h("span", { class: "progress-text" });
   return {
     element: h("div", { class: "progress" }, bar, text),
@@ -47,25 +47,25 @@ export function movesCard() {
   async function cancel(row) {
     try {
       await api.cancelReassign(row.topic, row.partition);
-      toast(`The copies of ${row.name} stay where they were.`);
+      toast(`The move of ${row.name} is cancelled.`);
     } catch (error) {
       toast(error.message);
     }
   }
-  const list = table("Copies on their way", [
+  const list = table("Replica moves", [
     { label: "Partition", align: "main", node: (row) => h("a", { href: topicHref(row.topic, "partitions") }, row.name) },
     { label: "To", text: (row) => row.copy?.node ?? "–" },
     { label: "From", text: (row) => (row.from === "" ? "–" : row.from) },
-    { label: "Copied", paint: painted(progress) },
-    { label: "", align: "end", node: (row) => isAdmin() && button("Take back", { kind: "quiet", "aria-label": `Take back the move of ${row.name}`, onclick: () => cancel(row) }) },
+    { label: "Progress", paint: painted(progress) },
+    { label: "Actions", align: "end", node: (row) => isAdmin() && button("Cancel", { kind: "quiet", "aria-label": `Cancel the move of ${row.name}`, onclick: () => cancel(row) }) },
   ], (row) => row.key);
-  const heading = h("h2", {}, "Moving");
+  const heading = h("h2", {}, "Replica moves");
   const element = h("section", { class: "section", hidden: true }, heading, h("div", { class: "card flush scroll" }, list.element));
   return {
     element,
     update(moves) {
       element.hidden = moves.length === 0;
-      setText(heading, `Moving (${count(moves.length)})`);
+      setText(heading, `Replica moves (${count(moves.length)})`);
       list.update(rowsOf(moves));
     },
   };

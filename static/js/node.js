@@ -6,15 +6,15 @@ import { damageCard } from "./damage.js";
 import { button, failure, h, notice, poll, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, plural, span, time } from "./format.js";
+import { HOUR, loadRecorder } from "./history.js";
 import { meter } from "./meter.js";
-import { WINDOW_MS } from "./monitor.js";
 import { movesCard } from "./moves.js";
 import { drainDialog, metadataRole, removeDialog, replaceDialog, stateOf, undrain } from "./nodes.js";
+import { ROLES } from "./placement.js";
 import { isAdmin } from "./session.js";
 import { topicHref } from "./topics.js";
 
 const PAGE = 50;
-const ROLES = { leader: "Leads", in_sync: "In sync", behind: "Behind", coming: "Coming", going: "Going" };
 const perSecond = (n) => `${bytes(Math.round(n))}/s`;
 
 /** What may be asked of the node as it is. */
@@ -22,13 +22,13 @@ function actions(node, nodes, reload) {
   if (!isAdmin()) return [];
   const wanted = [];
   const others = nodes.length > 1;
-  if (node.draining) wanted.push(button("Keep what it has", { onclick: () => undrain(node, reload) }));
+  if (node.draining) wanted.push(button("Cancel drain", { onclick: () => undrain(node, reload) }));
   else if (others && node.status !== "fenced") wanted.push(button("Drain", { icon: "leave", onclick: () => drainDialog(node, reload) }));
   if (others && node.replaced_by === undefined && (node.replicas !== 0 || node.status !== "fenced")) {
     wanted.push(button("Replace", { icon: "move", onclick: () => replaceDialog(node, nodes, reload) }));
   }
   if (node.status === "fenced" && node.replicas === 0) {
-    wanted.push(button("Forget", { icon: "trash", kind: "quiet-danger", onclick: () => removeDialog(node) }));
+    wanted.push(button("Remove", { icon: "trash", kind: "quiet-danger", onclick: () => removeDialog(node) }));
   }
   return wanted;
 }
@@ -36,13 +36,13 @@ function actions(node, nodes, reload) {
 function held(root, signal, name, isThere) {
   const list = table("Partitions of this node", [
     { label: "Partition", align: "main", node: (row) => h("a", { href: topicHref(row.topic, "partitions") }, `${row.topic}/${row.partition}`) },
-    { label: "This copy", text: (row) => (ROLES[row.copy.role] ?? row.copy.role) + (row.copy.eligible ? ", complete" : "") },
+    { label: "Replica", text: (row) => (ROLES[row.copy.role] ?? row.copy.role) + (row.copy.eligible ? ", eligible to lead" : "") },
     { label: "Leader", text: (row) => row.leader ?? "none" },
     { label: "In sync", align: "end", text: (row) => `${row.in_sync} of ${row.replicas}` },
     { label: "Lag", align: "end", text: (row) => (row.copy.lag === null ? "–" : row.copy.lag === 0 ? "none" : plural(row.copy.lag, "record")) },
     { label: "Size", align: "end", text: (row) => (row.bytes === null ? "–" : bytes(row.bytes)) },
   ], (row) => `${row.topic}/${row.partition}`);
-  const nothing = h("p", { class: "records-empty", hidden: true }, "It holds no copy of any partition.");
+  const nothing = h("p", { class: "records-empty", hidden: true }, "This node has no replicas.");
   const card = h("div", { class: "card flush scroll" }, list.element, nothing);
   const pager = h("div", { class: "row center", hidden: true });
   /** Tokens of the pages before this one, the present one's last. */
@@ -83,13 +83,13 @@ export function node(root, signal, name) {
   const buttons = h("div", { class: "row" });
   const errors = h("div", {});
   const health = findingsList({ quiet: true, links: false, only: (finding) => finding.node === name });
-  const tiles = Object.fromEntries(["Leads", "Copies", "Written", "Read", "Processor", "Memory"].map((label) => [label, tile(label)]));
+  const tiles = Object.fromEntries(["Leaders", "Replicas", "Written", "Read", "CPU", "Memory"].map((label) => [label, tile(label)]));
   const charts = [
     chart({
-      title: "Throughput", format: perSecond, floor: 1024, base: 1024,
-      series: [{ name: "Written", of: (s) => s.bytes_in }, { name: "Read", of: (s) => s.bytes_out }, { name: "Copied", of: (s) => s.copied_bytes }],
+      ...HOUR, title: "Throughput", format: perSecond, floor: 1024, base: 1024,
+      series: [{ name: "Written", of: (s) => s.bytes_in }, { name: "Read", of: (s) => s.bytes_out }, { name: "Replicated", of: (s) => s.copied_bytes }],
     }),
-    chart({ title: "Processor", format: (n) => `${n.toFixed(0)} %`, floor: 10, series: [{ name: "Of one core", of: (s) => 100 * s.cpu }] }),
+    chart({ ...HOUR, title: "CPU", format: (n) => `${n.toFixed(0)} %`, floor: 10, series: [{ name: "Of one core", of: (s) => 100 * s.cpu }] }),
   ];
   const drawn = h("div", { class: "grid-2" }, charts.map((one) => one.element));
   const disk = meter("Disk", ["Message logs", "Other files", "Free"]);
@@ -109,7 +109,7 @@ export function node(root, signal, name) {
       buttons),
     errors, body);
 
-  const samples = [];
+  const record = loadRecorder(charts, signal, name);
   let state = null;
   let offered = null;
   let listed = false;
@@ -117,16 +117,16 @@ export function node(root, signal, name) {
   function setFacts(found, cluster) {
     const report = found.report;
     const rows = [
-      ["Address", found.url === "" ? "none of its own" : found.url],
-      ["For other nodes", found.peer === "" ? "none" : found.peer],
+      ["Address", found.url === "" ? "none" : found.url],
+      ["Peer address", found.peer === "" ? "none" : found.peer],
       ["Rack", found.rack ?? "none"],
       ["Metadata", report ? `${metadataRole(found)}; entry ${count(report.metadata.applied ?? 0)} of ${count(report.metadata.last_log ?? 0)} applied in term ${count(report.metadata.term)}` : metadataRole(found)],
-      ["Gossip hears", report ? report.hears.join(", ") : "unknown"],
-      ["Last sign of life", found.silent_ms === null ? "unknown" : found.silent_ms < 1000 ? "just now" : `${span(found.silent_ms)} ago`],
-      ["Up for", report ? span(report.uptime_ms) : "–"],
+      ["Gossip reaches", report ? report.hears.join(", ") : "unknown"],
+      ["Last heartbeat", found.silent_ms === null ? "unknown" : found.silent_ms < 1000 ? "just now" : `${span(found.silent_ms)} ago`],
+      ["Uptime", report ? span(report.uptime_ms) : "–"],
       ["Registered", time(Date.parse(found.registered_at)).slice(0, 19)],
       ["Version", report?.version ?? "unknown"],
-      ["Number", `${found.number}, incarnation ${count(found.incarnation)}`],
+      ["Node ID", `${found.number}, incarnation ${count(found.incarnation)}`],
       ["Cluster", cluster.cluster_id],
     ];
     facts.replaceChildren(...rows.map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value))));
@@ -145,24 +145,22 @@ export function node(root, signal, name) {
       buttons.replaceChildren(...actions(found, cluster.nodes, load));
     }
     health.update(cluster.findings);
-    tiles.Leads.set(count(found.leads), found.under_replicated === 0 ? plural(found.leads, "partition").replace(/^\S+ /, "") : `${count(found.under_replicated)} short of a copy`);
-    tiles.Copies.set(count(found.replicas), `${count(found.in_sync)} in sync`);
+    tiles.Leaders.set(count(found.leads), found.under_replicated === 0 ? plural(found.leads, "partition").replace(/^\S+ /, "") : `${count(found.under_replicated)} under-replicated`);
+    tiles.Replicas.set(count(found.replicas), `${count(found.in_sync)} in sync`);
     const report = found.report;
     if (report) {
       const { load: rates } = report;
       tiles.Written.set(perSecond(rates.bytes_in), `${compact(rates.records_in)} records/s`);
       tiles.Read.set(perSecond(rates.bytes_out), `${compact(rates.records_out)} records/s`);
-      tiles.Processor.set(`${(100 * rates.cpu).toFixed(0)} %`, "of one core");
+      tiles.CPU.set(`${(100 * rates.cpu).toFixed(0)} %`, "of one core");
       tiles.Memory.set(bytes(report.memory), "resident");
-      samples.push({ at: performance.now(), ...rates });
       const other = Math.max(0, report.disk_total - report.disk_free - report.bytes);
       disk.set(`${bytes(report.disk_free)} free of ${bytes(report.disk_total)}`, [report.bytes, other, report.disk_free], report.disk_total);
     } else {
-      for (const label of ["Written", "Read", "Processor", "Memory"]) tiles[label].set("–");
+      for (const label of ["Written", "Read", "CPU", "Memory"]) tiles[label].set("–");
     }
-    while (1 < samples.length && samples[1].at < performance.now() - WINDOW_MS) samples.shift();
-    drawn.hidden = samples.length === 0;
-    for (const one of charts) one.update(samples, performance.now());
+    drawn.hidden = !report;
+    record(report?.load ?? null);
     disk.element.hidden = !report;
     setFacts(found, cluster);
     damage.update([found]);
@@ -183,7 +181,7 @@ export function node(root, signal, name) {
         paint(found, cluster);
         return;
       }
-      errors.replaceChildren(notice("empty", "There is no such node", "It may have been forgotten, or the address is mistyped.",
+      errors.replaceChildren(notice("empty", "There is no such node", "It may have been removed, or the URL is mistyped.",
         h("a", { class: "button plain", href: "#/cluster" }, "Back to the cluster")));
       body.hidden = true;
       buttons.replaceChildren();

@@ -14,34 +14,34 @@ export function nodeHref(node) {
 export function stateOf(node) {
   const going = node.replaced_by !== undefined ? "being replaced" : "draining";
   if (node.status === "fenced") {
-    const silent = node.silent_ms === null ? "Does not answer" : `Silent for ${span(node.silent_ms)}`;
+    const silent = node.silent_ms === null ? "Offline" : `Offline for ${span(node.silent_ms)}`;
     return { state: "down", text: node.draining ? `${silent}, ${going}` : silent };
   }
   if (node.status === "starting") return { state: "degraded", text: "Starting" };
-  if (node.report === null) return { state: "degraded", text: "Did not answer in time" };
+  if (node.report === null) return { state: "degraded", text: "Not responding" };
   if (node.draining) {
-    const left = node.replicas === 0 ? "holds nothing" : `${plural(node.replicas, "copy", "copies")} left`;
+    const left = node.replicas === 0 ? "no replicas left" : `${plural(node.replicas, "replica")} left`;
     return { state: "degraded", text: `${going[0].toUpperCase()}${going.slice(1)}, ${left}` };
   }
-  if (node.report.problems.length !== 0) return { state: "degraded", text: "At work, not well" };
-  return { state: "ready", text: "At work" };
+  if (node.report.problems.length !== 0) return { state: "degraded", text: "Active, with problems" };
+  return { state: "ready", text: "Active" };
 }
 
 /** What a node does for the metadata. */
 export function metadataRole(node) {
-  return node.controller ? "Controller" : node.voter ? "Votes" : "Follows";
+  return node.controller ? "Controller" : node.voter ? "Voter" : "Learner";
 }
 
 /** Asks, then makes a node give everything away. */
 export function drainDialog(node, done) {
   formDialog({
     title: `Drain ${node.id}?`,
-    intro: `It stops leading at once, and its ${plural(node.replicas, "copy", "copies")} are made anew on other nodes, a few at a time. Nothing is lost, and it can be taken back.`,
+    intro: `The node gives up its leaderships now, and its ${plural(node.replicas, "replica")} will move to other nodes, a few at a time. No data is lost, and you can cancel the drain.`,
     content: [],
     action: "Drain node",
     async submit() {
       await api.drain(node.id, true);
-      toast(`Node ${node.id} gives everything away.`);
+      toast(`Node ${node.id} is draining.`);
       done();
     },
   });
@@ -51,7 +51,7 @@ export function drainDialog(node, done) {
 export async function undrain(node, done) {
   try {
     await api.drain(node.id, false);
-    toast(`Node ${node.id} keeps what it has.`);
+    toast(`Node ${node.id} is no longer draining.`);
   } catch (error) {
     toast(error.message);
   }
@@ -61,14 +61,14 @@ export async function undrain(node, done) {
 /** Asks who gets what a node has, and has it replaced. */
 export function replaceDialog(node, nodes, done) {
   const heirs = nodes.filter((other) => other.number !== node.number && other.status === "active" && !other.draining);
-  const heir = select([["", "Whichever nodes have room"], ...heirs.map((other) => [other.id, `Node ${other.id}`])], "", { name: "by" });
+  const heir = select([["", "Any nodes with free space"], ...heirs.map((other) => [other.id, `Node ${other.id}`])], "", { name: "by" });
   const away = node.status === "fenced";
   formDialog({
     title: `Replace ${node.id}?`,
     intro: away
-      ? `What it had is made anew from the other copies, and it is forgotten. Do this only if it will not come back: what no other node has stays lost.`
-      : `It gives everything away; once it is stopped it is forgotten.`,
-    content: field("Its copies go to", heir, "One node for another: start the new one first, with --join, and choose it here."),
+      ? `Its replicas are rebuilt from the other replicas, and the node is removed. Do this only if it will not come back: records that no other node has are lost.`
+      : `Its replicas move to other nodes. The node is removed once you stop it.`,
+    content: field("Move its replicas to", heir, "To swap one node for another, start the new one with --join first, then choose it here."),
     action: "Replace node",
     kind: "danger",
     async submit() {
@@ -82,14 +82,14 @@ export function replaceDialog(node, nodes, done) {
 /** Asks, then has a node forgotten. */
 export function removeDialog(node) {
   formDialog({
-    title: `Forget ${node.id}?`,
-    intro: "It holds nothing and is not at work. If it ever starts again it has to join anew.",
+    title: `Remove ${node.id}?`,
+    intro: "The node is offline and has no replicas. To return, it must join the cluster as a new node.",
     content: [],
-    action: "Forget node",
+    action: "Remove node",
     kind: "danger",
     async submit() {
       await api.removeNode(node.id);
-      toast(`Node ${node.id} is forgotten.`);
+      toast(`Node ${node.id} removed.`);
       location.hash = "#/cluster";
     },
   });

@@ -3,23 +3,32 @@
 import * as api from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
 import { field, h, notice, select, toast } from "./dom.js";
-import { count } from "./format.js";
+import { byName, count } from "./format.js";
 import { stateOf } from "./nodes.js";
 
-/** The copies of a partition in words, with what was given up for one of them to lead. */
-export function copiesOf(partition) {
-  const lost = (partition.unclean_epochs ?? []).map(count).join(", ");
-  const copies = partition.copies.map((copy) => {
-    const lag = copy.lag ? ` ${count(copy.lag)} behind` : "";
-    switch (copy.role) {
-      case "leader": return `${copy.node} leads`;
-      case "in_sync": return `${copy.node} in sync${lag}`;
-      case "coming": return `${copy.node} coming${lag}`;
-      case "going": return `${copy.node} going`;
-      default: return `${copy.node}${lag === "" ? " behind" : lag}${copy.eligible ? ", complete" : ""}`;
-    }
-  }).join("; ");
-  return lost === "" ? copies : `${copies}; records may have been lost by unclean election in epoch ${lost}`;
+/** The name of each role of a replica. */
+export const ROLES = { leader: "leader", in_sync: "in sync", behind: "out of sync", coming: "being added", going: "being removed" };
+
+function replicaBadge({ node, role, lag, eligible }) {
+  const notes = [ROLES[role] ?? role, lag && role !== "in_sync" && `lag ${count(lag)}`, eligible && "eligible to lead"].filter(Boolean).join(", ");
+  return h("span", { class: "badge replica", title: `${node}: ${notes}`, data: { role } },
+    node, " ", h("span", { class: role === "in_sync" ? "visually-hidden" : "replica-role" }, notes));
+}
+
+/** A table cell with a badge for each replica of a partition, sorted by node. */
+export function replicaBadges() {
+  const element = h("span", { class: "replicas" });
+  let shown = null;
+  return {
+    element,
+    set({ copies, unclean_epochs: unclean = [] }) {
+      const key = JSON.stringify([copies, unclean]);
+      if (key === shown) return;
+      shown = key;
+      element.replaceChildren(...copies.toSorted((a, b) => byName(a.node, b.node)).map(replicaBadge));
+      if (unclean.length !== 0) element.append(h("span", { class: "hint" }, `Unclean election in epoch ${unclean.map(count).join(", ")}: records may have been lost`));
+    },
+  };
 }
 
 /** Chooses the nodes of a partition's copies. */
@@ -40,11 +49,11 @@ export function reassignDialog(topic, partition, nodes, done) {
   fill();
   formDialog({
     title: `Move ${name}`,
-    intro: "Copies are made on the nodes that are new to it first; those that are not chosen give theirs up once the new ones are in sync.",
+    intro: "New replicas are created first. The old ones are deleted once the new ones are in sync.",
     content: [
-      h("fieldset", { class: "choices" }, h("legend", {}, "Copies on"), boxes.map(({ node, box }) =>
+      h("fieldset", { class: "choices" }, h("legend", {}, "Replicas on"), boxes.map(({ node, box }) =>
         h("label", { class: "choice" }, box, h("span", { class: "strong" }, node.id), h("span", { class: "hint" }, stateOf(node).text, node.rack === undefined ? "" : `, rack ${node.rack}`)))),
-      field("Leads when it can", first, "Leaderships are also evened out over the nodes by themselves."),
+      field("Preferred leader", first, "The controller also balances leaders across the nodes."),
     ],
     action: "Move",
     async submit() {
@@ -52,7 +61,7 @@ export function reassignDialog(topic, partition, nodes, done) {
       if (wanted.length === 0) throw new FormError("Choose at least one node.", boxes[0].box);
       const order = [first.value, ...wanted.filter((id) => id !== first.value)];
       await api.reassign(topic, partition.partition, order);
-      toast(`The copies of ${name} are on their way.`);
+      toast(`Moving the replicas of ${name}.`);
       done();
     },
   });
@@ -69,11 +78,11 @@ export function leaderDialog(topic, partition, nodes, done) {
   const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
   formDialog({
     title: `Leader of ${name}`,
-    intro: `Node ${partition.leader} leads it. Another in-sync copy can take over without losing a record; writers wait for a moment.`,
-    content: able.length === 0 ? notice("plain", "No other copy is in sync.") : field("Shall lead", choice),
-    action: "Make it lead",
+    intro: `Node ${partition.leader} is the leader. Another in-sync replica can take over without data loss. Producers pause briefly.`,
+    content: able.length === 0 ? notice("plain", "No other replica is in sync.") : field("New leader", choice),
+    action: "Elect leader",
     async submit() {
-      if (able.length === 0) throw new FormError("There is no in-sync copy to choose.", choice);
+      if (able.length === 0) throw new FormError("There is no in-sync replica to choose.", choice);
       await api.elect(topic, partition.partition, choice.value, false);
       toast(`Node ${choice.value} leads ${name}.`);
       done();
@@ -89,17 +98,17 @@ function uncleanDialog(topic, partition, nodes, done) {
   const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const confirmation = field("Type the topic's name to confirm", typed);
   formDialog({
-    title: `Give up records of ${name}?`,
-    intro: "No node that surely has every record is there. A copy that lacks some can lead, and what only the others have is lost for good. Start the missing nodes instead if you can.",
-    content: able.length === 0 ? [notice("plain", "None of its copies is on a node at work. If their disks are lost, it begins anew and empty, as do all other such partitions of the topic."), confirmation]
-      : [field("Goes on with the copy on", choice), confirmation],
-    action: "Give up what it lacks",
+    title: `Unclean election for ${name}?`,
+    intro: "No replica that is known to have every record is online. If an out-of-sync replica becomes the leader, the records that it lacks are lost permanently. Start the offline nodes instead if you can.",
+    content: able.length === 0 ? [notice("plain", "None of its replicas is on an active node. If their disks are lost, the partition restarts empty, as do all other such partitions of the topic."), confirmation]
+      : [field("New leader", choice), confirmation],
+    action: "Accept data loss",
     kind: "danger",
     async submit() {
-      if (typed.value.trim() !== topic) throw new FormError(`Type “${topic}” to give up records.`, typed);
+      if (typed.value.trim() !== topic) throw new FormError(`Type “${topic}” to accept the data loss.`, typed);
       if (able.length === 0) {
         const { partitions } = await api.recover(topic);
-        toast(`Partitions of ${topic} that go on: ${partitions.map((one) => one.partition).join(", ") || "none"}.`);
+        toast(`Recovered partitions of ${topic}: ${partitions.map((one) => one.partition).join(", ") || "none"}.`);
       } else {
         await api.elect(topic, partition.partition, choice.value, true);
         toast(`Node ${choice.value} leads ${name}.`);

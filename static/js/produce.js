@@ -8,16 +8,16 @@ import { partitionChoice } from "./partition.js";
 const KEPT = 5;
 const DURABILITY = {
   fsync: "on stable storage of every in-sync replica",
-  replicated: "in memory of every in-sync replica",
+  replicated: "in the memory of every in-sync replica",
   leader: "on the leader",
   none: "accepted",
 };
 const HINTS = {
-  text: "Kept as text, exactly as typed.",
-  json: "Kept as JSON, exactly as typed.",
+  text: "Stored as text, exactly as typed.",
+  json: "Stored as JSON, exactly as typed.",
   encoded: "Stored in the wire format of the topic's schema.",
-  base64: "Decoded and kept as bytes.",
-  tombstone: "No value: says that the key is deleted.",
+  base64: "Decoded and stored as bytes.",
+  tombstone: "No value: marks the key as deleted.",
 };
 
 function mistake(message) {
@@ -50,7 +50,7 @@ function valueFields(kind, text) {
 /** The form; `close` is called when it is no longer wanted. */
 export function produceForm(topic, close) {
   const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: "none" });
-  const kind = select([["text", "Text"], ["json", "JSON"], ["encoded", "JSON, encoded with the schema"], ["base64", "Bytes (base64)"], ["tombstone", "Nothing (tombstone)"]], "text", { name: "kind" });
+  const kind = select([["text", "Text"], ["json", "JSON"], ["encoded", "JSON, encoded with the schema"], ["base64", "Bytes (base64)"], ["tombstone", "None (tombstone)"]], "text", { name: "kind" });
   const value = h("textarea", { name: "value", rows: 6, spellcheck: "false", autocapitalize: "off" });
   const partition = partitionChoice(topic.partitions, "By key");
   const hint = h("p", { class: "hint" }, HINTS.text);
@@ -99,7 +99,7 @@ export function produceForm(topic, close) {
     h("div", { class: "fields two" },
       field("Key", key),
       1 < topic.partitions && field("Partition", partition.control)),
-    field("Value is", kind),
+    field("Value format", kind),
     hint,
     valueField,
     headers,

@@ -16,7 +16,7 @@ import { topicHref } from "./topics.js";
 
 /** Fills the page of the queue `name`. */
 export function queue(root, signal, name) {
-  const health = findingsList({ well: "All is well: nothing holds the queue up." });
+  const health = findingsList({ well: "Healthy: the queue has no problems." });
   const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters"].map((label) => [label, tile(label)]));
   const messages = chart({
     title: "Messages", format: amount, floor: 10,
@@ -27,7 +27,7 @@ export function queue(root, signal, name) {
   let found = null;
 
   const offsetsOf = (chosen) => resetDialog({ queue: name }, found.queue.partitions, {
-    intro: "It begins anew there. What consumers have of it now is void: their acknowledgements no longer count.",
+    intro: "The queue restarts at the new offsets. Messages that are in flight there can no longer be acknowledged.",
     chosen,
     done: () => load(),
   });
@@ -35,19 +35,19 @@ export function queue(root, signal, name) {
 
   const partitions = pagedTable("Partitions", [
     { label: "Partition", align: "main", node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
-    { label: "Finished to", align: "end", text: (at) => count(at.done) },
+    { label: "Done up to", align: "end", text: (at) => count(at.done) },
     { label: "Ready", align: "end", text: (at) => count(at.ready) },
     { label: "In flight", align: "end", text: (at) => count(at.in_flight) },
     { label: "Delayed", align: "end", text: (at) => count(at.delayed) },
-    { label: "Died", align: "end", text: (at) => count(at.dead) },
+    { label: "Dead-lettered", align: "end", text: (at) => count(at.dead) },
     { label: "Expired", align: "end", text: (at) => count(at.expired) },
-    { label: "", align: "end", node: (at) => iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) }) },
+    { label: "Actions", align: "end", node: (at) => iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) }) },
   ], placeOf);
   const letters = letterList();
   const reasons = reasonsCard();
   const lettersHead = h("h2", {}, "Dead letters");
-  const sendBack = button("Send back", { icon: "refresh", onclick: redrive });
-  const all = h("a", { class: "button quiet" }, "All in their topic");
+  const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
+  const all = h("a", { class: "button quiet" }, "Open the dead-letter topic");
   const lettersPart = h("section", { class: "section" },
     h("div", { class: "card-head wrap" }, lettersHead, h("div", { class: "row" }, all, sendBack)), letters.element);
   const settings = h("div", {});
@@ -66,7 +66,7 @@ export function queue(root, signal, name) {
     deletionDialog({
       noun: "queue",
       name,
-      intro: `It forgets which messages are finished, and ${plural(ready + taken + delayed, "message")} that are not. Its topics stay as they are; a queue that is made under this name later begins anew.`,
+      intro: `This deletes the queue's delivery state, with ${plural(ready + taken + delayed, "unacknowledged message")}. Its topics are not changed. A new queue with this name starts over.`,
       remove: () => api.deleteQueue(name),
     });
   }
@@ -74,11 +74,11 @@ export function queue(root, signal, name) {
   let settled = null;
   function paint() {
     const { queue: now, box } = found;
-    health.update(queueFindings(found).map(({ letters: dead, ...told }) => (dead ? { ...told, link: ["Send back", redrive] } : told)));
-    tiles.Ready.set(amount(now.counts.ready), "to be handed out");
-    tiles["In flight"].set(amount(now.counts.in_flight), "with consumers");
+    health.update(queueFindings(found).map(({ letters: dead, ...told }) => (dead ? { ...told, link: ["Redrive", redrive] } : told)));
+    tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
+    tiles["In flight"].set(amount(now.counts.in_flight), "not yet acknowledged");
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
-    tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none has died" : `${count(now.counts.dead)} died since it began`);
+    tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
     sendBack.hidden = box.waiting.length === 0;

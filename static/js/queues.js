@@ -1,6 +1,7 @@
 // Queues: how one is and what holds it up, in words, its settings, and the list of them.
 
 import * as api from "./api.js";
+import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
@@ -17,7 +18,7 @@ const IDLE_MS = 8_000;
 const SLOW_MS = 60_000;
 
 /** Where the page of a queue is. */
-const queueHref = (name) => `#/queues/${encodeURIComponent(name)}`;
+export const queueHref = (name) => `#/queues/${encodeURIComponent(name)}`;
 
 /** Follows a queue: `still` is for how long its consumers have done nothing. */
 export function follow(name) {
@@ -36,28 +37,28 @@ export function queueFindings({ queue, still, box }) {
   const warn = (brief, text, more) => found.push({ severity: "warning", brief, text, ...more });
   const { ready, in_flight: taken, dead } = queue.counts;
   if (ready !== 0 && taken === 0 && IDLE_MS <= still) {
-    warn("Nobody takes messages", `no consumer has taken a message for ${span(still)}, and ${plural(ready, "message")} ${ready === 1 ? "is" : "are"} ready`, {
+    warn("No consumers", `no consumer has acquired a message for ${span(still)}, and ${plural(ready, "message")} ${ready === 1 ? "is" : "are"} ready`, {
       hint: `start a consumer, such as pilgrimage consume --group ${queue.queue} --queue`,
     });
   }
   const full = queue.partitions.find((at) => queue.max_in_flight <= at.in_flight);
   if (full) {
-    warn("Consumers have all they may", `consumers have ${plural(full.in_flight, "message")} of ${placeOf(full)}, the most that the queue hands out at once`, {
-      hint: "it goes on as soon as some are acknowledged, or their locks end",
+    warn("In-flight limit reached", `consumers have ${plural(full.in_flight, "message")} of ${placeOf(full)} in flight, which is the queue's limit`, {
+      hint: "delivery resumes when messages are acknowledged or their locks expire",
     });
   } else if (taken !== 0 && SLOW_MS <= still) {
-    found.push({ severity: "notice", text: `consumers have ${plural(taken, "message")} and have finished none for ${span(still)}` });
+    found.push({ severity: "notice", text: `consumers have ${plural(taken, "message")} in flight and have acknowledged none for ${span(still)}` });
   }
   if (box.waiting.length !== 0) {
     const [[reason, same]] = reasonsOf(box.waiting);
     const why = same.length === box.waiting.length && !box.more ? `because of “${reason}”` : `${count(same.length)} of them because of “${reason}”`;
-    warn(`${waitingIn(box)} dead`, `${waitingIn(box)} ${box.waiting.length === 1 ? "message has" : "messages have"} died, ${why}`, {
-      hint: "mend what made them fail, then send them back",
+    warn(`${waitingIn(box)} dead-lettered`, `${waitingIn(box)} ${box.waiting.length === 1 ? "message was" : "messages were"} dead-lettered, ${why}`, {
+      hint: "fix the cause, then redrive them",
       letters: true,
     });
   }
   if (dead !== 0 && queue.dead_letter === undefined) {
-    warn("Dead messages dropped", `${plural(dead, "message")} died and ${dead === 1 ? "was" : "were"} dropped: the queue keeps no dead letters`);
+    warn("Failed messages dropped", `${plural(dead, "message")} failed and ${dead === 1 ? "was" : "were"} dropped: the queue has no dead-letter topic`);
   }
   return found;
 }
@@ -67,41 +68,41 @@ export function queueStateOf(found) {
   const worst = queueFindings(found).find((one) => one.brief !== undefined);
   if (worst) return { state: "degraded", text: worst.brief };
   const { ready, in_flight: taken, delayed } = found.queue.counts;
-  if (taken !== 0) return { state: "ready", text: "At work" };
-  if (ready !== 0) return { state: "unknown", text: "Messages wait" };
-  return { state: "ready", text: delayed === 0 ? "Empty" : "Nothing is due" };
+  if (taken !== 0) return { state: "ready", text: "Processing" };
+  if (ready !== 0) return { state: "unknown", text: "Messages waiting" };
+  return { state: "ready", text: delayed === 0 ? "Empty" : "Only delayed messages" };
 }
 
 const names = (text) => text.split(/[\s,]+/).filter((name) => name !== "");
 const spanText = (text) => `${parseSpan(text)}ms`;
-const RETENTION = { true: "Waits for messages to be finished", false: "Deletes unfinished messages, too" };
+const RETENTION = { true: "Keeps unacknowledged messages", false: "May delete unacknowledged messages" };
 const FIELDS = [
-  { name: "topics", label: "Topics", unset: "the one of its own name", hint: "Whose messages it hands out. One that does not exist is made.", read: names, write: (topics) => topics.join(", ") },
-  { name: "lock", label: "A consumer has a message for", unset: "30 s", hint: "Then others get it.", read: spanText, write: exactSpan },
-  { name: "max_deliveries", label: "Deliveries at most", unset: "5", hint: "A message that none of them finished is dead.", read: readCount, write: String, mode: "numeric" },
-  { name: "dead_letter", label: "Dead letters go to", unset: "its name and .dead-letters", hint: "A topic; “nowhere” drops them.", read: (text) => (text === "nowhere" ? "" : text), write: (topic) => topic ?? "nowhere" },
-  { name: "backoff", label: "Pause after a failure", unset: "1 s", hint: "Each further one doubles it.", read: spanText, write: exactSpan, advanced: true },
-  { name: "max_backoff", label: "Longest pause", unset: "1 m", hint: "The pause does not grow beyond it.", read: spanText, write: exactSpan, advanced: true },
-  { name: "max_in_flight", label: "In flight at most", unset: "10000", hint: "Messages of one partition that consumers have at once.", read: readCount, write: String, mode: "numeric", advanced: true },
-  { name: "keep_unfinished", label: "Retention", unset: "Waits for messages to be finished", options: RETENTION, read: (text) => text === "true", advanced: true },
+  { name: "topics", label: "Topics", unset: "same as the queue's name", hint: "The topics to deliver from. Missing topics are created.", read: names, write: (topics) => topics.join(", ") },
+  { name: "lock", label: "Lock duration", unset: "30 s", hint: "The visibility timeout: after it, an unacknowledged message is delivered again.", read: spanText, write: exactSpan },
+  { name: "max_deliveries", label: "Maximum deliveries", unset: "5", hint: "After this many failed deliveries, a message is dead-lettered.", read: readCount, write: String, mode: "numeric" },
+  { name: "dead_letter", label: "Dead-letter topic", unset: "QUEUE.dead-letters", hint: "Enter “(none)” to drop failed messages.", read: (text) => (text === "(none)" ? "" : text), write: (topic) => topic ?? "(none)" },
+  { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", read: spanText, write: exactSpan, advanced: true },
+  { name: "max_backoff", label: "Maximum backoff", unset: "1 m", hint: "The upper limit of the retry backoff.", read: spanText, write: exactSpan, advanced: true },
+  { name: "max_in_flight", label: "Maximum in flight", unset: "10000", hint: "Unacknowledged messages per partition.", read: readCount, write: String, mode: "numeric", advanced: true },
+  { name: "keep_unfinished", label: "Retention", unset: "Keeps unacknowledged messages", options: RETENTION, read: (text) => text === "true", advanced: true },
 ];
 /** What cannot be changed later. */
 const ONLY_NEW = [
-  { name: "start", label: "Begins with", unset: "All messages that are there", options: { latest: "Messages that come from now on" } },
-  { name: "key_ordered", label: "Order", unset: "None: as fast as possible", options: { true: "One after another for each key" }, read: (text) => text === "true" },
+  { name: "start", label: "Start from", unset: "The oldest message", options: { latest: "New messages only" } },
+  { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (text) => text === "true" },
 ];
 
 /** The settings of a queue as a list. */
 export function queueSettings(queue) {
   return facts([
     ["Topics", queue.topics.join(", "), "topics"],
-    ["A consumer has a message for", exactSpan(queue.lock_ms), "lock"],
-    ["Deliveries at most", count(queue.max_deliveries), "max_deliveries"],
-    ["Pause after a failure", `${exactSpan(queue.backoff_ms)}, doubled up to ${exactSpan(queue.max_backoff_ms)}`, "backoff, max_backoff"],
-    ["Order", queue.key_ordered ? "One after another for each key" : "None", "key_ordered"],
-    ["Dead letters go to", queue.dead_letter ?? "Nowhere: they are dropped", "dead_letter"],
+    ["Lock duration", exactSpan(queue.lock_ms), "lock"],
+    ["Maximum deliveries", count(queue.max_deliveries), "max_deliveries"],
+    ["Retry backoff", `${exactSpan(queue.backoff_ms)}, doubled up to ${exactSpan(queue.max_backoff_ms)}`, "backoff, max_backoff"],
+    ["Ordering", queue.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
+    ["Dead-letter topic", queue.dead_letter ?? "None: failed messages are dropped", "dead_letter"],
     ["Retention", RETENTION[queue.keep_unfinished], "keep_unfinished"],
-    ["In flight at most", `${count(queue.max_in_flight)} of each partition`, "max_in_flight"],
+    ["Maximum in flight", `${count(queue.max_in_flight)} per partition`, "max_in_flight"],
   ]);
 }
 
@@ -131,8 +132,8 @@ function createDialog() {
       const chosen = name.value.trim();
       if (chosen === "") throw new FormError("Give the queue a name.", name);
       const { queues: known, missing } = await api.queues();
-      if (missing) throw new FormError(`Whether there is a queue ${chosen} already is not known at the moment: ${missing}`);
-      if (known.some(({ queue }) => queue === chosen)) throw new FormError(`There is a queue ${chosen} already. It is changed on its own page.`, name);
+      if (missing) throw new FormError(`Cannot check whether queue ${chosen} already exists: ${missing}`);
+      if (known.some(({ queue }) => queue === chosen)) throw new FormError(`Queue ${chosen} already exists. Change its settings on its page.`, name);
       await api.putQueue(chosen, form.read());
       toast(`Queue ${chosen} created.`);
       location.hash = queueHref(chosen);
@@ -166,7 +167,7 @@ export function queues(root, signal) {
       { label: "Dead letters", align: "end", text: ({ found }) => (found ? waitingIn(found.box) : "–") },
     ],
     actions: [create()],
-    nothing: notice("empty", "No queues yet", "A queue hands out the messages of its topics one by one, and again until somebody has finished them. Create one, or take a first message:",
-      create(), command(`${curl()} -X POST ${location.origin}/v1/queues/emails/acquire`)),
+    nothing: notice("empty", "No queues yet", "A queue delivers each message of its topics until a consumer acknowledges it. Create one here, or by acquiring a message:",
+      create(), command(`${curl()} -X POST ${BASE_URL}/v1/queues/emails/acquire`)),
   });
 }

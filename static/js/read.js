@@ -10,17 +10,18 @@ const PAGES = 20;
 /**
  * Reads pages of `wanted`, a `partition` (`null`: all), a `filter`, `decode` and a `signal`, from `start` on
  * until `most` records are there, the offset `end` is reached, or nothing more comes. Says where to go on,
- * whether that is the log's end (`ended`), and whether records were `damaged` and left out.
+ * whether that is the log's end (`ended`), and whether records were `damaged` and left out. `maxPages` and `pageBytes`
+ * of `wanted` lower the limits.
  */
 export async function pages(topic, wanted, start, most, end = null) {
   const found = [];
   let [at, ended, damaged] = [start, false, false];
-  const goesOn = (page) => (end === null ? page < PAGES : Number.parseInt(at, 10) < end);
+  const goesOn = (page) => (end === null ? page < (wanted.maxPages ?? PAGES) : Number.parseInt(at, 10) < end);
   for (let page = 0; !ended && found.length < most && goesOn(page); page += 1) {
-    const query = { ...wanted.filter, decode: wanted.decode, from: at, limit: most - found.length, max_bytes: READ_BYTES };
+    const query = { ...wanted.filter, decode: wanted.decode, from: at, limit: most - found.length, max_bytes: Math.min(READ_BYTES, wanted.pageBytes ?? READ_BYTES) };
     try {
       const got = await records(topic, wanted.partition, query, wanted.signal);
-      found.push(...got.records.map(decode));
+      found.push(...got.records.map((raw) => ({ ...decode(raw), topic })));
       ended = got.next === at || (got.records.length === 0 && !wanted.filter);
       at = got.next;
     } catch (error) {

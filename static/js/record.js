@@ -2,7 +2,7 @@
 
 import { copyText, h, iconButton, saveFile } from "./dom.js";
 import { bytes, isoTime, plural, shortTime, time } from "./format.js";
-import { isStructured, members, pretty } from "./json.js";
+import { isStructured, members, pretty, readable } from "./json.js";
 
 /** More of one value than this is not put on the page; copying and saving give all of it. */
 const SHOWN_CHARACTERS = 64 * 1024;
@@ -91,8 +91,11 @@ function dataOf(record) {
 function preview(record) {
   if (record.kind === "tombstone") return "tombstone: no value";
   if (record.text === null) return `0x ${hexPairs(record.data, 48)}`;
-  const cut = record.text.slice(0, PREVIEW_CHARACTERS).replace(/\s+/g, " ");
-  return PREVIEW_CHARACTERS < record.text.length ? `${cut}…` : cut === "" ? "empty" : cut;
+  const isJson = record.kind === "json" || /^\s*[[{]/.test(record.text);
+  // An escape has six characters.
+  const text = isJson ? readable(record.text.slice(0, 6 * (PREVIEW_CHARACTERS + 1))) : record.text;
+  const cut = text.slice(0, PREVIEW_CHARACTERS).replace(/\s+/g, " ");
+  return PREVIEW_CHARACTERS < text.length ? `${cut}…` : cut === "" ? "empty" : cut;
 }
 
 function hexDump(data) {
@@ -109,7 +112,7 @@ function views(record) {
   if (record.kind === "tombstone") return [];
   const found = [];
   if (record.kind === "json" || (record.text !== null && record.text.length < 4 * SHOWN_CHARACTERS && isStructured(record.text))) {
-    found.push(["JSON", () => pretty(record.text.slice(0, SHOWN_CHARACTERS)).map(([kind, text]) => (kind === "mark" ? text : h("span", { class: `json-${kind}` }, text)))]);
+    found.push(["JSON", () => pretty(record.text.slice(0, SHOWN_CHARACTERS)).map(([kind, text]) => (kind === "mark" ? text : h("span", { class: `json-${kind}` }, readable(text))))]);
   }
   if (record.text !== null) found.push(["Text", () => [record.text.slice(0, SHOWN_CHARACTERS)]]);
   // The bytes of decoded JSON are not the stored ones.
@@ -121,7 +124,7 @@ function valuePart(record) {
   const size = dataOf(record).length;
   const choices = views(record);
   if (choices.length === 0) {
-    return h("p", { class: "hint" }, "No value: a tombstone, which says that this key is deleted.");
+    return h("p", { class: "hint" }, "No value: a tombstone, which marks this key as deleted.");
   }
   const pre = h("pre", { class: "code value", tabindex: "0", "aria-label": "Value" });
   const note = h("p", { class: "hint" });
@@ -147,13 +150,19 @@ function valuePart(record) {
     pre, note);
 }
 
-/** Everything there is to see of a record. */
+function recordLink({ topic, partition, offset }) {
+  const link = h("a", { class: "record-link", href: `#/topics/${encodeURIComponent(topic)}/messages/${partition}/${offset}` }, `${topic}/${partition}/${offset}`);
+  return h("span", { class: "record-link-row" }, link, iconButton("Copy the link to this record", "copy", { onclick: () => copyText(link.href) }));
+}
+
+/** Everything there is to see of a record, which also has its `topic`. */
 export function recordFacts(record) {
   const facts = [
     ["Partition", String(record.partition)],
     ["Offset", record.offset],
     ["Time", `${time(record.timestamp)} (${isoTime(record.timestamp)})`],
     ["Key", record.key ?? "none"],
+    ["Link", recordLink(record)],
   ];
   for (const [name, id] of [["Key schema", record.keySchemaId], ["Value schema", record.schemaId]]) {
     if (id !== null) facts.push([name, `id ${id}`]);
@@ -199,6 +208,6 @@ export function decodeChoice() {
 }
 
 /** The names of the columns above a list of lines. */
-export function recordHead(names = ["Part.", "Offset", "Time", "Key", "Value"]) {
+export function recordHead(names = ["Partition", "Offset", "Time", "Key", "Value"]) {
   return h("div", { class: "record-head", "aria-hidden": "true" }, names.map((name) => h("span", {}, name)));
 }

@@ -8,15 +8,15 @@ import { placeOf } from "./groups.js";
 
 /** The preview lists so many partitions. */
 const ROWS = 50;
-const PLACES = { earliest: "The beginning", latest: "The end", time: "A time", offset: "An offset", back: "Further back", on: "Further on" };
+const PLACES = { earliest: "Earliest", latest: "Latest", time: "Time", offset: "Offset", back: "Shift back", on: "Shift forward" };
 
 function effect({ before, after }) {
-  if (before === undefined) return "begins there";
-  if (after < before) return `${count(before - after)} again`;
-  return after === before ? "stays" : `${count(after - before)} skipped`;
+  if (before === undefined) return "first offset";
+  if (after < before) return `${count(before - after)} replayed`;
+  return after === before ? "unchanged" : `${count(after - before)} skipped`;
 }
 
-function summary(offsets, [reads, what]) {
+function summary(offsets, [subject, reads, what]) {
   const sum = (of) => offsets.reduce((total, { before = null, after }) => total + (before === null ? 0 : Math.max(0, of(before, after))), 0);
   const again = sum((before, after) => before - after);
   const skipped = sum((before, after) => after - before);
@@ -24,9 +24,9 @@ function summary(offsets, [reads, what]) {
   const parts = [
     again !== 0 && `${reads} ${plural(again, what)} again`,
     skipped !== 0 && `skips ${plural(skipped, what)}`,
-    fresh !== 0 && `begins there in ${plural(fresh, "partition")} in which it had no offset`,
+    fresh !== 0 && `gets its first offset in ${plural(fresh, "partition")}`,
   ].filter(Boolean);
-  return parts.length === 0 ? "It stays where it is." : `It ${parts.join(", and ")}.`;
+  return parts.length === 0 ? "The offsets do not change." : `${subject} ${parts.join(", and ")}.`;
 }
 
 /**
@@ -45,13 +45,13 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
   const momentField = field("Time", moment);
   const told = h("p", { class: "strong", role: "status" });
   const rest = h("p", { class: "hint" });
-  const moves = table("What would happen", [
+  const moves = table("Preview", [
     { label: "Partition", align: "main", text: placeOf },
-    { label: "Now at", align: "end", text: (at) => (at.before === undefined ? "none" : count(at.before)) },
-    { label: "Then at", align: "end", text: (at) => count(at.after) },
+    { label: "Current offset", align: "end", text: (at) => (at.before === undefined ? "none" : count(at.before)) },
+    { label: "New offset", align: "end", text: (at) => count(at.after) },
     { label: "Records", align: "end", text: effect },
   ], placeOf);
-  const list = h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "What would happen" }, moves.element);
+  const list = h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "Preview" }, moves.element);
   let asking = new AbortController();
   /** The request whose effect is shown. */
   let shown = null;
@@ -77,7 +77,7 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
     }
     if (numberField.hidden) return { ...request, to: place.value };
     const text = number.value.trim();
-    if (!/^\d+$/.test(text)) throw new FormError("Write a whole number, as in 42.", number);
+    if (!/^\d+$/.test(text)) throw new FormError("Enter a whole number, such as 42.", number);
     if (place.value === "offset") return { ...request, to: text };
     return { ...request, shift: place.value === "on" ? Number(text) : -Number(text) };
   }
@@ -90,7 +90,7 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
       const request = wanted();
       const found = await api.resetOffsets(who, { ...request, dry_run: true }, signal);
       shown = request;
-      told.textContent = summary(found, who.group === undefined ? ["hands out", "message"] : ["reads", "record"]);
+      told.textContent = summary(found, who.group === undefined ? ["The queue", "delivers", "message"] : ["The group", "reads", "record"]);
       moves.update(found.slice(0, ROWS));
       rest.textContent = ROWS < found.length ? `And ${plural(found.length - ROWS, "partition")} more.` : "";
       list.hidden = false;
@@ -109,14 +109,14 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
     title: `Set offsets of ${name}`,
     intro,
     content: [
-      h("div", { class: "fields two" }, field("Topic", topic), partitionField, field("Go on from", place), numberField, momentField),
+      h("div", { class: "fields two" }, field("Topic", topic), partitionField, field("Reset to", place), numberField, momentField),
       told, list, rest,
     ],
     action: "Set offsets",
     kind: "danger",
     async submit() {
       wanted();
-      if (shown === null) throw new FormError("Look at what would happen first.", place);
+      if (shown === null) throw new FormError("Wait for the preview, then try again.", place);
       const set = await api.resetOffsets(who, shown);
       toast(`Offsets of ${name} set in ${plural(set.length, "partition")}.`);
       done();

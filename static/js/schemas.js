@@ -1,5 +1,6 @@
 // The list of the schema registry's subjects.
 
+import { BASE_URL } from "./base.js";
 import { button, failure, h, noneVisible, notice, pagedTable, poll, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import * as registry from "./schema_api.js";
@@ -28,7 +29,7 @@ export function schemas(root, signal) {
   const link = (/** @type {string} */ subject) => h("a", { class: "strong", href: subjectHref(subject) }, subject);
   const table = pagedTable("Subjects", [{ label: "Subject", align: "main", node: link }], String);
   const nothing = isAdmin()
-    ? notice("empty", "No schemas yet", `Register one here, or give a Confluent serializer ${location.origin} as its registry URL.`)
+    ? notice("empty", "No schemas yet", `Register one here, or give a Confluent serializer ${BASE_URL} as its registry URL.`)
     : noneVisible("subject");
   const noMatch = notice("empty", "No subject matches the search");
   /** @type {string[] | null} */

@@ -4,18 +4,18 @@ import { FormError } from "./dialog.js";
 import { field, h, select } from "./dom.js";
 import { bytes, count, exactBytes, exactSpan, parseSize, parseSpan } from "./format.js";
 
-const COMPRESSION = { producer: "As the producer sends it", zstd: "zstd, again and harder once sealed" };
-const DURABILITY = { fsync: "On disk (fdatasync) before the answer", replicated: "In memory of every in-sync replica" };
+const COMPRESSION = { producer: "As sent by the producer", zstd: "zstd; sealed segments are recompressed" };
+const DURABILITY = { fsync: "On disk (fdatasync) before the response", replicated: "In the memory of every in-sync replica" };
 const UNCLEAN = {
   manual: "An operator chooses the leader",
-  balanced: "The copy that lacks least leads, when all are back",
-  aggressive: "The copy that lacks least of those there leads after 10 s",
+  balanced: "Elect the most complete replica once all are online",
+  aggressive: "Elect the most complete online replica after 10 s",
 };
-const TIMESTAMP = { create: "The producer's", append: "When it was appended" };
+const TIMESTAMP = { create: "Create time, set by the producer", append: "Append time, set by the leader" };
 
 /** The setting in words, for tables. */
 export function retention(topic) {
-  const age = topic.retention_ms === null ? "For ever" : exactSpan(topic.retention_ms);
+  const age = topic.retention_ms === null ? "Forever" : exactSpan(topic.retention_ms);
   return topic.retention_bytes === null ? age : `${age}, ${bytes(topic.retention_bytes)}`;
 }
 
@@ -29,18 +29,18 @@ export function facts(rows) {
 export function settingsList(topic) {
   return facts([
     ["Partitions", count(topic.partitions), "partitions"],
-    ["Replication factor", count(topic.replication_factor) + (topic.auto_replication ? ", one for each node up to 3" : ""), "replication_factor"],
-    ["Least in-sync replicas", count(topic.min_insync_replicas), "min_insync_replicas"],
-    ["Keep records for", topic.retention_ms === null ? "For ever" : exactSpan(topic.retention_ms), "retention_ms"],
-    ["Keep per partition", topic.retention_bytes === null ? "Unlimited" : exactBytes(topic.retention_bytes), "retention_bytes"],
+    ["Replication factor", count(topic.replication_factor) + (topic.auto_replication ? " (automatic: one per node, up to 3)" : ""), "replication_factor"],
+    ["Minimum in-sync replicas", count(topic.min_insync_replicas), "min_insync_replicas"],
+    ["Retention time", topic.retention_ms === null ? "Forever" : exactSpan(topic.retention_ms), "retention_ms"],
+    ["Retention size per partition", topic.retention_bytes === null ? "Unlimited" : exactBytes(topic.retention_bytes), "retention_bytes"],
     ["Compression", COMPRESSION[topic.compression] ?? topic.compression, "compression"],
     ["Durability", DURABILITY[topic.durability] ?? topic.durability, "durability"],
-    ["Without a complete copy", UNCLEAN[topic.unclean_election] ?? topic.unclean_election, "unclean_election"],
-    ["Record time", TIMESTAMP[topic.timestamp_type] ?? topic.timestamp_type, "timestamp_type"],
-    ["Largest record", exactBytes(topic.max_record_bytes), "max_record_bytes"],
+    ["Unclean leader election", UNCLEAN[topic.unclean_election] ?? topic.unclean_election, "unclean_election"],
+    ["Timestamp type", TIMESTAMP[topic.timestamp_type] ?? topic.timestamp_type, "timestamp_type"],
+    ["Maximum record size", exactBytes(topic.max_record_bytes), "max_record_bytes"],
     ["Segment size", exactBytes(topic.segment_bytes), "segment_bytes"],
     ["Segment age", exactSpan(topic.segment_ms), "segment_ms"],
-    ["Identity", topic.id, "id"],
+    ["Topic ID", topic.id, "id"],
   ]);
 }
 
@@ -52,16 +52,16 @@ export const readCount = (text) => {
 const orLifted = (read, word) => (text) => (text.toLowerCase() === word ? null : read(text));
 
 const FIELDS = [
-  { name: "partitions", label: "Partitions", hint: "More partitions, more readers side by side. Can grow, never shrink.", read: readCount, write: String, mode: "numeric" },
-  { name: "retention_ms", label: "Keep records for", hint: "Such as 12 h or 7 d; “for ever” keeps them.", read: orLifted(parseSpan, "for ever"), write: (v) => (v === null ? "for ever" : exactSpan(v)) },
-  { name: "retention_bytes", label: "Keep per partition", hint: "Such as 10 GiB; “unlimited” sets no bound.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
+  { name: "partitions", label: "Partitions", hint: "More partitions allow more parallel consumers. The number can only grow.", read: readCount, write: String, mode: "numeric" },
+  { name: "retention_ms", label: "Retention time", hint: "Such as 12 h or 7 d; “forever” sets no limit.", read: orLifted(parseSpan, "forever"), write: (v) => (v === null ? "forever" : exactSpan(v)) },
+  { name: "retention_bytes", label: "Retention size per partition", hint: "Such as 10 GiB; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
   { name: "compression", label: "Compression", options: COMPRESSION },
-  { name: "durability", label: "An acknowledged record is", options: DURABILITY },
-  { name: "timestamp_type", label: "Record time", options: TIMESTAMP, advanced: true },
-  { name: "replication_factor", label: "Replication factor", hint: "Copies of each partition, as far as there are nodes.", read: readCount, write: String, mode: "numeric", advanced: true },
-  { name: "min_insync_replicas", label: "Least in-sync replicas", hint: "With fewer, writes with acks=all are refused.", read: readCount, write: String, mode: "numeric", advanced: true },
-  { name: "unclean_election", label: "Without a complete copy", options: UNCLEAN, advanced: true },
-  { name: "max_record_bytes", label: "Largest record", hint: "Key, value and headers together; at most 16 MiB.", read: parseSize, write: exactBytes, advanced: true },
+  { name: "durability", label: "Durability", options: DURABILITY },
+  { name: "timestamp_type", label: "Timestamp type", options: TIMESTAMP, advanced: true },
+  { name: "replication_factor", label: "Replication factor", hint: "Replicas of each partition, at most one per node.", read: readCount, write: String, mode: "numeric", advanced: true },
+  { name: "min_insync_replicas", label: "Minimum in-sync replicas", hint: "With fewer, writes with acks=all are refused.", read: readCount, write: String, mode: "numeric", advanced: true },
+  { name: "unclean_election", label: "Unclean leader election", options: UNCLEAN, advanced: true },
+  { name: "max_record_bytes", label: "Maximum record size", hint: "Key, value and headers together; at most 16 MiB.", read: parseSize, write: exactBytes, advanced: true },
   { name: "segment_bytes", label: "Segment size", hint: "A segment file of this size is sealed.", read: parseSize, write: exactBytes, advanced: true },
   { name: "segment_ms", label: "Segment age", hint: "A segment whose first record is this old is sealed.", read: parseSpan, write: exactSpan, advanced: true },
 ];

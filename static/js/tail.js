@@ -2,6 +2,7 @@
 // does not fit into the list is never even decoded.
 
 import { records, recordsPath } from "./api.js";
+import { BASE_URL } from "./base.js";
 import { button, failure, field, h, icon, notice, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { partitionChoice } from "./partition.js";
@@ -64,7 +65,7 @@ export function tail(root, signal, topic) {
     waiting = [];
     if (fresh.length === 0) return;
     empty.hidden = true;
-    list.append(...fresh.map((raw) => recordLine(decode(raw))));
+    list.append(...fresh.map((raw) => recordLine({ ...decode(raw), topic: topic.name })));
     while (MOST < list.childElementCount) {
       list.firstElementChild.remove();
       skipped += 1;
@@ -80,7 +81,7 @@ export function tail(root, signal, topic) {
   async function explain() {
     try {
       await records(topic.name, partition.value(), { from: at, limit: 1 }, signal);
-      errors.replaceChildren(notice("error", "The live tail was refused", "The node answers other reads of this topic. It is tried again every few seconds."));
+      errors.replaceChildren(notice("error", "The live tail was refused", "The node serves other reads of this topic. Retrying every few seconds."));
     } catch (error) {
       // What was to come next is gone: from now on, then.
       if (error.code === "offset_trimmed" || error.code === "log_truncated") at = "latest";
@@ -110,7 +111,7 @@ export function tail(root, signal, topic) {
     setStatus("connecting", "Connecting");
     const query = new URLSearchParams({ from, decode: decoding.control.checked });
     if (key.value !== "") query.set("key", key.value);
-    source = new EventSource(`${recordsPath(topic.name, partition.value())}?${query}`);
+    source = new EventSource(`${BASE_URL}${recordsPath(topic.name, partition.value())}?${query}`);
     source.addEventListener("open", () => {
       errors.replaceChildren();
       if (!paused) setStatus("live", "Live");
@@ -122,7 +123,7 @@ export function tail(root, signal, topic) {
         explain();
         again = setTimeout(() => connect(at), AGAIN);
       } else {
-        setStatus("connecting", "Connecting again");
+        setStatus("connecting", "Reconnecting");
       }
     });
     source.addEventListener("message", (event) => {
@@ -181,7 +182,7 @@ export function tail(root, signal, topic) {
   root.append(
     h("form", { class: "filters", onsubmit: (event) => event.preventDefault() },
       1 < topic.partitions && field("Partition", partition.control),
-      field("Key is", key),
+      field("Key equals", key),
       h("div", { class: "row" }, pause, clear)),
     errors,
     h("div", { class: "list-head" },

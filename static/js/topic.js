@@ -4,17 +4,19 @@ import * as api from "./api.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
 import { formDialog } from "./dialog.js";
-import { button, failure, h, iconButton, notice, pagedTable, poll, setText, toast } from "./dom.js";
+import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setText, toast } from "./dom.js";
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
 import { isDenied } from "./monitor.js";
-import { copiesOf, leaderDialog, reassignDialog } from "./placement.js";
+import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
+import { recordPage } from "./record_page.js";
 import { isAdmin } from "./session.js";
 import { settingsForm, settingsList } from "./settings.js";
+import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["schema", "Schema"], ["settings", "Settings"]];
+const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["settings", "Settings"]];
 
 const isOnline = (partition) => partition.state === "online";
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
@@ -29,21 +31,21 @@ function partitionsTab(root, topic, nodes, encryption, reload) {
     onclick: () => dialog(topic, current(row), nodes(), reload),
   });
   const leader = action("Leader", "crown", leaderDialog);
-  const move = action("Copies", "move", reassignDialog);
+  const move = action("Replicas", "move", reassignDialog);
   const list = pagedTable("Partitions", [
     { label: "Partition", align: "main", text: (p) => String(p.partition) },
     { label: "State", text: (p) => p.state },
     { label: "Leader", text: (p) => p.leader ?? "none" },
     { label: "Epoch", align: "end", text: (p) => count(p.leader_epoch) },
-    { label: "Copies", align: "wrap", text: copiesOf },
+    { label: "Replicas", align: "wrap", paint: painted(replicaBadges) },
     { label: "Log start", align: "end", text: known(count, "log_start") },
     { label: "High watermark", align: "end", text: known(count, "high_watermark") },
-    { label: "End", align: "end", text: known(count, "log_end") },
+    { label: "Log end", align: "end", text: known(count, "log_end") },
     { label: "Segments", align: "end", text: known(count, "segments") },
     { label: "Size", align: "end", text: known(bytes, "bytes") },
     { label: "Saved", align: "end", text: (p) => percent(Math.max(0, p.unpacked_bytes - p.bytes), p.unpacked_bytes) },
     { label: "Encrypted", text: encryption.ofPartition },
-    ...(1 < nodes().length && isAdmin() ? [{ label: "Change", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
+    ...(1 < nodes().length && isAdmin() ? [{ label: "Actions", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
   ], (p) => p.partition);
   let rows = [];
   const damage = damageCard();
@@ -92,8 +94,8 @@ function figure(label) {
   return { element: h("div", {}, h("dt", {}, label), value), set: (text) => setText(value, text) };
 }
 
-/** Fills the page of the topic `name`. */
-export async function topic(root, signal, name, tab) {
+/** Fills the page of the topic `name`. `position` is the partition and offset of a linked record, or empty. */
+export async function topic(root, signal, name, tab, position = []) {
   const head = h("div", { class: "page-head" },
     h("div", {}, h("p", { class: "crumbs" }, h("a", { href: "#/topics" }, "Topics")), h("h1", { tabindex: "-1", class: "name" }, name)));
   const body = h("div", {}, notice("loading", "Loading the topic"));
@@ -130,7 +132,9 @@ export async function topic(root, signal, name, tab) {
     panel);
 
   let updateTab = () => {};
-  if (tab === "messages") messages(panel, signal, found, () => partitions);
+  if (position.length !== 0) recordPage(panel, signal, name, position);
+  else if (tab === "messages") messages(panel, signal, found, () => partitions);
+  else if (tab === "consumers") consumersTab(panel, signal, name);
   else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, encryption, refresh);
   else if (tab === "schema") schemaTab(panel, signal, name);
   else if (tab === "settings") {

@@ -2,7 +2,7 @@
 
 import * as api from "./api.js";
 import { FormError, deletionDialog, formDialog } from "./dialog.js";
-import { announce, button, curlHint, field, h, notice, noneVisible, poll, setText, table, toast } from "./dom.js";
+import { announce, button, curlHint, field, h, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
 import { isAdmin } from "./session.js";
 import { retention, settingsForm } from "./settings.js";
@@ -11,7 +11,22 @@ const PAGE = 100;
 /** The most that one list answers. */
 const MOST = 1000;
 
-/** Where the page of a topic is. */
+/** Whether the cluster itself owns the topic. */
+export const isInternal = (name) => name.startsWith("__");
+
+function healthOf({ health, unknown_partitions: unknown }) {
+  if (health?.without_leader) return { state: "down", text: `${count(health.without_leader)} offline` };
+  if (health?.under_min_in_sync) return { state: "down", text: `${count(health.under_min_in_sync)} below min in-sync` };
+  if (unknown !== 0) return { state: "degraded", text: `${count(unknown)} not responding` };
+  if (health?.under_replicated) return { state: "degraded", text: `${count(health.under_replicated)} under-replicated` };
+  return { state: "ready", text: "Healthy" };
+}
+
+/**
+ * The link to a topic's page.
+ * @param {string} name
+ * @param {string} [tab]
+ */
 export function topicHref(name, tab) {
   const base = `#/topics/${encodeURIComponent(name)}`;
   return tab ? `${base}/${tab}` : base;
@@ -31,7 +46,7 @@ export function createDialog() {
       const chosen = name.value.trim();
       if (chosen === "") throw new FormError("Give the topic a name.", name);
       const { created } = await api.createTopic(chosen, settings.read());
-      toast(created ? `Topic ${chosen} created.` : `Topic ${chosen} stood there already, with these settings.`);
+      toast(created ? `Topic ${chosen} created.` : `Topic ${chosen} already exists with these settings.`);
       location.hash = topicHref(chosen);
     },
   });
@@ -51,7 +66,8 @@ export function deleteDialog(name, records, known) {
 
 /** Fills the page with the list of topics. */
 export function topics(root, signal) {
-  const search = h("input", { type: "search", placeholder: "Name begins with…", "aria-label": "Show topics whose name begins with", autocomplete: "off", spellcheck: "false" });
+  const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": "Show topics whose name contains", autocomplete: "off", spellcheck: "false" });
+  const internal = h("input", { type: "checkbox", name: "internal" });
   const summary = h("p", { class: "subtitle" }, "Loading");
   const errors = h("div", {});
   const body = h("div", {}, notice("loading", "Loading topics"));
@@ -62,14 +78,16 @@ export function topics(root, signal) {
 
   const rateOf = (row) => previous.get(row.id)?.rate ?? null;
   const list = table("Topics", [
-    { label: "Topic", align: "main", node: (row) => [h("a", { class: "strong", href: topicHref(row.name) }, row.name), row.name.startsWith("__") && h("span", { class: "badge" }, "internal")] },
+    { label: "Topic", align: "main", node: (row) => [h("a", { class: "strong", href: topicHref(row.name) }, row.name), isInternal(row.name) && h("span", { class: "badge" }, "internal")] },
+    { label: "Health", paint: painted(() => stateDot(healthOf)) },
     { label: "Partitions", align: "end", text: (row) => count(row.partitions) },
+    { label: "Replication", align: "end", text: (row) => count(row.replication_factor) },
     { label: "Records", align: "end", text: (row) => (row.unknown_partitions === 0 ? count(row.records) : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
     { label: "Rate", align: "end", text: (row) => (rateOf(row) === null ? "–" : `${compact(rateOf(row))}/s`) },
     { label: "Size", align: "end", text: (row) => bytes(row.bytes) },
-    { label: "Kept", text: retention },
+    { label: "Retention", text: retention },
   ], (row) => row.id);
-  const card = h("div", { class: "card flush" }, list.element);
+  const card = h("div", { class: "card flush scroll" }, list.element);
 
   function learnRates(rows) {
     const at = performance.now();
@@ -88,33 +106,36 @@ export function topics(root, signal) {
     }
   }
 
-  function paint({ topics: rows, next_page_token: rest }) {
+  function paint({ topics: all, next_page_token: rest }, unhealthy) {
+    const health = new Map(unhealthy.map((topic) => [topic.name, topic]));
+    const rows = all.filter((row) => internal.checked || !isInternal(row.name)).map((row) => ({ ...row, health: health.get(row.name) }));
+    const hidden = all.length === rows.length ? "" : `, ${count(all.length - rows.length)} internal hidden`;
     if (rows.length === 0) {
       const nothing = wanted === "" && !isAdmin() ? noneVisible("topic") : wanted === ""
-        ? notice("empty", "No topics yet", "Create one, or send a message with curl: the topic is made on first use.",
+        ? notice("empty", "No topics yet", "Create one here, or send a message with curl. A topic is created on first use.",
           button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }), curlHint("greetings"))
-        : notice("empty", `No topic begins with “${wanted}”`, "Names are compared letter by letter, capitals included.");
+        : notice("empty", `No topic name contains “${wanted}”`, hidden && "Select “Show internal topics” to include those.");
       body.replaceChildren(nothing);
     } else {
       list.update(rows);
       if (body.firstChild !== card) body.replaceChildren(card);
     }
-    setText(summary, rest ? `The first ${plural(rows.length, "topic")}` : plural(rows.length, "topic"));
+    setText(summary, `${rest ? "The first " : ""}${plural(rows.length, "topic")}${hidden}`);
     more.replaceChildren();
     if (rest && limit < MOST) more.append(button("Show more", { onclick: () => { limit = Math.min(MOST, limit * 5); load(); } }));
-    if (rest && limit === MOST) more.append(h("p", { class: "hint" }, "There are more. Type the beginning of a name to find one."));
+    if (rest && limit === MOST) more.append(h("p", { class: "hint" }, "There are more topics. Search by name to find one."));
   }
 
   async function load() {
     const asked = search.value.trim();
     try {
-      const page = await api.topics({ prefix: asked, limit, signal });
+      const [page, unhealthy] = await Promise.all([api.topics({ contains: asked, limit, signal }), api.topicHealth(signal)]);
       if (asked !== search.value.trim()) return;
       if (asked !== wanted) announce(plural(page.topics.length, "topic"));
       wanted = asked;
       errors.replaceChildren();
       learnRates(page.topics);
-      paint(page);
+      paint(page, unhealthy);
     } catch (error) {
       if (signal.aborted) return;
       errors.replaceChildren(notice("error", "The topics could not be read", error.message));
@@ -126,10 +147,11 @@ export function topics(root, signal) {
   }
 
   search.addEventListener("input", () => { limit = PAGE; load(); });
+  internal.addEventListener("change", load);
   root.append(
     h("div", { class: "page-head" },
       h("div", {}, h("h1", { tabindex: "-1" }, "Topics"), summary),
-      h("div", { class: "row" }, search, button("Create topic", { icon: "plus", kind: "primary", onclick: createDialog }))),
+      h("div", { class: "row" }, h("label", { class: "check" }, internal, "Show internal topics"), search, button("Create topic", { icon: "plus", kind: "primary", onclick: createDialog }))),
     errors, body, more);
   poll(signal, 2000, load);
 }

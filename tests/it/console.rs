@@ -505,7 +505,7 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     assert_eq!(more, false);
 
     choose("partition", "1").await;
-    choose("from", "The beginning").await;
+    choose("from", "Oldest").await;
     assert_eq!(
         listed(&browser, 25).await,
         named((1..51).step_by(2)),
@@ -514,7 +514,7 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     browser.click("button", Some("Show more")).await;
     assert_eq!(listed(&browser, 30).await, named((1..60).step_by(2)));
 
-    choose("from", "An offset").await;
+    choose("from", "Offset").await;
     browser
         .run("document.querySelector('input[name=offset]').value = ''")
         .await;
@@ -522,7 +522,7 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     browser.click("button", Some("Read")).await;
     assert_eq!(listed(&browser, 3).await, named([55, 57, 59].into_iter()));
 
-    choose("from", "A time").await;
+    choose("from", "Time").await;
     // The form takes the reader's own time zone.
     browser
         .run(
@@ -536,8 +536,8 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     assert_eq!(listed(&browser, 5).await, named((51..60).step_by(2)));
 
     choose("partition", "All 2").await;
-    choose("from", "The newest").await;
-    choose("filter", "Key is").await;
+    choose("from", "Newest").await;
+    choose("filter", "Key equals").await;
     browser.type_into("input[name=filter-value]", "k2").await;
     browser.click("button", Some("Read")).await;
     // However far back those are that match.
@@ -548,43 +548,11 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     produce(&node, "hours", json!(ids.map(|id| json!({"value": [id]})))).await;
     let clear = "document.querySelector('input[name=filter-value]').value = ''";
     browser.run(clear).await;
-    choose("from", "The beginning").await;
-    choose("filter", "JSON value is").await;
+    choose("from", "Oldest").await;
+    choose("filter", "JSON field equals").await;
     let filter = format!("/0:{}", ids[1]);
     browser.type_into("input[name=filter-value]", &filter).await;
     browser.click("button", Some("Read")).await;
     assert_eq!(listed(&browser, 1).await, ["[9007199254740993]"]);
     assert_eq!(browser.troubles().await, [""; 0]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_overview_counts_what_the_node_counts() {
-    let node = Node::start().await;
-    let browser = Browser::start().await;
-
-    browser.open(&node.url()).await;
-    browser.find(".notice-title", Some("No topics yet")).await;
-    put(&node, "ticks", json!({ "partitions": 3 })).await;
-    produce(
-        &node,
-        "ticks",
-        json!([{ "value": "one" }, { "value": "two" }]),
-    )
-    .await;
-    browser
-        .until(
-            "const tiles = [...document.querySelectorAll('.tile')].map((tile) => tile.innerText.split('\\n').slice(0, 2).join(' '));
-             return ['State Ready', 'Topics 1', 'Records written 2'].every((wanted) => tiles.includes(wanted))",
-        )
-        .await;
-    let drawn = browser
-        .until("return document.querySelectorAll('.chart-line[d^=M]').length")
-        .await;
-    assert_eq!(drawn, 8, "each chart draws its lines");
-
-    assert_eq!(browser.troubles().await, [""; 0]);
-
-    drop(node);
-    browser.find("#status-text", Some("Offline")).await;
-    browser.find("#banner[data-state=down]", None).await;
 }

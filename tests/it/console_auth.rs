@@ -4,6 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::console_cluster::shows;
 use crate::support::{Node, command, wait_until};
 use crate::webdriver::Browser;
 
@@ -143,6 +144,11 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
     browser.click("dialog [value=write]", None).await;
     submit(&browser, &[("principal", "ada"), ("name", "ord*")]).await;
     browser.find("td", Some("ord*")).await;
+
+    browser.open(&secured.url("/#/topics")).await;
+    shows(&browser, "td a", &["orders", "salaries"]).await;
+    browser.click("input[name=internal]", None).await;
+    browser.find("td a", Some("__audit")).await;
 
     browser.open(&secured.url("/#/topics/orders")).await;
     browser.click("button.segment", Some("Live tail")).await;

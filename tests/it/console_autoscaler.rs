@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::console_cluster::{says, shows};
+use crate::console_data::charts_have_lines;
 use crate::shell::Shell;
 use crate::webdriver::Browser;
 
@@ -51,9 +52,7 @@ async fn the_page_edits_the_policy_and_shows_the_history_the_decisions_and_a_fai
     shows(&browser, ".chart:first-child .chart-value", &["1", "2"]).await;
     let targets = ".chart .legend-item:last-child .chart-value";
     shows(&browser, targets, &["2", "33.3 %", "19.1 MiB/s", "–"]).await;
-    // Every series but the target that is not set has a line.
-    let lines = "return document.querySelectorAll('.chart-line[d*=L]').length === 7";
-    browser.until(lines).await;
+    charts_have_lines(&browser, 4).await;
     browser.resize(360, 740).await;
     let fits = "return document.documentElement.scrollWidth <= 360";
     browser.until(fits).await;
@@ -63,7 +62,7 @@ async fn the_page_edits_the_policy_and_shows_the_history_the_decisions_and_a_fai
     browser.click("button", Some("Edit policy")).await;
     fill(&browser, "max_nodes", "1").await;
     save("Save").await;
-    says(&browser, "dialog .notice p", "That did not work").await;
+    says(&browser, "dialog .notice p", "The request failed").await;
     fill(&browser, "max_nodes", "4").await;
     save("Save").await;
     says(&browser, ".tile-note", "minimum 2, maximum 4").await;

@@ -4,6 +4,8 @@ use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::console::produce;
+use crate::console_data::tiles;
 use crate::support::{Node, command, wait_until};
 use crate::webdriver::Browser;
 
@@ -137,28 +139,24 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     cluster.topic("orders", 6).await;
     let browser = Browser::start().await;
 
+    // The overview counts the records of every leader.
+    let records: Value = (0..6)
+        .map(|n| json!({"partition": n, "value": "x"}))
+        .collect();
+    produce(&cluster.nodes[0], "orders", records).await;
     browser.open(&cluster.nodes[0].url()).await;
+    tiles(&browser, &["Nodes 3", "Records stored 6"]).await;
     browser.click("nav a", Some("Cluster")).await;
     browser.find("h1", Some("Cluster")).await;
-    let well = "All is well: every partition has a leader and all of its copies.";
+    let well = "Healthy: every partition has a leader, and all replicas are in sync.";
     browser.find(".well", Some(well)).await;
     let nodes = "table:has(th:nth-child(10)) tbody tr";
     let state = format!("{nodes} .state");
-    shows(&browser, &state, &["At work"; 3]).await;
-    let mut names: Vec<String> = cluster.nodes[0]
-        .client()
-        .cluster()
-        .await
-        .unwrap()
-        .nodes
-        .into_iter()
-        .map(|node| node.id)
-        .collect();
-    let listed: Vec<&str> = names.iter().map(String::as_str).collect();
-    shows(&browser, &format!("{nodes} a"), &listed).await;
-    browser.click(".segments button", Some("Copies")).await;
+    shows(&browser, &state, &["Active"; 3]).await;
+    shows(&browser, &format!("{nodes} a"), &["one", "three", "two"]).await;
+    browser.click(".segments button", Some("Replicas")).await;
     shows(&browser, ".bar-value", &["6, 6 in sync"; 3]).await;
-    shows(&browser, "td[data-label='Gossip hears']", &["All"; 3]).await;
+    shows(&browser, "td[data-label='Gossip reaches']", &["All"; 3]).await;
 
     cluster.nodes[2].kill();
     says(
@@ -177,7 +175,7 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     browser
         .find(".finding code", Some("pilgrimage node replace three"))
         .await;
-    says(&browser, &state, "Silent for").await;
+    says(&browser, &state, "Offline for").await;
     // The same words on the command line.
     let status = cluster.told(&["cluster", "status"]);
     assert!(
@@ -193,10 +191,12 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
 
     browser.click(".finding a", Some("Node three")).await;
     browser.find("h1", Some("three")).await;
-    says(&browser, ".page-head .state", "Silent for").await;
+    says(&browser, ".page-head .state", "Offline for").await;
     browser.find(".page-head button", Some("Replace")).await;
-    names.sort();
-    assert_eq!(names, ["one", "three", "two"]);
+
+    browser.click("nav a", Some("Topics")).await;
+    shows(&browser, "td .state", &["6 under-replicated"]).await;
+    shows(&browser, "td[data-label=Replication]", &["3"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -215,27 +215,27 @@ async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
     let browser = Browser::start().await;
 
     cluster.open(&browser, "cluster/nodes/two").await;
-    browser.find(".page-head .state", Some("At work")).await;
+    browser.find(".page-head .state", Some("Active")).await;
     shows(&browser, "td[data-label='In sync']", &["2 of 2"; 4]).await;
     browser.click(".page-head button", Some("Drain")).await;
     browser.find("dialog h2", Some("Drain two?")).await;
     browser.click("dialog button[type=submit]", None).await;
     browser
-        .find(".page-head .state", Some("Draining, holds nothing"))
+        .find(".page-head .state", Some("Draining, no replicas left"))
         .await;
     browser
-        .find(".records-empty", Some("It holds no copy of any partition."))
+        .find(".records-empty", Some("This node has no replicas."))
         .await;
     browser
         .find(".finding-hint code", Some("pilgrimage node remove two"))
         .await;
     browser
-        .click(".page-head button", Some("Keep what it has"))
+        .click(".page-head button", Some("Cancel drain"))
         .await;
     // Its share comes back by itself.
-    browser.find(".page-head .state", Some("At work")).await;
+    browser.find(".page-head .state", Some("Active")).await;
     browser
-        .until("return document.querySelectorAll('td[data-label=\"This copy\"]').length === 4")
+        .until("return document.querySelectorAll('td[data-label=\"Replica\"]').length === 4")
         .await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
@@ -250,7 +250,7 @@ async fn a_dead_node_is_replaced_by_another_and_forgotten() {
     cluster.add("four", "four").await;
 
     cluster.open(&browser, "cluster/nodes/two").await;
-    says(&browser, ".page-head .state", "Silent for").await;
+    says(&browser, ".page-head .state", "Offline for").await;
     browser.click(".page-head button", Some("Replace")).await;
     browser
         .click("dialog select[name=by] option", Some("Node four"))
@@ -262,7 +262,7 @@ async fn a_dead_node_is_replaced_by_another_and_forgotten() {
     browser
         .click(".notice a", Some("Back to the cluster"))
         .await;
-    let well = "All is well: every partition has a leader and all of its copies.";
+    let well = "Healthy: every partition has a leader, and all replicas are in sync.";
     browser.find(".well", Some(well)).await;
     cluster.in_sync("orders", 3).await;
     let orders: TopicName = "orders".parse().unwrap();
@@ -338,7 +338,7 @@ async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
     browser.find("td[data-label=Leader]", Some(other)).await;
 
     browser
-        .click("button[aria-label='Copies of moved/0']", None)
+        .click("button[aria-label='Replicas of moved/0']", None)
         .await;
     browser
         .click(&format!("dialog input[value={leader}]"), None)
@@ -347,13 +347,15 @@ async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
         .click(&format!("dialog input[value={outside}]"), None)
         .await;
     browser.click("dialog button[type=submit]", None).await;
-    let copies = format!(
-        "const text = document.querySelector('td[data-label=Copies]').textContent;
-         return !text.includes({}) && text.includes({}) && text.split(';').length === 2",
-        json!(leader),
-        json!(format!("{outside} in sync")),
+    let mut replicas = [other.as_str(), outside];
+    replicas.sort_unstable();
+    let badges = format!(
+        "const badges = [...document.querySelectorAll('.replica')];
+         return badges.map((badge) => badge.firstChild.data).join() === {}
+             && badges.map((badge) => badge.dataset.role).sort().join() === 'in_sync,leader'",
+        json!(replicas.join(",")),
     );
-    browser.until(&copies).await;
+    browser.until(&badges).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -387,7 +389,7 @@ async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
     let topic = format!("topics/{}/partitions", "o".repeat(249));
     for (hash, ready, open) in [
         ("cluster", ".finding", ""),
-        ("cluster/nodes/one", "td[data-label='This copy']", ""),
+        ("cluster/nodes/one", "td[data-label='Replica']", ""),
         (
             "cluster/nodes/one",
             ".page-head button",
@@ -401,8 +403,8 @@ async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
         (&topic, "button[aria-label^=Leader]", ""),
         (
             &topic,
-            "button[aria-label^=Copies]",
-            "document.querySelector('button[aria-label^=Copies]').click()",
+            "button[aria-label^=Replicas]",
+            "document.querySelector('button[aria-label^=Replicas]').click()",
         ),
     ] {
         cluster.open(&browser, hash).await;

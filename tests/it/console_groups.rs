@@ -99,19 +99,26 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
     join(&node, "billing", "orders", "billing-1", &[10, 3]).await;
 
     browser.open(&node.url()).await;
+    shows(&browser, ".titled td a", &["audit", "billing"]).await;
+    shows(&browser, ".titled td[data-label=Lag]", &["10", "7"]).await;
+    browser.click("nav a", Some("Topics")).await;
+    browser.click("td a", Some("orders")).await;
+    browser.click(".tabs a", Some("Consumers")).await;
+    shows(&browser, "td[data-label=Members]", &["0", "1"]).await;
+    shows(&browser, "td[data-label=Lag]", &["10", "7"]).await;
     browser.click("nav a", Some("Groups")).await;
-    shows(&browser, "td .state", &["Nobody reads", "Reading"]).await;
+    shows(&browser, "td .state", &["No consumers", "Consuming"]).await;
     shows(&browser, "td[data-label=Lag]", &["10", "7"]).await;
     browser.click("td a", Some("billing")).await;
-    shows(&browser, "td[data-label=Has]", &["orders 0, 1"]).await;
+    shows(&browser, "td[data-label=Assignment]", &["orders 0, 1"]).await;
     shows(&browser, "td[data-label=Lag]", &["7", "0", "7"]).await;
 
     // The page's clock is put forward, in place of a minute of waiting.
     browser
         .run("const now = performance.now.bind(performance); performance.now = () => now() + 60000")
         .await;
-    let stuck = "Warning: Partition orders/1 stands still: billing-1 has it, is 7 records behind \
-                 and has finished nothing for";
+    let stuck = "Warning: Partition orders/1 is stuck: its consumer billing-1 is 7 records behind \
+                 and has not committed for";
     says(&browser, ".finding p", stuck).await;
     browser
         .find(".page-head .state", Some("1 partition stuck"))
@@ -124,10 +131,10 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
         .await;
 
     browser
-        .click("dialog button[type=submit]", Some("Skip it"))
+        .click("dialog button[type=submit]", Some("Skip record"))
         .await;
     browser
-        .find("dialog [role=status]", Some("It skips 1 record."))
+        .find("dialog [role=status]", Some("The group skips 1 record."))
         .await;
     shows(&browser, "dialog td", &["orders/1", "3", "4", "1 skipped"]).await;
     assert_eq!(committed(&node, "billing").await, [Some(10), Some(3)]);
@@ -139,7 +146,7 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
 
     // All of it again, looked at and left alone.
     browser.click(".page-head button", set).await;
-    let again = "It reads 14 records again.";
+    let again = "The group reads 14 records again.";
     browser.find("dialog [role=status]", Some(again)).await;
     browser.click("dialog button", Some("Cancel")).await;
     assert_eq!(committed(&node, "billing").await, [Some(10), Some(4)]);
@@ -187,26 +194,28 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
     settle(&node, "emails", &taken[..2], &taken[2..4], "no such user").await;
 
     browser.open(&node.url()).await;
+    shows(&browser, "td[data-label='Top reason']", &["no such user"]).await;
+    shows(&browser, "td[data-label='Dead letters']", &["2"]).await;
     browser.click("nav a", Some("Queues")).await;
-    shows(&browser, "td .state", &["2 dead"]).await;
+    shows(&browser, "td .state", &["2 dead-lettered"]).await;
     shows(&browser, "td[data-label='In flight']", &["1"]).await;
     browser.click("td a", Some("emails")).await;
-    let died = "Warning: 2 messages have died, because of “no such user”.";
+    let died = "Warning: 2 messages were dead-lettered, because of “no such user”.";
     browser.find(".finding p", Some(died)).await;
     shows(&browser, ".letter-reason", &["no such user"; 2]).await;
     shows(&browser, ".letter-from", &["emails/0:3", "emails/0:2"]).await;
     browser.click(".letters .record-line", None).await;
     browser.find(".record-open .value", Some("email 3")).await;
 
-    browser.click(".finding button", Some("Send back")).await;
+    browser.click(".finding button", Some("Redrive")).await;
     shows(&browser, "dialog td", &["emails", "no such user", "2"]).await;
     assert_eq!(records(&node, "emails").await.len(), 5);
     browser.click("dialog button[type=submit]", None).await;
     browser
-        .find(".toast", Some("2 dead letters sent back."))
+        .find(".toast", Some("2 dead letters redriven."))
         .await;
-    shows(&browser, ".letter-reason .badge", &["sent back"; 2]).await;
-    browser.find(".page-head .state", Some("At work")).await;
+    shows(&browser, ".letter-reason .badge", &["redriven"; 2]).await;
+    browser.find(".page-head .state", Some("Processing")).await;
     let sent =
         [2, 3].map(|n| json!({ "partition": 0, "offset": n + 3, "value": format!("email {n}") }));
     assert_eq!(records(&node, "emails").await[5..], sent);
@@ -232,7 +241,7 @@ async fn a_queue_is_made_changed_set_back_and_deleted_in_the_console() {
     browser
         .type_into("dialog input[name=topics]", "orders")
         .await;
-    let by_key = Some("One after another for each key");
+    let by_key = Some("FIFO per key");
     browser.click("dialog option", by_key).await;
     browser.click("dialog button[type=submit]", None).await;
     browser.find("h1", Some("reports")).await;
@@ -254,11 +263,11 @@ async fn a_queue_is_made_changed_set_back_and_deleted_in_the_console() {
 
     let taken = take(&node, "reports", 20).await;
     settle(&node, "reports", &taken, &[], "").await;
-    shows(&browser, "td[data-label='Finished to']", &["10", "10"]).await;
+    shows(&browser, "td[data-label='Done up to']", &["10", "10"]).await;
     browser
         .click("button[aria-label='Set the offset in orders/1']", None)
         .await;
-    let again = "It hands out 10 messages again.";
+    let again = "The queue delivers 10 messages again.";
     browser.find("dialog [role=status]", Some(again)).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, "td[data-label=Ready]", &["0", "10"]).await;
@@ -288,18 +297,22 @@ async fn the_pages_of_groups_and_queues_fit_a_narrow_phone_and_run_nothing_they_
     let (group, queue) = (format!("groups/{group}"), format!("queues/{queue}"));
     for (hash, ready, open) in [
         ("groups", "td a", ""),
-        (&group, "td[data-label=Has]", ""),
+        (&group, "td[data-label=Assignment]", ""),
         (
             &group,
-            "td[data-label=Has]",
+            "td[data-label=Assignment]",
             "button[aria-label^='Next record']",
         ),
         (
             &group,
-            "td[data-label=Has]",
+            "td[data-label=Assignment]",
             "button[aria-label^='Set the offset']",
         ),
-        (&group, "td[data-label=Has]", ".page-head .quiet-danger"),
+        (
+            &group,
+            "td[data-label=Assignment]",
+            ".page-head .quiet-danger",
+        ),
         ("queues", "td a", ".page-head .primary"),
         (&queue, ".letter-reason", ".letters .record-line"),
         (&queue, ".letter-reason", ".finding button"),
