@@ -33,6 +33,9 @@ pub mod schemas {}
 #[doc = include_str!("topic_schemas.md")]
 pub mod topic_schemas {}
 
+#[doc = include_str!("console.md")]
+pub mod console {}
+
 #[doc = include_str!("embedding.md")]
 pub mod embedding {}
 
