@@ -527,7 +527,7 @@ struct Marks<'g> {
 impl Marks<'_> {
     fn clashes(&self, other: &Self) -> bool {
         let constants = self.constant.zip(other.constant);
-        self.types & other.types == 0
+        (self.types != other.types && self.types & other.types == 0)
             || constants.is_some_and(|(own, other)| own.0 == other.0 && own.1 != other.1)
     }
 }

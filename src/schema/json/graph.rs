@@ -437,7 +437,7 @@ impl<'r> Builder<'r> {
         // The check of a whole document skips unknown keywords, such as `$defs` in draft 7.
         if id == known && id != 0 {
             let text = value.to_string();
-            self.allocate(text.len())?;
+            self.allocate(4 * text.len())?;
             validator::check_schema(&text, draft)
                 .map_err(|error| format!("in the target of $ref {reference:.200}, {error}"))?;
         }
@@ -465,9 +465,7 @@ impl<'r> Builder<'r> {
         self.memory = self.memory.saturating_add(bytes);
         if MEMORY_BYTES < self.memory {
             let limit = MEMORY_BYTES >> 20;
-            return Err(format!(
-                "its patterns, names and constants would take over {limit} MiB once compiled"
-            ));
+            return Err(format!("it would take over {limit} MiB once compiled"));
         }
         Ok(())
     }

@@ -261,6 +261,11 @@ impl<'g> Diff<'g> {
         let Some(id) = new.unevaluated_properties.filter(|_| !self.is_lenient()) else {
             return;
         };
+        self.same_rest(
+            id,
+            old.iter().filter_map(|it| it.unevaluated_properties),
+            out,
+        );
         let family = self.family(self.reader(), new);
         if family.iter().any(|it| it.additional_properties.is_some()) {
             return;
@@ -370,6 +375,7 @@ impl<'g> Diff<'g> {
         let Some(id) = new.unevaluated_items else {
             return;
         };
+        self.same_rest(id, old.iter().filter_map(|it| it.unevaluated_items), out);
         let first = self.evaluated_items(self.reader(), new);
         let family = old.iter().flat_map(|it| self.family(self.writer(), it));
         let old_len = family.map(|it| it.tuple.len()).max().unwrap_or(0);
@@ -377,6 +383,16 @@ impl<'g> Diff<'g> {
             if !self.meter.is_spent() {
                 self.require(id, &self.item(old, index), "/*", out);
             }
+        }
+    }
+
+    /// If the writer has the same `unevaluated…` keyword, the reader's must read one of them.
+    fn same_rest(&mut self, id: Id, old: impl Iterator<Item = Id>, out: &mut Vec<Problem>) {
+        let old: Vec<_> = old.map(|rest| self.written([rest])).collect();
+        if let Some(first) = old.first()
+            && !old.iter().any(|rest| self.reads(id, rest))
+        {
+            self.require(id, first, "/*", out);
         }
     }
 

@@ -105,6 +105,7 @@ fn dependencies_names_and_conditions() {
     let when = |name, max| json!({"if": {"required": [name]}, "then": {"maxProperties": max}});
     assert_widens(&[when("a", 1), when("a", 2), json!({})]);
     assert_eq!(problems(&when("b", 1), &when("a", 1)).len(), 1);
+    assert_widens(&[1, 2].map(|max| json!({"if": false, "else": {"maxLength": max}})));
 }
 
 #[test]
@@ -137,6 +138,8 @@ fn unevaluated_keywords_see_through_combinations() {
         object(json!({"a": a, "b": b})),
         json!({}),
     ]);
+    let rest = |name| json!({"$schema": DRAFT_2020, "if": {"additionalProperties": a}, "unevaluatedProperties": of(name)});
+    assert_widens(&[rest("integer"), rest("number")]);
     let array = |tuple| json!({"$schema": DRAFT_2020, "allOf": [{"prefixItems": tuple}], "unevaluatedItems": false});
     assert_widens(&[array(json!([a])), array(json!([a, b])), json!({})]);
 }
