@@ -19,6 +19,8 @@
     },
     dom_id: "#swagger-ui",
     deepLinking: true,
+    // Swagger UI puts a link inside each operation's button, which screen readers cannot reach. The button sets the URL too.
+    plugins: [({ React }) => ({ components: { DeepLink: ({ text }) => React.createElement("span", { className: "nostyle" }, text) } })],
     tryItOutEnabled: true,
     defaultModelsExpandDepth: 0,
   });

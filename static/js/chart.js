@@ -10,6 +10,12 @@ const SHORTEST_MS = 30_000;
 /** Samples further apart than this are not joined. */
 const GAP_MS = 4000;
 
+/** The plots on the page. A change of the theme does not repaint a canvas. */
+const plots = new Set();
+const repaint = () => plots.forEach((plot) => plot.redraw());
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", repaint);
+new MutationObserver(repaint).observe(document.documentElement, { attributeFilter: ["data-theme"] });
+
 /** The top of the y axis: a round number that is at least `max`. */
 function ceiling(max, base) {
   const unit = base === 1024 ? 1024 ** Math.max(0, Math.floor(Math.log2(max) / 10)) : 1;
@@ -75,7 +81,7 @@ export function chart({ title, series, format, floor = 1, base = 10, windowMs = 
       width,
       height: HEIGHT,
       ms: 1,
-      padding: [8, 16, 0, 0],
+      padding: [8, 24, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
       scales: { x: { range: () => range }, y: { range: yRange } },
@@ -104,10 +110,13 @@ export function chart({ title, series, format, floor = 1, base = 10, windowMs = 
   // The width is 0 once the chart has left the page, and uPlot must then remove its listeners from the window.
   new ResizeObserver(([{ contentRect: { width } }]) => {
     if (width === 0) {
+      plots.delete(plot);
       plot?.destroy();
       plot = null;
-    } else if (plot === null) plot = create(width);
-    else plot.setSize({ width, height: HEIGHT });
+    } else if (plot === null) {
+      plot = create(width);
+      plots.add(plot);
+    } else plot.setSize({ width, height: HEIGHT });
   }).observe(frame);
 
   return {

@@ -2,7 +2,7 @@
 
 import * as api from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
-import { field, h, notice, select, toast } from "./dom.js";
+import { field, h, icon, notice, select, toast } from "./dom.js";
 import { byName, count } from "./format.js";
 import { stateOf } from "./nodes.js";
 
@@ -12,7 +12,7 @@ export const ROLES = { leader: "leader", in_sync: "in sync", behind: "out of syn
 function replicaBadge({ node, role, lag, eligible }) {
   const notes = [ROLES[role] ?? role, lag && role !== "in_sync" && `lag ${count(lag)}`, eligible && "eligible to lead"].filter(Boolean).join(", ");
   return h("span", { class: "badge replica", title: `${node}: ${notes}`, data: { role } },
-    node, " ", h("span", { class: role === "in_sync" ? "visually-hidden" : "replica-role" }, notes));
+    node, role === "leader" && icon("crown"), " ", h("span", { class: role === "in_sync" || role === "leader" ? "visually-hidden" : "replica-role" }, notes));
 }
 
 /** A table cell with a badge for each replica of a partition, sorted by node. */
