@@ -112,9 +112,9 @@ impl Autoscaler {
                     let phase = Phase::Draining(node);
                     return self.begin(seen, phase, nodes, decision).await;
                 }
-                Ok(Err(obstacle)) => {
+                Ok(Err((hold, obstacle))) => {
                     decision.reason = format!("{}, but {obstacle}", decision.reason);
-                    (decision.desired, decision.hold) = (nodes, Some(Hold::Unsafe));
+                    (decision.desired, decision.hold) = (nodes, Some(hold));
                 }
                 Err(error) => {
                     let fail = |state: &mut State, now| state.fail(now, nodes, &error);
@@ -136,23 +136,24 @@ impl Autoscaler {
     }
 
     /// The node that the provider would stop, or why there is none. The outer error is the provider's.
-    async fn next_to_leave(&self) -> Result<Result<Leaving, String>, String> {
+    async fn next_to_leave(&self) -> Result<Result<Leaving, (Hold, String)>, String> {
         let members = self.broker.cluster_members();
         let provider = self.provider.name();
         let provided = self.provided(&members).await?;
         let [_, .., name] = provided.as_slice() else {
-            return Ok(Err(format!(
-                "the {provider} provider can stop none of them"
-            )));
+            let why = format!("the {provider} provider can stop none of them");
+            return Ok(Err((Hold::Unsafe, why)));
         };
         let member = members.into_iter().find(|node| node.name == *name);
         let leaving = member.map(|node| Leaving {
             id: node.id,
             name: node.name,
         });
-        Ok(leaving.ok_or(format!(
-            "the {provider} provider would stop {name}, which has not joined"
-        )))
+        // This lasts until an operator acts, so it must show in the cluster's health.
+        let why = format!(
+            "the {provider} provider would stop {name}, which has not joined; start or remove it by hand"
+        );
+        Ok(leaving.ok_or((Hold::Futile, why)))
     }
 
     async fn begin(
@@ -195,7 +196,7 @@ impl Autoscaler {
         };
         let node = match &step.phase {
             Phase::Draining(node) => node,
-            Phase::Stopping(node) if seen.is_backing_off(self.broker.wall_clock()) => node,
+            Phase::Stopping(node) if self.has_survived_stop(seen, node) => node,
             _ => return Ok(()),
         };
         self.edit_unless_changed(seen, |state, now| {

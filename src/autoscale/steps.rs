@@ -17,6 +17,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a drained node keeps running, for requests from nodes that have not seen the new leaders yet.
 const STOP_DELAY: Duration = Duration::from_secs(1);
 
+/// Starts the error for a node that still runs although its provider has accepted to stop it.
+const NOT_STOPPED: &str = "the provider has not stopped node";
+
 /// How a phase ended.
 enum Outcome {
     Next(Phase),
@@ -67,6 +70,16 @@ impl Autoscaler {
     fn member(&self, node: &Leaving) -> Option<Member> {
         let mut members = self.broker.cluster_members().into_iter();
         members.find(|member| member.id == node.id)
+    }
+
+    /// Whether the provider's last attempt to stop `node` failed and left it running.
+    pub(super) fn has_survived_stop(&self, state: &State, node: &Leaving) -> bool {
+        let mut failure = state.failure.iter();
+        state.is_backing_off(self.broker.wall_clock())
+            && !failure.any(|failure| failure.message.starts_with(NOT_STOPPED))
+            && self
+                .member(node)
+                .is_some_and(|node| node.status != NodeStatus::Fenced)
     }
 
     async fn set_draining(&self, node: &Leaving, drain: bool) -> Result<(), String> {
@@ -123,8 +136,11 @@ impl Autoscaler {
         tokio::time::sleep(STOP_DELAY).await;
         let members = self.broker.cluster_members();
         let provided = self.provided(&members).await?;
-        if self.member(node).is_some_and(|node| !node.draining) {
-            return Ok(undrained(node));
+        match self.member(node) {
+            // The provider stops by name, and another node may have that name by now.
+            None => return Ok(Outcome::Done),
+            Some(member) if !member.draining => return Ok(undrained(node)),
+            Some(_) => {}
         }
         let name = &node.name;
         match provided.iter().position(|id| id == name) {
@@ -133,6 +149,10 @@ impl Autoscaler {
             Some(at) if at == 0 || at + 1 < provided.len() => {
                 let why = format!("the provider would no longer stop {name} first");
                 return Ok(Outcome::Abandoned(node.clone(), why));
+            }
+            // It may have got replicas again since the last attempt.
+            Some(_) if !self.broker.is_dispensable(node.id) => {
+                return Ok(Outcome::Next(Phase::Draining(node.clone())));
             }
             Some(at) => {
                 let resize = Resize {
@@ -145,7 +165,7 @@ impl Autoscaler {
         }
         let has_stopped = |node: Member| node.status == NodeStatus::Fenced;
         let stopped = wait_for(|| self.member(node).is_none_or(has_stopped).then_some(()));
-        let still_runs = |_| format!("the provider has not stopped node {name}");
+        let still_runs = |_| format!("{NOT_STOPPED} {name}");
         timeout(STOP_TIMEOUT, stopped).await.map_err(still_runs)?;
         if self.member(node).is_some() {
             let removed = self.broker.forget_node(node.id).await;

@@ -89,3 +89,52 @@ async fn steps_survive_a_failing_program_and_the_removal_of_the_controller() {
         "scale_out 1 2, fail 1 1, scale_in 2 1, fail 2 2, cancel 2 2, scale_in 2 1, scale_out 1 2";
     assert_eq!(changes(&status).join(", "), expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_stop_is_not_repeated_on_a_new_node_of_the_same_name_nor_undone_for_a_dead_one() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let (program, broken) = (dir.join("scale"), dir.join("broken"));
+    std::fs::write(&program, PROGRAM).unwrap();
+    std::fs::write(&broken, "").unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let start = async |id: &str, storage: &str, seed: Option<&str>| {
+        let mut start = support::command(dir);
+        start.args([
+            "start",
+            "--id",
+            id,
+            "--scaler",
+            "command",
+            "--scaler-command",
+        ]);
+        start.arg(&program);
+        if let Some(seed) = seed {
+            start.args(["--join", seed, "--cluster-secret-file"]);
+            start.arg(dir.join("n1/cluster.key"));
+        }
+        Node::start_as(start, &dir.join(storage), "127.0.0.1:0").await
+    };
+    let first = start("n1", "n1", None).await;
+    let mut second = start("n2", "n2", Some(first.peers())).await;
+    let client = first.client();
+    set_bounds(&client, 1, 1).await;
+    wait_for_warning(&client).await;
+
+    second.kill();
+    wait_until("the node's death to be noticed", || async {
+        let nodes = client.cluster().await.unwrap().nodes;
+        nodes.iter().any(|node| node.status == "fenced")
+    })
+    .await;
+    client.disable_autoscaler().await.unwrap();
+    let _replacement = start("n2", "empty", Some(first.peers())).await;
+    std::fs::remove_file(&broken).unwrap();
+    let status = wait_for_status(&client, "the end of the step", |it| it.step.is_none()).await;
+    assert!(!dir.join("requests").exists());
+    assert!(
+        !changes(&status)
+            .iter()
+            .any(|change| change.starts_with("cancel"))
+    );
+}

@@ -138,7 +138,7 @@ impl Broker {
         });
         let reading = self.current_reading(&state);
         let stuck = reading.filter(|reading| reading.is_stuck).map(|reading| {
-            let text = format!("the load is above its target: {}", reading.reason);
+            let text = format!("the autoscaler cannot meet its targets: {}", reading.reason);
             finding(Severity::Notice, text, None)
         });
         [failed, step, stuck].into_iter().flatten().collect()
