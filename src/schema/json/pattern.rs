@@ -29,6 +29,8 @@ pub(super) struct Pattern {
     pub(super) memory: usize,
     /// The steps that each byte of a string can cost.
     pub(super) byte_steps: usize,
+    /// A lookaround may run at every position: the pattern is not anchored, or repeats a group.
+    rescans: bool,
     engine: Engine,
 }
 
@@ -72,6 +74,10 @@ impl Pattern {
             source: source.to_owned(),
             memory: memory + folding,
             byte_steps: 1 + size.active / 8,
+            rescans: !source.starts_with('^')
+                || ["|", ")*", ")+", "){"]
+                    .iter()
+                    .any(|part| source.contains(part)),
             engine,
         })
     }
@@ -87,9 +93,10 @@ impl Pattern {
             Engine::Linear(linear) => return meter.charge(scan) && linear.is_valid(string),
             Engine::Backtracking(attempts) => attempts,
         };
+        let positions = if self.rescans { len } else { 0 };
         for (attempt, backtracks) in attempts.iter().zip(BACKTRACKS) {
             // A lookahead can scan the string again at each position and after each backtrack.
-            if !meter.charge((backtracks + len).saturating_mul(1 + scan / 32)) {
+            if !meter.charge((backtracks + positions).saturating_mul(1 + scan / 32)) {
                 return false;
             }
             match attempt.validate(string).as_ref().map_err(|it| it.kind()) {

@@ -90,3 +90,10 @@ fn a_large_record_is_within_the_budget() {
     items.push(json!({"id": "?"}));
     assert!(check(&schema, &json!(items)).starts_with("field /30000/id:"));
 }
+
+#[test]
+fn an_anchored_lookahead_checks_a_long_string() {
+    let not_blank = parse(&json!({"pattern": "^(?!\\s*$).+"}));
+    assert_eq!(check(&not_blank, &json!("a".repeat(100_000))), "");
+    assert_ne!(check(&not_blank, &json!("  ")), "");
+}
