@@ -1,3 +1,5 @@
+//! Pilgrimage: a partitioned, replicated, durable message log.
+//!
 #![doc = include_str!("docs/crate.md")]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
