@@ -7,18 +7,18 @@ use utoipa::ToSchema;
 
 use super::limits;
 
-/// How record batches are stored.
+/// Compression of stored record batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
     /// As the producer sent them.
     #[default]
     Producer,
-    /// zstd on append, and again, harder, once a segment is sealed.
+    /// zstd on append, and again at a higher level once a segment is sealed.
     Zstd,
 }
 
-/// What an acknowledgement proves.
+/// What an acknowledgement guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
@@ -29,28 +29,28 @@ pub enum Durability {
     Replicated,
 }
 
-/// Which copy of a partition a reader reads.
+/// Which replica of a partition is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadReplica {
-    /// The leader's, wherever that is.
+    /// The leader's replica.
     #[default]
     Leader,
-    /// That of the node which is asked, if it has one in sync (KIP-392); else the leader's. It shows only what is
-    /// committed, and may show that later than the leader.
+    /// The contacted node's replica if it is in sync (KIP-392), else the leader's. It returns only
+    /// committed records, and may lag behind the leader.
     Local,
 }
 
-/// What a producer waits for.
+/// The acknowledgement level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Acks {
-    /// Every in-sync replica has the records, as durably as the topic asks for.
+    /// Every in-sync replica has the records, at the topic's durability.
     #[default]
     All,
-    /// The leader has them, as durably as the topic asks for.
+    /// The leader has the records, at the topic's durability.
     Leader,
-    /// Nothing: the answer comes at once, says nothing of where the records went, and they may be lost.
+    /// No acknowledgement: the response comes at once and has no offsets, and the records may be lost.
     None,
 }
 
@@ -65,29 +65,28 @@ impl Acks {
     }
 }
 
-/// Which time a record carries.
+/// Source of record timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TimestampType {
-    /// The producer's, or the time of arrival if it gave none.
+    /// The producer's timestamp, or the time of arrival if it gave none.
     #[default]
     Create,
     /// The time at which the leader appended it.
     Append,
 }
 
-/// Who leads a partition once no copy is left that surely has every acknowledged record (KIP-966). Any
-/// such election is remembered, told to readers, and gives up what only other copies have.
+/// Election policy when no replica is known to have every acknowledged record (KIP-966). Such an election
+/// is recorded, is reported to readers, and loses records that only other replicas have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum UncleanElection {
-    /// Nobody, until an operator says who.
+    /// No election until an operator chooses the leader.
     #[default]
     Manual,
-    /// The copy that goes furthest, when all that had everything have come back with a loss.
+    /// Elect the most complete replica once all formerly complete replicas are back.
     Balanced,
-    /// The one that goes furthest of those that are there, after 10 seconds: records may be lost that
-    /// would have come back.
+    /// Elect the most complete online replica after 10 seconds. Records on offline replicas may be lost.
     Aggressive,
 }
 
@@ -164,7 +163,7 @@ impl Default for TopicSettings {
     }
 }
 
-/// Changes to a topic's settings: what is absent stays, `retention_* = null` lifts the bound.
+/// Changes to a topic's settings. An absent field keeps its value; `retention_* = null` removes the limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TopicPatch {
@@ -172,15 +171,15 @@ pub struct TopicPatch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 10_000)]
     pub partitions: Option<u32>,
-    /// Copies wanted of each partition, 1 to 7; as many are kept as there are nodes for.
+    /// Replicas per partition, 1 to 7; capped by the number of nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 7)]
     pub replication_factor: Option<u32>,
-    /// In-sync replicas without which `acks=all` is refused; at most `replication_factor`.
+    /// Minimum in-sync replicas for `acks=all`; at most `replication_factor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 7)]
     pub min_insync_replicas: Option<u32>,
-    /// Age in milliseconds after which sealed segments are deleted; `null` = kept for ever.
+    /// Age in milliseconds after which sealed segments are deleted; `null` = unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
     #[schema(value_type = Option<u64>, minimum = 1)]
     pub retention_ms: Option<Option<u64>>,
@@ -196,24 +195,24 @@ pub struct TopicPatch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 100)]
     pub segment_ms: Option<u64>,
-    /// How batches are stored.
+    /// Compression of stored batches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
-    /// Which time records carry.
+    /// Source of record timestamps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp_type: Option<TimestampType>,
-    /// Greatest record (key + value + headers) in bytes, 1 to 16 MiB.
+    /// Maximum record size (key + value + headers) in bytes, 1 to 16 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 16_777_216)]
     pub max_record_bytes: Option<u32>,
-    /// What an acknowledgement proves.
+    /// What an acknowledgement guarantees.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
-    /// Who leads a partition once no copy is left that surely has every acknowledged record.
+    /// Election policy when no replica is known to have every acknowledged record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_election: Option<UncleanElection>,
-    /// Whether the cluster sees to the number of copies: one on each node, up to 3. So it is until somebody
-    /// names a number.
+    /// Whether the replication factor is automatic: one replica per node, up to 3. On until a number is
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_replication: Option<bool>,
 }

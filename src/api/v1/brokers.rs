@@ -11,9 +11,9 @@ pub struct StartBroker {
     pub id: String,
     /// Partitions of topics that it creates on first use.
     pub partitions: u32,
-    /// Copies wanted of each partition.
+    /// Replication factor: replicas per partition.
     pub replication: u32,
-    /// Directory of its data.
+    /// The data directory.
     pub storage: String,
 }
 
@@ -50,10 +50,10 @@ pub struct ConsumeMessage {
     /// The topic; absent = `messages`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Whose position is continued; absent = `console`.
+    /// Name of the stored position; absent = `console`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// How long to wait for a message; absent = not at all.
+    /// How long to wait for a message; absent = no wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
 }

@@ -3,44 +3,44 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The cluster, as the node knows it that was asked.
+/// The cluster, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Cluster {
-    /// Its identity.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// The node that was asked.
+    /// The responding node.
     pub node: String,
-    /// The node that controls the others: it decides who leads; `null` while there is none.
+    /// The controller, which elects partition leaders; `null` while there is none.
     pub controller: Option<String>,
-    /// The controller's reign.
+    /// The controller term.
     pub term: u64,
-    /// Changes of the metadata that the asked node has applied.
+    /// Metadata changes that the responding node has applied.
     pub applied: u64,
-    /// All nodes, those that are away too.
+    /// All nodes, including offline ones.
     pub nodes: Vec<ClusterNode>,
-    /// Partitions, counted.
+    /// Partition counts.
     pub partitions: PartitionCounts,
-    /// Partitions whose replicas are being moved.
+    /// Partitions that are being reassigned.
     pub moves: Vec<ReplicaMove>,
-    /// What is wrong, in words, the worst first; empty when all is well.
+    /// Health findings, the most severe first; empty when the cluster is healthy.
     pub findings: Vec<Finding>,
 }
 
-/// One thing that is wrong with the cluster.
+/// A health finding: one problem of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
-    /// `critical`: something cannot be read, written or changed now; `warning`: one more failure
-    /// may make it so; `notice`: good to know.
+    /// `critical`: something cannot be read, written or changed now; `warning`: one more failure may cause
+    /// that; `notice`: informational.
     pub severity: String,
-    /// What is wrong, as a sentence without its full stop.
+    /// The problem, as a sentence without a full stop.
     pub text: String,
-    /// What can be done about it.
+    /// Suggested action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The node that it is about, if it is about one.
+    /// The affected node, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The topic that it is about, if it is about one.
+    /// The affected topic, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
 }
@@ -48,67 +48,66 @@ pub struct Finding {
 /// The nodes of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeList {
-    /// All nodes, those that are away too.
+    /// All nodes, including offline ones.
     pub nodes: Vec<ClusterNode>,
 }
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterNode {
-    /// The id by which people address it: its name, or its number if another node has its name now.
+    /// The id that addresses the node: its name, or its number if another node now has that name.
     pub id: String,
     /// The name under which it registered.
     pub name: String,
-    /// Its number, drawn with its disk.
+    /// The node's number, generated when its storage was created.
     pub number: u32,
     /// `active`, `draining`, `starting` or `fenced`.
     pub status: String,
-    /// Whether it is to give everything away.
+    /// Whether the node is draining.
     pub draining: bool,
-    /// Set if it is to be forgotten once it holds nothing and is not at work: the node that gets
-    /// what it has, or `any`.
+    /// Set if the node is being replaced: the node that gets its replicas, or `any`. It is removed once it
+    /// is empty and stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
-    /// Whether it leads the metadata and controls the others.
+    /// Whether the node is the controller.
     pub controller: bool,
-    /// Where clients reach it; empty for a broker that shares another node's face.
+    /// Client address; empty for a broker that shares another node's HTTP API.
     pub url: String,
-    /// Where other nodes reach it.
+    /// Peer address.
     pub peer: String,
-    /// Where it stands.
+    /// Rack or zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// The number of its newest process's registration.
+    /// Number of the node's latest registration.
     pub incarnation: u64,
-    /// When that process registered.
+    /// Time of that registration.
     pub registered_at: String,
-    /// Whether it votes on metadata.
+    /// Whether the node is a voter in the metadata quorum.
     pub voter: bool,
-    /// Whether gossip has heard of it lately.
+    /// Whether gossip has heard from the node recently.
     pub heard: bool,
-    /// For how many milliseconds it has given the controller no sign of life; `null` if that is
-    /// not known.
+    /// Milliseconds since its last heartbeat to the controller; `null` if unknown.
     pub silent_ms: Option<u64>,
     /// Partitions that it leads.
     pub leads: u64,
-    /// Partitions of which it has a copy.
+    /// Partitions of which it has a replica.
     pub replicas: u64,
-    /// Copies that are in sync.
+    /// Its replicas that are in sync.
     pub in_sync: u64,
-    /// Partitions that it leads of which a copy is not in sync.
+    /// Under-replicated partitions that it leads.
     pub under_replicated: u64,
-    /// How it is, in its own words; `null` if it did not answer.
+    /// The node's own status report; `null` if it did not respond.
     pub report: Option<NodeReport>,
 }
 
-/// How a node is, in its own words.
+/// A node's own status report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
     /// Version of the program.
     pub version: String,
-    /// For how long it has been open, in milliseconds.
+    /// Uptime in milliseconds.
     pub uptime_ms: u64,
-    /// What it does in a second, as the mean of the last few.
+    /// Load per second, averaged over the last few seconds.
     pub load: NodeLoad,
     /// Resident memory of its process, in bytes.
     pub memory: u64,
@@ -118,19 +117,19 @@ pub struct NodeReport {
     pub disk_free: u64,
     /// Size of its disk.
     pub disk_total: u64,
-    /// Whether its disk takes records.
+    /// Whether its disk accepts writes.
     pub can_write: bool,
-    /// What is wrong with it, in words.
+    /// Its problems, as text.
     pub problems: Vec<String>,
-    /// The nodes of which its gossip has heard lately, itself among them.
+    /// Nodes that its gossip has heard from recently, including itself.
     pub hears: Vec<String>,
-    /// Its part in the agreement on metadata (Raft).
+    /// Its Raft state.
     pub metadata: MetadataReport,
-    /// Records of its copies that are not, or were not, what they should be; the newest last.
+    /// Corrupt, repaired or diverged ranges of its replicas; the newest last.
     pub damage: Vec<DamagedRange>,
 }
 
-/// Records of one copy that are, or were, damaged.
+/// A range of records of one replica that is or was corrupt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DamagedRange {
     /// The topic.
@@ -139,32 +138,31 @@ pub struct DamagedRange {
     pub partition: u32,
     /// First offset.
     pub from: u64,
-    /// First offset behind them.
+    /// Offset after the last record.
     pub to: u64,
-    /// Their bytes on the disk; 0 if they were missing altogether.
+    /// Size on disk in bytes; 0 if the records were missing.
     pub bytes: u64,
-    /// When that was noticed.
+    /// When it was detected.
     pub found_at: String,
-    /// `damaged`: they cannot be read here, and the other copies are asked for them; `lost`: no copy
-    /// has them; `repaired`; `differs`: a follower has other records; `cut_off`: a write that had been
-    /// cut short was taken away when the node started.
+    /// `damaged`: corrupt here, and being fetched from other replicas; `lost`: no replica has the records;
+    /// `repaired`; `differs`: a follower has diverged; `cut_off`: a torn write was truncated at startup.
     pub state: String,
-    /// The same in words.
+    /// The state as text.
     pub text: String,
 }
 
-/// What a node does in a second.
+/// A node's load per second.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeLoad {
     /// Records appended.
     pub records_in: f64,
     /// Batch bytes appended.
     pub bytes_in: f64,
-    /// Records handed to readers.
+    /// Records returned to readers.
     pub records_out: f64,
-    /// Batch bytes handed to readers.
+    /// Batch bytes returned to readers.
     pub bytes_out: f64,
-    /// Batch bytes copied from leaders.
+    /// Batch bytes replicated from leaders.
     pub copied_bytes: f64,
     /// fdatasync calls on segments.
     pub fsyncs: f64,
@@ -172,159 +170,160 @@ pub struct NodeLoad {
     pub cpu: f64,
 }
 
-/// A node's part in the agreement on metadata (Raft).
+/// A node's state in the metadata quorum (Raft).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MetadataReport {
     /// `leader`, `voter` or `learner`.
     pub role: String,
-    /// Who leads, as far as it knows.
+    /// The Raft leader that it knows.
     pub leader: Option<String>,
-    /// The number of the reign.
+    /// The Raft term.
     pub term: u64,
     /// Index of the last entry of its log.
     pub last_log: Option<u64>,
     /// Index of the last entry that it has applied.
     pub applied: Option<u64>,
-    /// Index up to which its newest snapshot goes.
+    /// Last index in its newest snapshot.
     pub snapshot: Option<u64>,
 }
 
-/// A page of the partitions of which a node has a copy.
+/// A page of the partitions of which a node has a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldPartitionList {
-    /// By topic and number.
+    /// Sorted by topic and partition.
     pub partitions: Vec<HeldPartition>,
-    /// Asks for the next page; absent on the last.
+    /// Token for the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
 }
 
-/// A partition of which a node has a copy.
+/// A partition of which a node has a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldPartition {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// The node that leads it; `null` while none does.
+    /// The leader; `null` while there is none.
     pub leader: Option<String>,
-    /// This node's copy.
+    /// This node's replica.
     pub copy: CopyInfo,
-    /// Copies in all.
+    /// Number of replicas.
     pub replicas: u32,
-    /// Copies in sync.
+    /// Number of in-sync replicas.
     pub in_sync: u32,
-    /// Bytes of the leader's copy; `null` if its leader does not say.
+    /// Size of the leader's replica in bytes; `null` if the leader did not report it.
     pub bytes: Option<u64>,
 }
 
-/// One copy of a partition.
+/// One replica of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CopyInfo {
-    /// Where it is.
+    /// The node that holds it.
     pub node: String,
-    /// `leader`, `in_sync`, `behind`, `coming` (it is being made) or `going` (it goes once others
-    /// are in sync).
+    /// `leader`, `in_sync`, `behind`, `coming` (being added) or `going` (removed once the others are in
+    /// sync).
     pub role: String,
-    /// Whether it surely has every committed record, although it is out of sync: it may lead if
-    /// no other copy is left.
+    /// Whether it is known to have every committed record although it is out of sync. It may then lead if
+    /// no other replica is left.
     pub eligible: bool,
-    /// Records of the leader's copy that it lacks; `null` if its leader does not say.
+    /// Lag behind the leader in records; `null` if the leader did not report it.
     pub lag: Option<u64>,
 }
 
-/// Partitions of the whole cluster.
+/// Partition counts of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct PartitionCounts {
-    /// All.
+    /// All partitions.
     pub total: u64,
-    /// That nobody leads.
+    /// Leaderless partitions.
     pub without_leader: u64,
-    /// With fewer in-sync replicas than replicas.
+    /// Partitions with fewer in-sync replicas than replicas.
     pub under_replicated: u64,
-    /// With fewer in-sync replicas than their topic demands.
+    /// Partitions with fewer in-sync replicas than their topic requires.
     pub under_min_in_sync: u64,
 }
 
-/// A partition whose replicas are being moved.
+/// A partition that is being reassigned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaMove {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// Copies that come.
+    /// Replicas that are being added.
     pub adding: Vec<Copying>,
-    /// Nodes that give theirs up once the others are in sync.
+    /// Nodes whose replicas are removed once the new ones are in sync.
     pub removing: Vec<String>,
 }
 
-/// A copy that is being made.
+/// A replica that is being added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Copying {
     /// The node that gets it.
     pub node: String,
     /// Whether it is in sync.
     pub in_sync: bool,
-    /// Records that it has; `null` if the partition's leader does not say.
+    /// Records replicated so far; `null` if the leader did not report it.
     pub copied: Option<u64>,
-    /// Records that there are; `null` if the partition's leader does not say.
+    /// Records in the partition; `null` if the leader did not report it.
     pub total: Option<u64>,
-    /// Bytes of the leader's copy on its disk.
+    /// Size of the leader's replica in bytes.
     pub bytes: u64,
 }
 
-/// Who gets what a node has.
+/// A request to replace a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Replace {
-    /// The node that gets it; absent = whichever nodes placement chooses.
+    /// The node that gets the replicas; absent = chosen automatically.
     #[serde(default)]
     pub by: Option<String>,
 }
 
-/// Where a partition's replicas shall be.
+/// A request to reassign a partition's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reassign {
-    /// Nodes, the first of them preferred as leader.
+    /// The nodes; the first is the preferred leader.
     pub nodes: Vec<String>,
 }
 
-/// Who shall lead a partition.
+/// A request to elect a partition's leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Elect {
     /// The node.
     pub node: String,
-    /// Whether it may lead a partition without a leader although it may lack acknowledged records:
-    /// what only others have is lost for good.
+    /// Allow an unclean election in a leaderless partition. Acknowledged records that the node lacks are
+    /// permanently lost.
     #[serde(default)]
     pub unclean: bool,
 }
 
-/// The word that records may be given up.
+/// Confirmation of data loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Recover {
-    /// Must be true: what only the lost copies had is lost for good, also should one of them turn up again.
+    /// Must be true: records that only the lost replicas had are permanently lost, even if one of them
+    /// comes back.
     pub accept_data_loss: bool,
 }
 
-/// The partitions of a topic that go on after a loss.
+/// The partitions of a topic that were recovered after data loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Recovered {
-    /// By their numbers; none if nothing was lost.
+    /// Sorted by partition; empty if nothing was lost.
     pub partitions: Vec<RecoveredPartition>,
 }
 
-/// One of them.
+/// A recovered partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecoveredPartition {
-    /// Its index.
+    /// The partition's index.
     pub partition: u32,
-    /// The node that leads it.
+    /// The new leader.
     pub leader: String,
-    /// Where the records end that are left: the next one gets this offset.
+    /// The log end offset: the next record gets this offset.
     pub log_end: u64,
 }

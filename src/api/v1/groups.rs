@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::Record;
 use super::records::{Beside, beside_record};
 
-/// A place in one partition: the offset of the next record that a group has not finished.
+/// A position in one partition: the offset of the next record that a group has not processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GroupPosition {
@@ -17,54 +17,53 @@ pub struct GroupPosition {
     pub partition: u32,
     /// The offset.
     pub offset: u64,
-    /// Where the records began that end here, as `next` says it. A transaction is refused with `stale_member` if
-    /// the group has finished some of them since, by a request that came late; absent = not checked.
+    /// Start offset of the records that end here, as given in `next`. A transaction is refused with
+    /// `stale_member` if a late request has committed some of them since; absent = not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
 }
 
-/// Asks for records as a member of a group. The first poll names `topics`; every further one the
-/// `member` and `generation` of the last answer and, as `commit`, its `next`. Times are such as
-/// `500ms` or `10s`.
+/// A poll by a group member. The first poll names `topics`. Each later one gives the `member` and
+/// `generation` of the last response, and its `next` as `commit`. Durations are strings such as `500ms` or
+/// `10s`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct PollRequest {
-    /// Topics to share in, by name or by a pattern such as `orders.*`.
+    /// Topics to subscribe to, by name or by a pattern such as `orders.*`.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// Who asks, as the last answer said; absent = somebody new. Somebody new may also draw 16 random
-    /// hexadecimal digits and give them with the generation 0: then the first poll, too, can be repeated.
+    /// The member id from the last response; absent = a new member. A new member may also generate 16
+    /// random hexadecimal digits and send them with generation 0, which makes the first poll safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// The generation of the last answer.
+    /// The generation of the last response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// A name that outlives restarts: whoever comes back under it within its session gets its
-    /// partitions back at once, and whoever had it before is shut out.
+    /// Static member name. A process that rejoins with it within the session timeout gets its partitions
+    /// back at once, and the previous holder is fenced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
-    /// Everything before these places is finished. Kept before records are handed out: all or none.
+    /// Offsets to commit. They are committed atomically, before records are returned.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub commit: Vec<GroupPosition>,
-    /// Read on from here instead of from what is committed: for who reads ahead.
+    /// Read from these positions instead of the committed offsets, to read ahead.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub position: Vec<GroupPosition>,
-    /// Where to begin in partitions for which the group has no offset: `earliest` (the default),
-    /// `latest`, or `timestamp:T`. Counts in the first poll of a member, and in one
-    /// that names other topics.
+    /// Start position in partitions for which the group has no offset: `earliest` (the default), `latest`,
+    /// or `timestamp:T`. Applies to a member's first poll, and to one that changes its topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// Most records, 1 to 100,000; absent = 100.
+    /// Maximum records, 1 to 100,000; absent = 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
-    /// Most bytes to read, up to 64 MiB; absent = 1 MiB.
+    /// Maximum bytes to read, up to 64 MiB; absent = 1 MiB.
     #[serde(deserialize_with = "super::size::optional")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<usize>,
-    /// How long to wait for the first record, at most 60 s and the session; absent = not at all.
+    /// How long to wait for the first record, at most 60 s and the session timeout; absent = no wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<String>,
-    /// After how much silence the member counts as gone, 1 s to 1 h; absent = 45 s.
+    /// Time without a poll after which the member is removed, 1 s to 1 h; absent = 45 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_timeout: Option<String>,
 }
@@ -83,7 +82,7 @@ pub struct AssignedTopic {
     pub partitions: Vec<u32>,
 }
 
-/// A record and the topic that it is from.
+/// A record with its topic.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct GroupRecord {
     /// The topic.
@@ -121,8 +120,7 @@ impl<'de> Deserialize<'de> for GroupRecord {
     }
 }
 
-/// Records that the group has not read and cannot read any more: they were deleted, or are damaged on
-/// every copy.
+/// Records that the group skipped because they were deleted, or are corrupt on every replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SkippedRecords {
     /// The topic.
@@ -135,23 +133,22 @@ pub struct SkippedRecords {
     pub to: u64,
 }
 
-/// What a member of a group has, and where it stands after this answer.
+/// A member's assignment, and its positions after this response.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Membership {
-    /// Who the member is, to the group.
+    /// The member id.
     pub member: String,
-    /// Grows whenever somebody gets or loses partitions.
+    /// The group's generation; increases whenever the assignment changes.
     pub generation: u64,
-    /// What the member has now. What is missing compared with the last answer goes to others as
-    /// soon as the member polls again.
+    /// The assigned partitions. Those missing since the last response go to other members when this member
+    /// polls again.
     pub assignment: Vec<AssignedTopic>,
-    /// Topics that the poll named and that do not exist: the member gets its share of them once they do. Absent if
-    /// there are none.
+    /// Subscribed topics that do not exist yet; they are assigned once they do. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
-    /// Give this as `commit` of the next poll, once the records are finished.
+    /// Send this as `commit` in the next poll, once the records are processed.
     pub next: Vec<GroupPosition>,
-    /// What the group cannot read any more; absent if there is nothing.
+    /// Records that can no longer be read; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedRecords>,
 }
@@ -159,85 +156,84 @@ pub struct Membership {
 /// Records for one member of a group.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Polled {
-    /// What the member has.
+    /// The member's assignment and positions.
     #[serde(flatten)]
     pub membership: Membership,
     /// In offset order within each partition.
     pub records: Vec<GroupRecord>,
 }
 
-/// Commits offsets apart from a poll.
+/// A request to commit offsets without a poll.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CommitRequest {
-    /// Who commits; absent = somebody who reads for a group without members.
+    /// The member id; absent = a standalone consumer of a group without members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// The generation of the member's last answer.
+    /// The generation of the member's last response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Everything before these places is finished: all is kept, or none.
+    /// Offsets to commit, atomically.
     pub commit: Vec<GroupPosition>,
 }
 
-/// Takes a member out of its group.
+/// A request to remove a member from its group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Who goes.
+    /// The member id.
     pub member: String,
 }
 
-/// What a group is doing.
+/// The group's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupState {
     /// It has no members.
     Empty,
-    /// Everybody has what they shall have.
+    /// Every member has its target assignment.
     Stable,
-    /// Partitions are on their way from one member to another.
+    /// Partitions are moving between members.
     Reconciling,
 }
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupMember {
-    /// Who it is, to the group.
+    /// The member id.
     pub member: String,
-    /// The name under which it comes back after a restart.
+    /// The static member name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
-    /// Where it runs.
+    /// The client that runs the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
-    /// What it asked for.
+    /// The subscribed topics.
     pub topics: Vec<String>,
-    /// What it has, with what it is to give up.
+    /// The assigned partitions, including those being revoked.
     pub assignment: Vec<AssignedTopic>,
 }
 
-/// How far a group is in one partition.
+/// A group's offset and lag in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffset {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// Offset of the next record that is not finished; absent if nothing was ever committed.
+    /// The committed offset; absent if nothing was ever committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
-    /// Where the partition ends; absent if its leader does not say.
+    /// The partition's end offset; absent if the leader did not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub high_watermark: Option<u64>,
-    /// Records that are not finished; absent if that is not known.
+    /// Lag in records; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// For how many milliseconds the first of them has been there; absent if there is none, or that is
-    /// not known.
+    /// Age of the oldest uncommitted record in milliseconds; absent if there is none, or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<u64>,
-    /// Who has the partition.
+    /// The member that the partition is assigned to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
 }
@@ -245,21 +241,21 @@ pub struct GroupOffset {
 /// A consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// What it is doing.
+    /// The group's state.
     pub state: GroupState,
-    /// Grows whenever somebody gets or loses partitions.
+    /// The group's generation; increases whenever the assignment changes.
     pub generation: u64,
-    /// Who is in it.
+    /// The members.
     pub members: Vec<GroupMember>,
-    /// How far it is, by topic and partition.
+    /// Offsets and lag, by topic and partition.
     pub offsets: Vec<GroupOffset>,
-    /// Sum of all lags that are known.
+    /// Sum of all known lags.
     pub lag: u64,
 }
 
-/// How far a group is.
+/// A group's offsets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
     /// By topic and partition.
@@ -269,13 +265,13 @@ pub struct GroupOffsets {
 /// A group in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupSummary {
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// What it is doing.
+    /// The group's state.
     pub state: GroupState,
-    /// How many members it has.
+    /// Number of members.
     pub members: usize,
-    /// Records that it has not finished.
+    /// Total lag in records.
     pub lag: u64,
 }
 
@@ -284,15 +280,15 @@ pub struct GroupSummary {
 pub struct GroupList {
     /// The groups.
     pub groups: Vec<GroupSummary>,
-    /// Give this as `page_token` to get the next page; absent on the last.
+    /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
-    /// Why others may be missing: whoever knows of them does not answer. Absent when these are all.
+    /// Why the list may be incomplete: a coordinator did not respond. Absent if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
 }
 
-/// Sets offsets of a group or a queue, forward or back.
+/// A request to move the offsets of a group or a queue forward or back.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ResetRequest {
@@ -302,16 +298,16 @@ pub struct ResetRequest {
     /// Only this partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
-    /// `earliest`, `latest`, an offset, or `timestamp:T`; absent = where the group is.
+    /// `earliest`, `latest`, an offset, or `timestamp:T`; absent = the current offset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// So many records further, or back.
+    /// Shift by this many records; negative moves back.
     pub shift: i64,
-    /// Only say what would happen.
+    /// Only report what would change.
     pub dry_run: bool,
 }
 
-/// What a reset does to one partition.
+/// The effect of a reset on one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OffsetMoved {
     /// The topic.
@@ -325,11 +321,11 @@ pub struct OffsetMoved {
     pub after: u64,
 }
 
-/// What a reset does, or would do.
+/// The result of a reset or its dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ResetResult {
     /// By topic and partition.
     pub offsets: Vec<OffsetMoved>,
-    /// Whether nothing was changed.
+    /// Whether this was a dry run, which changes nothing.
     pub dry_run: bool,
 }

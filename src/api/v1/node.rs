@@ -12,7 +12,7 @@ pub struct Node {
     pub version: String,
     /// When it started (RFC 3339).
     pub started_at: String,
-    /// Directory of its data.
+    /// The data directory.
     pub storage: String,
     /// Brokers that run in this process, this node's own first.
     pub brokers: Vec<String>,
@@ -22,7 +22,7 @@ pub struct Node {
     pub partitions: u64,
     /// Bytes of all segments on disk.
     pub bytes: u64,
-    /// Bytes that the same records take without compression, as for a partition.
+    /// Uncompressed size of the same records, as for a partition.
     pub unpacked_bytes: u64,
     /// Free bytes of the disk that holds the storage.
     pub disk_free: u64,
@@ -42,22 +42,22 @@ pub struct Node {
     pub bytes_out: u64,
     /// fdatasync calls on segments since the start.
     pub fsyncs: u64,
-    /// Seconds that those took in all.
+    /// Total duration of those calls, in seconds.
     pub fsync_seconds: f64,
-    /// Requests answered since the start.
+    /// Requests served since the start.
     pub requests: u64,
     /// Connections open now.
     pub connections: u64,
-    /// `ready`, or what is wrong in words.
+    /// `ready`, or a description of the problem.
     pub state: String,
 }
 
 /// `GET /healthz` and `GET /readyz`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
-    /// `ok`, or what is wrong in words.
+    /// `ok`, or a description of the problem.
     pub status: String,
-    /// Parts that are not well; empty when all are.
+    /// Unhealthy components; empty when all are healthy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }

@@ -7,38 +7,38 @@ use utoipa::ToSchema;
 
 use crate::types::{Code, Outcome};
 
-/// What every error answers: a problem document (RFC 9457).
+/// The body of every error response: a problem document (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// Where the code is explained: a path of the node's documentation.
+    /// Path of the code's documentation on the node.
     #[serde(rename = "type")]
     pub kind: Cow<'static, str>,
-    /// The code in words.
+    /// The code as human-readable text.
     pub title: Cow<'static, str>,
     /// The HTTP status.
     pub status: u16,
-    /// What was tried, on what, and what to do.
+    /// What failed, why, and what to do.
     pub detail: String,
-    /// What programs should look at.
+    /// The stable error code for programs.
     pub code: Code,
     /// Whether the same request may succeed later.
     pub retryable: bool,
     /// Whether the request had an effect.
     pub outcome: Outcome,
-    /// Where the partition ends, with `offset_mismatch` and `offset_out_of_range`.
+    /// The partition's end offset, with `offset_mismatch` and `offset_out_of_range`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_offset: Option<u64>,
-    /// Which partition the offsets are of.
+    /// The partition that the offsets refer to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
-    /// Where the partition begins, with `offset_trimmed`; where reading goes on, with `log_truncated` and
-    /// `record_corrupt`.
+    /// The partition's start offset, with `offset_trimmed`; the offset to continue reading at, with
+    /// `log_truncated` and `record_corrupt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_offset: Option<u64>,
-    /// In an NDJSON stream: the line, from 1, that could not be taken.
+    /// In an NDJSON stream: the rejected line, counted from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub line: Option<u64>,
-    /// In an NDJSON stream: lines from the first that are appended and acknowledged all the same.
+    /// In an NDJSON stream: the number of leading lines that were still appended and acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledged: Option<u64>,
 }

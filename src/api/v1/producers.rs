@@ -15,22 +15,22 @@ pub const HEADER_PRODUCER_EPOCH: &str = "pilgrimage-producer-epoch";
 /// Request header: the sequence number of the request's first record.
 pub const HEADER_PRODUCER_SEQUENCE: &str = "pilgrimage-producer-sequence";
 
-/// A producer that counts what it sends to each partition.
+/// An idempotent producer, which numbers its records per partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewProducer {
-    /// Its identity.
+    /// The producer id.
     pub id: u64,
-    /// The epoch in which it begins.
+    /// The initial producer epoch.
     pub epoch: u16,
 }
 
-/// Where records stand among all that a producer sends to a partition.
+/// The producer id, epoch and sequence number of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProducerStamp {
-    /// The producer's identity, from `POST /v1/producers`.
+    /// The producer id, from `POST /v1/producers`.
     pub id: u64,
-    /// Its epoch.
+    /// The producer epoch.
     #[serde(default)]
     pub epoch: u16,
     /// Number of records that it sent to the partition before, in this epoch, modulo 2³².

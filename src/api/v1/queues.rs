@@ -9,97 +9,96 @@ use utoipa::ToSchema;
 use super::Record;
 use super::records::{Beside, beside_record};
 
-/// The settings of a queue; what is absent stays as it is, or as it is by default. Times are such as
+/// Queue settings. An absent field keeps its current or default value. Durations are strings such as
 /// `500ms` or `10s`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueuePatch {
-    /// The topics whose messages it hands out; one that does not exist is made. Absent at first = the
-    /// topic of the queue's own name.
+    /// The topics that the queue consumes; missing ones are created. Default: the topic with the queue's
+    /// name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<String>>,
-    /// Where a new queue begins in its topics: `earliest` (the default), `latest`, or `timestamp:T`.
+    /// Start position of a new queue: `earliest` (the default), `latest`, or `timestamp:T`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// How long a consumer has for a message, at most 12 h; by default 30 s.
+    /// Lock duration (visibility timeout) of a delivered message, at most 12 h; by default 30 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock: Option<String>,
-    /// Deliveries after which a message that was not accepted is dead; by default 5.
+    /// Maximum deliveries before a message becomes a dead letter; by default 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
-    /// Pause after a first delivery that failed; each further one doubles it. By default 1 s.
+    /// Retry backoff after the first failed delivery; doubles with each further one. By default 1 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<String>,
-    /// Longest such pause; by default 60 s.
+    /// Maximum retry backoff; by default 60 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_backoff: Option<String>,
-    /// Hand out messages with one key one after another, those of one partition in its order. Fixed once the
-    /// queue is there; by default not.
+    /// Deliver messages with the same key one at a time, in partition order. Cannot be changed after the
+    /// queue is created; off by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_ordered: Option<bool>,
-    /// Where copies of dead messages go; by default to `QUEUE.dead-letters`, with an empty text
-    /// nowhere.
+    /// Dead-letter topic; by default `QUEUE.dead-letters`. An empty string means none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
-    /// Most messages of one partition that consumers have at once; by default 10,000.
+    /// Maximum in-flight messages per partition; by default 10,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_in_flight: Option<u32>,
-    /// Whether retention leaves messages alone that are not finished, for as long as somebody asks for
-    /// messages at least once a week; by default it does.
+    /// Whether retention keeps unacknowledged messages, as long as a consumer acquires at least once a
+    /// week; on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_unfinished: Option<bool>,
 }
 
-/// The settings of a queue. Times in milliseconds.
+/// The settings of a queue. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueueSettings {
-    /// The topics whose messages it hands out.
+    /// The topics that the queue consumes.
     pub topics: Vec<String>,
-    /// How long a consumer has for a message.
+    /// Lock duration (visibility timeout) of a delivered message.
     pub lock_ms: u32,
-    /// Deliveries after which a message that was not accepted is dead.
+    /// Maximum deliveries before a message becomes a dead letter.
     pub max_deliveries: u32,
-    /// Pause after a first delivery that failed.
+    /// Retry backoff after the first failed delivery.
     pub backoff_ms: u32,
-    /// Longest such pause.
+    /// Maximum retry backoff.
     pub max_backoff_ms: u32,
-    /// Whether messages with one key are handed out one after another.
+    /// Whether messages with the same key are delivered one at a time.
     pub key_ordered: bool,
-    /// Where copies of dead messages go; absent = nowhere.
+    /// Dead-letter topic; absent = none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
-    /// Most messages of one partition that consumers have at once.
+    /// Maximum in-flight messages per partition.
     pub max_in_flight: u32,
-    /// Whether retention leaves messages alone that are not finished.
+    /// Whether retention keeps unacknowledged messages.
     #[serde(default)]
     pub keep_unfinished: bool,
 }
 
-/// Numbers of messages.
+/// Message counts by state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct QueueCounts {
-    /// Still in the log, not finished, not with a consumer and not delayed.
+    /// Still in the log, and not acknowledged, in flight or delayed.
     pub ready: u64,
-    /// With a consumer.
+    /// In flight: locked by a consumer.
     pub in_flight: u64,
     /// Scheduled for a later time.
     pub delayed: u64,
-    /// Dead, since the queue began.
+    /// Dead messages since the queue was created.
     pub dead: u64,
-    /// Deleted by retention before they were finished.
+    /// Deleted by retention before they were acknowledged.
     pub expired: u64,
 }
 
-/// Where a queue stands in one partition.
+/// A queue's state in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueuePartition {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// Everything before this offset is finished.
+    /// Every message before this offset is acknowledged or dead.
     pub done: u64,
-    /// How many messages are where.
+    /// Message counts by state.
     #[serde(flatten)]
     pub counts: QueueCounts,
 }
@@ -107,12 +106,12 @@ pub struct QueuePartition {
 /// A queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Queue {
-    /// Its name.
+    /// The queue's name.
     pub queue: String,
     /// Its settings.
     #[serde(flatten)]
     pub settings: QueueSettings,
-    /// Over all partitions.
+    /// Totals over all partitions.
     pub counts: QueueCounts,
     /// By topic and partition.
     pub partitions: Vec<QueuePartition>,
@@ -121,9 +120,9 @@ pub struct Queue {
 /// A queue in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueueSummary {
-    /// Its name.
+    /// The queue's name.
     pub queue: String,
-    /// How many messages are where.
+    /// Message counts by state.
     #[serde(flatten)]
     pub counts: QueueCounts,
 }
@@ -133,26 +132,26 @@ pub struct QueueSummary {
 pub struct QueueList {
     /// The queues.
     pub queues: Vec<QueueSummary>,
-    /// Give this as `page_token` to get the next page; absent on the last.
+    /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
-    /// Why others may be missing: whoever knows of them does not answer. Absent when these are all.
+    /// Why the list may be incomplete: a coordinator did not respond. Absent if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
 }
 
-/// Asks a queue for messages. A queue that does not exist is made, with the topic of its own name
-/// or the given ones.
+/// A request to acquire messages. A missing queue is created, consuming the given topics or the topic with
+/// its name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcquireRequest {
-    /// Most messages, 1 to 10,000; absent = 1.
+    /// Maximum messages, 1 to 10,000; absent = 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<usize>,
-    /// How long the consumer has for them; absent = as the queue is set.
+    /// Lock duration; absent = the queue's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock: Option<String>,
-    /// How long to wait for the first message, at most 60 s; absent = not at all.
+    /// How long to wait for the first message, at most 60 s; absent = no wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<String>,
     /// The topics of a queue that does not exist yet.
@@ -160,15 +159,15 @@ pub struct AcquireRequest {
     pub topics: Option<Vec<String>>,
 }
 
-/// A message that a consumer has for a while.
+/// A delivered message, locked for one consumer.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct Message {
-    /// Shows that the consumer has it: give this back with what becomes of the message. Of two
-    /// deliveries of a message the later one has the greater token.
+    /// The lock token (receipt handle), used to acknowledge the message. A later delivery of the same
+    /// message has a greater token.
     pub token: String,
-    /// Which delivery of the message this is: 1, 2, ...
+    /// The delivery count: 1, 2, ...
     pub attempt: u32,
-    /// Milliseconds until others get it.
+    /// Milliseconds until the lock expires.
     pub lock_ms: u64,
     /// The topic.
     pub topic: String,
@@ -223,35 +222,35 @@ pub struct Acquired {
     pub messages: Vec<Message>,
 }
 
-/// A message that is given back.
+/// A message to release for redelivery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Release {
-    /// Which one.
+    /// The message's token.
     pub token: String,
-    /// Pause until its next delivery, at most 7 days; absent = as after a delivery that failed.
+    /// Delay before the next delivery, at most 7 days; absent = the retry backoff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
 }
 
-/// A message that nobody is to get again.
+/// A message to reject: it is not delivered again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reject {
-    /// Which one.
+    /// The message's token.
     pub token: String,
-    /// Why; the dead letter will tell.
+    /// The reason, which is stored in the dead letter.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// A message for which the consumer needs more time.
+/// A message whose lock is renewed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Renew {
-    /// Which one.
+    /// The message's token.
     pub token: String,
-    /// How long from now.
+    /// The new lock duration, from now.
     pub lock: String,
 }
 
@@ -305,54 +304,54 @@ where
     Ok(all.into_iter().map(|one| one.0).collect())
 }
 
-/// What became of messages that a consumer has.
+/// Acknowledgements for acquired messages.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcknowledgeRequest {
-    /// Tokens of messages that are done.
+    /// Tokens of processed messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accept: Vec<String>,
-    /// Messages that somebody else may have; a token alone will do.
+    /// Messages to release for redelivery; a bare token is accepted.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "tokens_or")]
     pub release: Vec<Release>,
-    /// Messages that nobody is to get again: they become dead letters. A token alone will do.
+    /// Messages to reject, which become dead letters; a bare token is accepted.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "tokens_or")]
     pub reject: Vec<Reject>,
-    /// Messages for which the consumer needs more time.
+    /// Messages whose locks are renewed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub renew: Vec<Renew>,
 }
 
-/// What of an acknowledgement counts.
+/// The result of an acknowledgement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Acknowledged {
-    /// How many messages it was about that the consumer still had, or had said the same of before; that is kept.
+    /// Number of acknowledgements that were committed, including duplicates of earlier ones.
     pub acknowledged: usize,
-    /// Tokens that no longer count: the message was delivered again, or has ended otherwise.
+    /// Tokens that are no longer valid: the message was redelivered or already settled.
     pub lost: Vec<String>,
 }
 
 /// Dead letters of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetters {
-    /// The topic that they are in; null if the queue keeps none.
+    /// The dead-letter topic; null if the queue has none.
     pub topic: Option<String>,
-    /// The letters, the oldest first.
+    /// The dead letters, oldest first.
     pub records: Vec<Record>,
 }
 
-/// Sends dead letters back to the topics that they came from.
+/// A request to send dead letters back to their source topics.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RedriveRequest {
-    /// Most letters; absent = 1,000.
+    /// Maximum dead letters; absent = 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<usize>,
 }
 
-/// How many dead letters were sent back.
+/// The result of a redrive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Redriven {
-    /// The number.
+    /// Number of dead letters that were sent back.
     pub redriven: usize,
 }

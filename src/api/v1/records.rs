@@ -22,8 +22,8 @@ pub struct NewRecord {
     /// Key as base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_base64: Option<String>,
-    /// Any JSON: a string is kept as text, `null` is a tombstone, everything else is kept as JSON
-    /// exactly as written. Exactly one of `value` and `value_base64` is given.
+    /// Any JSON: a string is stored as text, `null` is a tombstone, and anything else is stored as JSON
+    /// exactly as written. Give exactly one of `value` and `value_base64`.
     #[serde(
         default,
         deserialize_with = "some_raw",
@@ -31,16 +31,17 @@ pub struct NewRecord {
     )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Box<RawValue>>,
-    /// Value as base64: kept as bytes.
+    /// Value as base64; stored as bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
-    /// Headers: an object of texts (or lists of texts), or a list of `[name, value]` pairs when order matters.
+    /// Headers: an object of strings (or lists of strings), or a list of `[name, value]` pairs when order
+    /// matters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headers: Option<Headers>,
     /// Milliseconds since the epoch; absent = time of arrival.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<i64>,
-    /// Puts the record into this partition; absent = by key, or any.
+    /// Target partition; absent = chosen by key, or any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
 }
@@ -78,9 +79,9 @@ impl ToSchema for HeaderPair {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum HeaderValues {
-    /// One.
+    /// One value.
     One(String),
-    /// Several, in order.
+    /// Several values, in order.
     Many(Vec<String>),
 }
 
@@ -88,48 +89,48 @@ pub enum HeaderValues {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequest {
-    /// The records; those of one partition are appended together or not at all.
+    /// The records; those of one partition are appended atomically.
     pub records: Vec<NewRecord>,
-    /// Where they stand among all that the producer sends to their partition; all must be for one.
+    /// Producer id and sequence number, for idempotence; all records must be for one partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producer: Option<ProducerStamp>,
 }
 
-/// What an acknowledgement proves.
+/// What an acknowledgement guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Ack {
     /// On stable storage (fdatasync) of every in-sync replica.
     Fsync,
-    /// In the page cache of every in-sync replica: the topic asked for no more.
+    /// In the page cache of every in-sync replica, as the topic's durability specifies.
     Replicated,
-    /// As the topic's durability says, but on the leader alone: `acks=leader`.
+    /// At the topic's durability, but on the leader only: `acks=leader`.
     Leader,
-    /// Accepted for processing, nothing more: `acks=none`.
+    /// Accepted for processing, with no guarantee: `acks=none`.
     None,
 }
 
-/// Where the records of a produce request went.
+/// The positions of the records of a produce request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Produced {
     /// One entry per record, in the order of the request; empty with `acks=none`.
     pub records: Vec<Position>,
-    /// What this answer proves.
+    /// What this response guarantees.
     pub durability: Ack,
 }
 
-/// Where the one record of a publish request went.
+/// The position of a published record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Published {
-    /// Its place; absent with `acks=none`.
+    /// The position; absent with `acks=none`.
     #[serde(flatten)]
     #[schema(value_type = Position)]
     pub position: Option<Position>,
-    /// What this answer proves.
+    /// What this response guarantees.
     pub durability: Ack,
 }
 
-/// The place of one record.
+/// The position of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Position {
     /// Partition.
@@ -140,16 +141,16 @@ pub struct Position {
     pub timestamp: i64,
 }
 
-/// Where the batches of a binary produce request went.
+/// The positions of the batches of a binary produce request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProducedBatches {
     /// One entry per batch, in the order of the request; empty with `acks=none`.
     pub batches: Vec<BatchPosition>,
-    /// What this answer proves.
+    /// What this response guarantees.
     pub durability: Ack,
 }
 
-/// The place of one batch.
+/// The position of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BatchPosition {
     /// Partition.
@@ -162,16 +163,16 @@ pub struct BatchPosition {
     pub append_time: i64,
 }
 
-/// What an NDJSON produce request answers, once, at the end of the body; with
-/// `Accept: application/x-ndjson` also one such line per acknowledged stretch of lines, while the
-/// body is still arriving. A problem document in its place says how many lines were acknowledged.
+/// The response to an NDJSON produce request, sent at the end of the body. With `Accept:
+/// application/x-ndjson`, one such line is also sent for each acknowledged chunk while the body is still
+/// arriving. On an error, a problem document says how many lines were acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StreamAck {
-    /// Lines of the body, counted from the first, that are acknowledged.
+    /// Number of acknowledged lines, counted from the start of the body.
     pub acknowledged: u64,
-    /// Where the newest acknowledged record of each partition of this stretch stands.
+    /// Position of the last acknowledged record of each partition in this chunk.
     pub positions: Vec<Position>,
-    /// What this line proves.
+    /// What this line guarantees.
     pub durability: Ack,
     /// Whether the body has ended and everything in it is acknowledged.
     pub done: bool,
@@ -192,7 +193,7 @@ pub struct Record {
     /// Key as base64, when it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_base64: Option<String>,
-    /// What came in as JSON as JSON, what came in as text as a string, a tombstone as `null`.
+    /// A JSON value as JSON, text as a string, and a tombstone as `null`.
     #[serde(
         default,
         deserialize_with = "some_raw",
@@ -200,8 +201,8 @@ pub struct Record {
     )]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Box<RawValue>>,
-    /// What came in as bytes, as base64. With `Pilgrimage-Values: exact`, also the stored text of a JSON
-    /// `value` that is a string or `null`, or has white space around it.
+    /// A binary value, as base64. With `Pilgrimage-Values: exact`, also the stored text of a JSON `value`
+    /// that is a string or `null`, or has white space around it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
     /// `[name, value]` pairs in order; absent when there are none. A value that is not UTF-8 is
@@ -285,8 +286,8 @@ impl<'de, T: Beside> Visitor<'de> for BesideRecord<T> {
 pub struct RecordPage {
     /// In offset order within each partition.
     pub records: Vec<Record>,
-    /// Give this as `from` to go on: an offset for one partition, `0:17,1:4` for several.
+    /// Send this as `from` to continue: an offset for one partition, `0:17,1:4` for several.
     pub next: String,
-    /// End of what readers can see: an offset for one partition, the sum over all for a topic.
+    /// The high watermark: an offset for one partition, the sum over all partitions for a topic.
     pub high_watermark: u64,
 }

@@ -13,20 +13,20 @@ pub use crate::types::TopicPatch;
 /// A topic and its effective settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Topic {
-    /// Its name.
+    /// The topic's name.
     #[schema(value_type = String)]
     pub name: TopicName,
-    /// Its identity; a topic that is deleted and made again gets another.
+    /// The topic's id; a deleted and recreated topic gets a new one.
     pub id: String,
     /// When it was created (RFC 3339).
     pub created_at: String,
     /// Number of partitions.
     pub partitions: u32,
-    /// Copies wanted of each partition.
+    /// Replication factor: replicas per partition.
     pub replication_factor: u32,
-    /// In-sync replicas without which `acks=all` is refused.
+    /// Minimum in-sync replicas for `acks=all`.
     pub min_insync_replicas: u32,
-    /// Age in milliseconds after which sealed segments are deleted; `null` = kept for ever.
+    /// Age in milliseconds after which sealed segments are deleted; `null` = unlimited.
     pub retention_ms: Option<u64>,
     /// Bytes of a partition above which its oldest sealed segments are deleted; `null` = unbounded.
     pub retention_bytes: Option<u64>,
@@ -34,18 +34,18 @@ pub struct Topic {
     pub segment_bytes: u64,
     /// Age in milliseconds of its first record at which a segment is sealed.
     pub segment_ms: u64,
-    /// How batches are stored.
+    /// Compression of stored batches.
     pub compression: Compression,
-    /// Which time records carry.
+    /// Source of record timestamps.
     pub timestamp_type: TimestampType,
-    /// Greatest record (key + value + headers) in bytes.
+    /// Maximum record size (key + value + headers) in bytes.
     pub max_record_bytes: u32,
-    /// What an acknowledgement proves.
+    /// What an acknowledgement guarantees.
     pub durability: Durability,
-    /// Who leads a partition once no copy is left that surely has every acknowledged record.
+    /// Election policy when no replica is known to have every acknowledged record.
     #[serde(default)]
     pub unclean_election: UncleanElection,
-    /// Whether the cluster sees to the number of copies: one on each node, up to 3.
+    /// Whether the replication factor is automatic: one replica per node, up to 3.
     #[serde(default)]
     pub auto_replication: bool,
 }
@@ -79,7 +79,7 @@ impl Topic {
 pub struct TopicList {
     /// The topics of this page.
     pub topics: Vec<TopicSummary>,
-    /// Give this as `page_token` to get the next page; absent on the last.
+    /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
 }
@@ -94,7 +94,7 @@ pub struct TopicSummary {
     pub records: u64,
     /// Bytes on disk, over all partitions.
     pub bytes: u64,
-    /// Partitions whose leaders do not answer: what they have is not counted.
+    /// Partitions that are not counted because their leaders did not respond.
     #[serde(default)]
     pub unknown_partitions: u32,
 }
@@ -106,22 +106,22 @@ pub struct PartitionList {
     pub partitions: Vec<PartitionInfo>,
 }
 
-/// One partition: who holds it, and from where to where it goes.
+/// One partition: its replicas and offsets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionInfo {
-    /// Its index.
+    /// The partition's index.
     pub partition: u32,
-    /// The node that leads it; `null` while none does.
+    /// The leader; `null` while there is none.
     pub leader: Option<String>,
-    /// The leader's reign.
+    /// The leader epoch.
     pub leader_epoch: u32,
-    /// The nodes that hold a copy.
+    /// The nodes that hold a replica.
     pub replicas: Vec<String>,
-    /// Those of them that hold everything acknowledged.
+    /// The in-sync replicas, which hold every acknowledged record.
     pub isr: Vec<String>,
-    /// How far each copy is, the preferred leader's first.
+    /// State and lag of each replica, the preferred leader first.
     pub copies: Vec<CopyInfo>,
-    /// Reigns that began with a possible loss of records, by an unclean election.
+    /// Leader epochs that began with an unclean election, which may have lost records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unclean_epochs: Vec<u32>,
     /// First offset that can be read.
@@ -132,8 +132,8 @@ pub struct PartitionInfo {
     pub log_end: u64,
     /// Bytes on disk.
     pub bytes: u64,
-    /// Bytes that the same records take without compression, in segments that log compression has
-    /// been through; the others count as they are. `unpacked_bytes - bytes` is what is saved.
+    /// Uncompressed size of the records in segments that were recompressed; other segments count at their
+    /// size on disk. `unpacked_bytes - bytes` is the space saved.
     pub unpacked_bytes: u64,
     /// Number of segment files.
     pub segments: u32,
@@ -141,7 +141,7 @@ pub struct PartitionInfo {
     pub state: String,
 }
 
-/// Asks to delete all records below an offset.
+/// The result of deleting all records below an offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Trimmed {
     /// First offset that can now be read.

@@ -14,34 +14,34 @@ use super::{Ack, GroupPosition, NewRecord, Position, Reject, Release};
 pub struct TransactionGroup {
     /// The group.
     pub group: String,
-    /// Who commits; absent = somebody who reads for a group without members.
+    /// The member id; absent = a standalone consumer of a group without members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// The generation of the member's last answer.
+    /// The generation of the member's last response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Everything before these places is finished.
+    /// Offsets to commit.
     pub commit: Vec<GroupPosition>,
 }
 
-/// Messages of a queue that are finished with a transaction. If the consumer no longer has one of
-/// them, nothing of the transaction happens.
+/// Queue messages that are acknowledged with a transaction. If the lock on one of them is lost, the
+/// transaction is aborted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransactionQueue {
     /// The queue.
     pub queue: String,
-    /// Tokens of messages that are done.
+    /// Tokens of processed messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accept: Vec<String>,
-    /// Messages that somebody else may have.
+    /// Messages to release for redelivery.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "tokens_or"
     )]
     pub release: Vec<Release>,
-    /// Messages that nobody is to get again.
+    /// Messages to reject.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -50,27 +50,27 @@ pub struct TransactionQueue {
     pub reject: Vec<Reject>,
 }
 
-/// What happens together or not at all: records for any topics, and what they finish in a consumer
-/// group and a queue.
+/// An atomic transaction: records for any topics, with offsets of a consumer group and acknowledgements for
+/// a queue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TransactionRequest {
     /// Records by topic.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub records: BTreeMap<String, Vec<NewRecord>>,
-    /// Offsets that are committed.
+    /// Offsets to commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<TransactionGroup>,
-    /// Messages that are finished.
+    /// Messages to acknowledge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<TransactionQueue>,
 }
 
-/// Everything in the request has happened.
+/// The result of a committed transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Transacted {
-    /// Where the records stand, by topic, in the order of the request.
+    /// The positions of the records, by topic, in the order of the request.
     pub records: BTreeMap<String, Vec<Position>>,
-    /// What this answer proves of them.
+    /// What this response guarantees for them.
     pub durability: Ack,
 }
