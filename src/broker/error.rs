@@ -34,7 +34,7 @@ pub enum ProduceError {
         source: BatchError,
     },
     /// The records of one partition do not fit into one batch.
-    #[error("the records of {partition} are larger than a batch may be; send fewer at once")]
+    #[error("the records for {partition} exceed the maximum batch size; send fewer at once")]
     TooLarge {
         /// The partition.
         partition: TopicPartition,
@@ -49,17 +49,15 @@ pub enum ProduceError {
     )]
     InvalidKey,
     /// A producer without an identity.
-    #[error("a producer's id is not 0: POST /v1/producers gives one")]
+    #[error("the producer id must not be 0: get one from POST /v1/producers")]
     InvalidProducer,
     /// Sequence numbers count within one partition.
     #[error(
-        "a producer counts what it sends to one partition: all records of the request name the same one"
+        "sequence numbers are per partition: all records of the request must name the same one"
     )]
     SequenceSpansPartitions,
     /// An idempotency key needs all batches of the request to be one.
-    #[error(
-        "with an idempotency key the body is one batch; send the others with keys of their own"
-    )]
+    #[error("with an idempotency key the body must be one batch; send each batch with its own key")]
     KeySpansBatches,
     /// Records under an idempotency key were spread over fewer partitions than there are at their end: a repetition
     /// would not meet them. Or the topic has got a schema, against which the first of them were not checked.
@@ -77,7 +75,7 @@ pub enum ProduceError {
     #[error(transparent)]
     Append(#[from] AppendError),
     /// Several partitions were written and not all of them took their records.
-    #[error("the records of some partitions are appended, those of others are not: {0}")]
+    #[error("the records were appended to some partitions but not to others: {0}")]
     Partial(Box<Self>),
     /// The partition's leader could not be asked, or did not answer.
     #[error(transparent)]
@@ -170,7 +168,7 @@ pub enum FetchError {
     #[error("there is no topic {0}")]
     TopicNotFound(TopicName),
     /// This node has not heard of the topic, and nobody can say at the moment whether there is one.
-    #[error("nobody leads the metadata, which would know whether there is a topic {0}")]
+    #[error("cannot check whether topic {0} exists: there is no controller")]
     TopicUnknown(TopicName),
     /// No such partition.
     #[error(transparent)]
@@ -201,7 +199,7 @@ pub enum FetchError {
     /// An unclean election came after the records that the reader has had, and they are not in the log
     /// any more (PROTOCOL R6).
     #[error(
-        "the records of {partition} from offset {kept} on are not those that were read: an unclean election has lost them, or the topic was deleted and made anew. Read on at {kept}"
+        "the log of {partition} was truncated at offset {kept}: an unclean election lost records, or the topic was deleted and recreated. Continue reading at {kept}"
     )]
     Truncated {
         /// The partition.
@@ -210,7 +208,7 @@ pub enum FetchError {
         kept: Offset,
     },
     /// The bytes are damaged and are not served.
-    #[error("the records of {partition} at offset {offset} are damaged{}", on_every_copy(*goes_on))]
+    #[error("the records of {partition} at offset {offset} are corrupt{}", on_every_copy(*goes_on))]
     Corrupt {
         /// The partition.
         partition: TopicPartition,
@@ -231,7 +229,7 @@ pub enum FetchError {
     #[error(transparent)]
     Route(#[from] RouteError),
     /// The broker is closing.
-    #[error("the broker is closing")]
+    #[error("the broker is shutting down")]
     Closing,
 }
 
@@ -298,7 +296,7 @@ impl FetchError {
 
 fn on_every_copy(goes_on: Option<Offset>) -> String {
     match goes_on {
-        Some(offset) => format!(" on every copy; reading goes on at offset {offset}"),
+        Some(offset) => format!(" on every replica; continue reading at offset {offset}"),
         None => String::new(),
     }
 }

@@ -47,7 +47,7 @@ impl BatchBody {
                 None => {
                     return Err(ClientError::Transport {
                         what: self.what.clone(),
-                        why: "the answer ended within a batch".into(),
+                        why: "the response ended within a batch".into(),
                     });
                 }
             }

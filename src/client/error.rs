@@ -29,7 +29,7 @@ pub enum ClientError {
         why: String,
     },
     /// The node did not answer in time.
-    #[error("{what}: no answer within {after:?}")]
+    #[error("{what}: no response within {after:?}")]
     Timeout {
         /// Method and path.
         what: String,
@@ -61,7 +61,7 @@ pub enum ClientError {
         reason: String,
     },
     /// Something answered, but not as a node of this version does.
-    #[error("{what}: unexpected answer, status {status}: {body}")]
+    #[error("{what}: unexpected response, status {status}: {body}")]
     Unexpected {
         /// Method and path.
         what: String,
@@ -89,7 +89,7 @@ pub enum ClientError {
         end: Offset,
     },
     /// What was to be sent could not be read.
-    #[error("read what is to be sent: {0}")]
+    #[error("read the data to send: {0}")]
     Source(#[from] std::io::Error),
     /// What was to be sent cannot be written as JSON.
     #[error("write the request as JSON: {0}")]
@@ -186,7 +186,7 @@ impl ClientError {
                 Self::Problem { what, problem }
             }
             Self::Connect { url, why } => Self::Transport {
-                what: format!("connect to {url} once more"),
+                what: format!("reconnect to {url}"),
                 why,
             },
             Self::Unexpected { what, body, .. } => Self::Transport { what, why: body },

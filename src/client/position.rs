@@ -39,7 +39,7 @@ impl fmt::Display for Start {
 
 /// A text that names no position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no position: {why}", why = why_no_position(.0))]
+#[error("{0:?} is not a position: {why}", why = why_no_position(.0))]
 pub struct InvalidPosition(pub String);
 
 impl FromStr for Start {

@@ -366,7 +366,7 @@ impl Batches {
             return Err(super::unexpected(
                 &what,
                 response.status().as_u16(),
-                b"no high watermark in the answer",
+                b"no high watermark in the response",
             ));
         };
         self.high_watermark = Offset(mark);

@@ -222,7 +222,7 @@ impl Reign {
             }
             Act::Fence(id, incarnation) => {
                 let name = view.node(id).map(|node| node.name.to_string());
-                tracing::warn!(node = %id, name, "a node is taken for dead");
+                tracing::warn!(node = %id, name, "node declared dead");
                 metrics::counter!(crate::telemetry::NODES_FENCED).increment(1);
                 let (replicas, held_down) =
                     (controller.replicas.clone(), self.detector.held_down(now));
@@ -255,7 +255,7 @@ impl Reign {
             if let Some(to) = self.connectivity.better(record, min, active, now) {
                 tracing::warn!(
                     topic = %entry.name, %partition, from = ?record.leader, %to,
-                    "the leader cannot reach its followers, or its disk is slow or fails it"
+                    "the leader cannot reach its followers, or its disk is slow or failing"
                 );
                 commands.push(Command::MoveLeader {
                     topic,
@@ -323,7 +323,8 @@ impl Reign {
                 begin(tasks, "hand-over", async move {
                     let _turn = turn;
                     let handed = store.transfer_leadership(heir).await;
-                    tracing::warn!(%heir, ok = handed.is_ok(), "the disk is full: another node leads the metadata");
+                    tracing::warn!(%heir, ok = handed.is_ok(), "the disk is full: transferring the controller role to \
+                                                                another node");
                 });
             }
             return;

@@ -59,7 +59,7 @@ impl Forget {
         let (Self::Node(id) | Self::Learner(id)) = self;
         if let Self::Node(id) = self {
             match store.apply(Command::RemoveNode { id }).await {
-                Ok(_) => tracing::info!(node = %id, "a node that was replaced is forgotten"),
+                Ok(_) => tracing::info!(node = %id, "removed a replaced node"),
                 Err(error) => {
                     tracing::debug!(node = %id, error = partition::chain(&error), "forget");
                     return;

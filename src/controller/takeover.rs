@@ -35,7 +35,7 @@ pub(super) async fn watch(local: Arc<Node>) {
         if has_ended(peering, lost, patience).await {
             // Without a majority nobody succeeds it, and this comes again and again.
             if told.replace(lost) != Some(lost) {
-                tracing::warn!(node = %lost, "the controller's process has ended");
+                tracing::warn!(node = %lost, "the controller's process has exited");
             }
             store.leader_has_ended(lost).await;
         }

@@ -73,7 +73,7 @@ pub(super) fn catching_up(
                  storage if that still exists; otherwise see `pilgrimage cluster status`"
             ),
             0 if voters.contains(&former.id) => {
-                "is catching up: its former self is still a voter".to_owned()
+                "is catching up: the node that it replaces is still a voter".to_owned()
             }
             0 => return None,
             behind => format!("is catching up: {behind} of its replicas are not in sync yet"),

@@ -91,10 +91,10 @@ pub struct Assigned {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
     /// It never joined, left, or was silent for too long.
-    #[error("the group has no member {0}, or no longer; join anew")]
+    #[error("the group has no member {0}; join again")]
     UnknownMember(MemberId),
     /// Somebody has joined under its instance name.
-    #[error("another process has taken the place of member {0} under its instance name")]
+    #[error("member {0} is fenced: another process joined with its instance name")]
     Fenced(MemberId),
     /// The member has read from before the partition was given to it anew, or was reset.
     #[error(

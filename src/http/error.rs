@@ -66,11 +66,11 @@ impl ApiError {
             Code::Internal | Code::StorageFailed | Code::PartitionOffline => {
                 tracing::error!(code = code.as_str(), error = chain(error), "request failed");
                 match code {
-                    Code::Internal => "the node could not do this; its log says why",
+                    Code::Internal => "internal error; see the node's log",
                     Code::StorageFailed => {
-                        "the storage failed before the records were safe; they may or may not be kept"
+                        "the storage failed before the records were durable; they may or may not be stored"
                     }
-                    _ => "the partition's storage has failed; it takes no records until the node restarts",
+                    _ => "the partition's storage has failed; it accepts no records until the node restarts",
                 }
                 .to_owned()
             }

@@ -107,7 +107,7 @@ pub(super) fn duration(name: &str, text: &str, max: Duration) -> Result<Duration
     match parse_span(text) {
         Some(span) if span <= max => Ok(span),
         _ => Err(ApiError::invalid(format!(
-            "{name} {:?} is not a time such as 500ms or 10s of at most {} s",
+            "{name} {:?} is not a duration such as 500ms or 10s of at most {} s",
             cut(text),
             max.as_secs()
         ))),
@@ -243,7 +243,7 @@ pub(super) fn expect_json(headers: &HeaderMap) -> Result<(), ApiError> {
 
 pub(super) fn not_taken(given: Option<&str>, wanted: &str) -> ApiError {
     let given = match given {
-        Some(given) => format!("the content type {:?} is not taken here", cut(given)),
+        Some(given) => format!("the content type {:?} is not supported here", cut(given)),
         None => "the body has no content type".to_owned(),
     };
     ApiError::new(
@@ -259,7 +259,7 @@ pub(super) fn no_page(headers: &HeaderMap) -> Result<(), ApiError> {
     match accepts.and_then(|accept| accept.to_str().ok()) {
         Some(accept) if accept.contains("text/html") => Err(ApiError::new(
             Code::NotAcceptable,
-            "whoever opens this takes records from the group: it is no page to look at",
+            "this route consumes records from the group and cannot be opened as a web page",
         )),
         _ => Ok(()),
     }

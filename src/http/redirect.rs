@@ -62,7 +62,7 @@ impl FromRequestParts<Arc<App>> for Direct {
             return Ok(Self);
         };
         if wanted != "leader" {
-            let why = "the header Pilgrimage-Redirect knows the value \"leader\" only";
+            let why = "the header Pilgrimage-Redirect accepts only the value \"leader\"";
             return Err(Elsewhere::Invalid(ApiError::new(Code::InvalidRequest, why)));
         }
         let partition = match path_param(parts, "partition").await {

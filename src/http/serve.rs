@@ -166,7 +166,7 @@ pub(crate) async fn serve(
     if tokio::time::timeout(settings.drain, drained).await.is_err() {
         tracing::warn!(
             connections = connections.len(),
-            "connections cut off: they did not end in time"
+            "connections closed forcibly: they did not finish in time"
         );
     }
     connections.shutdown().await;
@@ -282,7 +282,7 @@ const TLS_REFUSALS: usize = 16;
 fn turn_away(stream: TcpStream, tls: Option<&Tls>, refusals: &mut JoinSet<()>) {
     let refused = ApiError::new(
         Code::NotReady,
-        "the node serves as many connections as it can; try again shortly",
+        "the node has reached its connection limit; try again shortly",
     );
     let response = refused.last_words();
     match tls.cloned() {
@@ -385,7 +385,7 @@ async fn serve_connection<IO>(
             connection.await
         }
         () = untaken.in_the_way(&memory, patience.unread) => {
-            tracing::debug!("connection cut off: it does not take its answers, and others wait for the memory");
+            tracing::debug!("connection closed: the client is not reading its responses, and others need the memory");
             return;
         }
     };

@@ -71,7 +71,7 @@ async fn find_recovered(
         ),
     };
     if join.is_empty() {
-        return Err(not_found("say with --join where that is".into()));
+        return Err(not_found("give its address with --join".into()));
     }
     let key = storage.join(SECRET_FILE_NAME);
     let secret = match options.cluster.secret.clone() {

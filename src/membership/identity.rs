@@ -58,15 +58,15 @@ pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
             && past.lacks(process, incarnation)
         {
             return Some(format!(
-                "this storage is an older copy: node {} has seen the node run since, on another one. Its cluster \
-                 cannot take it back as it is. {KEEP_STORAGE}",
+                "this storage is an older copy: node {} has since seen the node run on newer storage. It \
+                 cannot rejoin its cluster as it is. {KEEP_STORAGE}",
                 found.name
             ));
         }
         if found.node == node {
             return Some(format!(
-                "node {} runs already, at {address}: this storage is a copy of its. To add a node, \
-                 give it a new --storage and another --id",
+                "node {} is already running at {address}: this storage is a copy of that node's. To add a \
+                 node, give it a new --storage and another --id",
                 found.name
             ));
         }

@@ -149,13 +149,13 @@ impl Vigil {
         });
         self.silence
             .told(|| match missing.is_empty() && strangers.is_empty() {
-                true => tracing::warn!(reason, "cannot begin yet"),
+                true => tracing::warn!(reason, "cannot start yet"),
                 false => tracing::warn!(
                     reason,
                     missing,
                     with_another_secret = strangers.join(", "),
-                    "waits for its cluster: a quorum of the voters must run. If they are lost for good, see \
-                     `pilgrimage cluster recover --help`{foreign}"
+                    "waiting for its cluster: a quorum of the voters must run. If they are permanently \
+                     lost, see `pilgrimage cluster recover --help`{foreign}"
                 ),
             });
         let are_too_few = 2 * there <= voters.len();
@@ -176,8 +176,8 @@ impl Vigil {
         }
         match self.deadline <= Instant::now() {
             true => Err(format!(
-                "{reason}. If its storage was put back from an older copy, the cluster cannot take it back as \
-                 it is. {KEEP_STORAGE}"
+                "{reason}. If its storage was restored from an older copy, it cannot rejoin the cluster \
+                 as it is. {KEEP_STORAGE}"
             )),
             false => Ok(()),
         }

@@ -68,18 +68,18 @@ impl Membership {
                     let note = move || {
                         // The others have taken it.
                         if let Some(Err(error)) = secret.map(|secret| secret.keep(&storage)) {
-                            tracing::warn!(%error, "the cluster's secret is not kept here: say again where it is at the next start");
+                            tracing::warn!(%error, "cannot store the cluster secret: give --cluster-secret-file again at the next start");
                         }
                         Past::read(&storage).registered(&storage, process, node.incarnation)?;
                         note_boot(&storage)
                     };
                     // Without a note the next start counts as one after a break, which is safe.
                     if !matches!(tokio::task::spawn_blocking(note).await, Ok(Ok(()))) {
-                        tracing::warn!("which run of the machine this is could not be noted");
+                        tracing::warn!("cannot record the machine's boot id");
                     }
                     return Ok(());
                 }
-                Ok(other) => format!("the registration was answered with {other:?}"),
+                Ok(other) => format!("unexpected response to the registration: {other:?}"),
                 Err(ApplyError::Rejected(
                     rejected @ (Rejected::NameTaken { .. }
                     | Rejected::NodeIdInUse { .. }
@@ -147,7 +147,7 @@ impl Membership {
             }
         };
         if tokio::time::timeout(HAND_OVER, released).await.is_err() {
-            tracing::error!("this node ends, and no other can decide anything without it");
+            tracing::error!("this node is shutting down, and the others have no quorum without it");
         }
         self.node.set_leaving();
         let incarnation = self.node.incarnation();
@@ -162,7 +162,7 @@ impl Membership {
             }
         };
         if tokio::time::timeout(LEAVE, left).await != Ok(true) {
-            tracing::warn!("the cluster was not told that this node ends; it will notice");
+            tracing::warn!("cannot announce the shutdown; the cluster will detect it");
         }
         if self.node.store().is_leader() {
             let view = self.node.view();

@@ -29,7 +29,7 @@ pub(super) fn describe(view: &View, own: Uuid, hello: &Hello, address: &str) -> 
         ""
     };
     Some(format!(
-        "node {} at {address} is a stranger: it belongs to another cluster ({other}){advice}",
+        "node {} at {address} is foreign: it belongs to another cluster ({other}){advice}",
         hello.name
     ))
 }
@@ -79,7 +79,7 @@ pub(super) async fn run(node: Arc<Node>, published: watch::Sender<BTreeMap<Strin
                         // A process that is exiting fails one handshake too.
                         unproven_before.contains(&address).then(|| {
                             format!(
-                                "the node at {address} is a stranger: it has another cluster secret"
+                                "the node at {address} is foreign: it has another cluster secret"
                             )
                         })
                     }

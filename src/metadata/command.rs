@@ -402,15 +402,13 @@ pub enum Rejected {
     #[error("a group's name is 1 to 249 bytes without control characters")]
     InvalidGroup,
     /// No log can reach that offset.
-    #[error("no log reaches offset {offset}")]
+    #[error("offset {offset} is out of range")]
     InvalidOffset {
         /// What was asked for.
         offset: Offset,
     },
     /// Another node of that name is not fenced: two would answer for one.
-    #[error(
-        "node {holder} already goes by the name {name}; stop it first, or start under another id"
-    )]
+    #[error("node {holder} already uses the name {name}; stop it first, or start under another id")]
     NameTaken {
         /// The name.
         name: BrokerId,
@@ -439,7 +437,7 @@ pub enum Rejected {
         id: NodeId,
     },
     /// A newer process of the node has registered.
-    #[error("node {id} has registered anew: its incarnation is {current}")]
+    #[error("node {id} has registered again: its incarnation is {current}")]
     StaleIncarnation {
         /// The node.
         id: NodeId,
@@ -447,7 +445,7 @@ pub enum Rejected {
         current: Incarnation,
     },
     /// The node is at work.
-    #[error("node {id} is at work; stop it first")]
+    #[error("node {id} is active; stop it first")]
     NodeAtWork {
         /// The node.
         id: NodeId,
@@ -467,7 +465,7 @@ pub enum Rejected {
         replicas: u64,
     },
     /// No node is at work that could hold a replica.
-    #[error("no node is at work that could hold a replica")]
+    #[error("no active node can hold a replica")]
     NoNodes,
     /// The partition's record has changed since this was decided (M6).
     #[error("the partition has changed: its epoch is {current}")]
@@ -476,7 +474,7 @@ pub enum Rejected {
         current: PartitionEpoch,
     },
     /// The node is fenced, or draining, or has not finished starting.
-    #[error("node {id} is {status}, and can take nothing on")]
+    #[error("node {id} is {status}, and cannot take replicas or leadership")]
     NodeNotActive {
         /// The node.
         id: NodeId,

@@ -27,7 +27,7 @@ const TELL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Only the leader changes it.
-    #[error("this node does not lead the metadata")]
+    #[error("this node is not the controller")]
     NotLeader(Option<NodeId>),
     /// It would have to be waited for.
     #[error("node {node} is {lag} entries behind")]
@@ -38,7 +38,7 @@ pub enum MembershipError {
         lag: u64,
     },
     /// The voters that would be left could not decide anything.
-    #[error("of the {voters} voters that would be left only {alive} are alive")]
+    #[error("of the {voters} remaining voters only {alive} are alive")]
     NoMajority {
         /// Voters that would be left.
         voters: usize,
@@ -46,13 +46,13 @@ pub enum MembershipError {
         alive: usize,
     },
     /// The node is part of a cluster already.
-    #[error("this node is part of a cluster already")]
+    #[error("this node is already part of a cluster")]
     AlreadyMember,
     /// Another change is under way.
-    #[error("another change of the membership is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// No such member, or not one of which this can be asked.
-    #[error("node {0} is not a member of which that can be asked")]
+    #[error("node {0} is not a member to which this change applies")]
     NotMember(NodeId),
     /// It was on its way when time ran out.
     #[error("the membership may have been changed: {0}")]
@@ -189,7 +189,7 @@ impl Store {
     pub async fn forget_log(&self) -> Result<(), MembershipError> {
         let applied = self.leading()?.applied.unwrap_or_default();
         let (raft, deadline) = (&self.inner.raft, Some(self.inner.options.deadline));
-        let late = |_| MembershipError::Unknown("the log was not let go in time".into());
+        let late = |_| MembershipError::Unknown("the log was not purged in time".into());
         raft.trigger().snapshot().await.map_err(|_| Closed)?;
         let wait = raft.wait(deadline);
         let taken = wait.metrics(

@@ -46,17 +46,17 @@ pub(super) struct Progress {
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum OwnerError {
     /// There is no room. The state is as it was: the same entries may be tried again.
-    #[error("no room on disk for the metadata")]
+    #[error("no free disk space for the metadata")]
     Full,
     /// The database failed.
     #[error("writing the metadata")]
     Failed(#[source] Arc<sqlx::Error>),
     /// The cluster's state is another than this node's, which nobody is shown any more. Nothing is
     /// applied until that of another node is put in its place (M4).
-    #[error("this node's metadata differs from the cluster's")]
+    #[error("this node's metadata has diverged from the cluster's")]
     Diverged,
     /// The owner has ended.
-    #[error("the metadata's owner has ended")]
+    #[error("the metadata writer has stopped")]
     Gone,
 }
 
@@ -171,7 +171,7 @@ impl Owner {
             .execute(&mut self.conn)
             .await
         {
-            tracing::warn!(%error, "the metadata's write-ahead log was left behind");
+            tracing::warn!(%error, "cannot checkpoint the metadata's write-ahead log");
         }
         self.conn.close().await.ok();
         drop(messages);
@@ -275,8 +275,7 @@ impl Owner {
                         Verdict::Diverged => self.progress.diverged = true,
                         Verdict::Split => tracing::error!(
                             index,
-                            "the voters' metadata differ from one another, and no state is that \
-                             of most of them"
+                            "the voters' metadata has diverged, and no state has a majority"
                         ),
                     }
                 }

@@ -41,7 +41,7 @@ enum Answer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
     /// No leader answered in time.
-    #[error("no leader of the metadata was found in time")]
+    #[error("no controller was found in time")]
     NoLeader,
     /// The store has stopped.
     #[error(transparent)]
@@ -100,7 +100,7 @@ impl Store {
             Ok(Ok(told)) => Ok(told),
             Ok(Err(_)) => Err(stopped()),
             Err(_) => Err(ApplyError::Unknown(
-                "too few of the nodes that vote on the metadata have confirmed it in time".into(),
+                "a quorum of voters did not confirm it in time".into(),
             )),
         }
     }
@@ -185,7 +185,7 @@ impl Store {
     pub fn keep_ballast(&self) {
         let Inner { options, dir, .. } = &*self.inner;
         if let Err(error) = ballast::load(&*options.disk, dir) {
-            tracing::debug!(%error, "no room is put aside");
+            tracing::debug!(%error, "cannot reserve disk space");
         }
     }
 
@@ -278,7 +278,9 @@ impl Store {
 /// The store ended while the command was on its way, or took over another node's state that may
 /// hold it.
 fn stopped() -> ApplyError {
-    ApplyError::Unknown("this node's metadata stopped or was replaced before it was known".into())
+    ApplyError::Unknown(
+        "this node's metadata stopped or was replaced before the outcome was known".into(),
+    )
 }
 
 /// Puts this node's checksums into the log while it votes (M4). Ends with the owner.
@@ -302,7 +304,7 @@ pub(super) async fn tell_checksums(
             hash,
         };
         if let Err(error) = store.tell(told).await {
-            tracing::debug!(%error, index, "the others do not learn of this node's checksum");
+            tracing::debug!(%error, index, "cannot publish this node's metadata checksum");
         }
     }
 }

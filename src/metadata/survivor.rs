@@ -33,13 +33,13 @@ pub(crate) const KEEP_STORAGE: &str = "Keep this directory, which may hold the l
 #[derive(Debug, thiserror::Error)]
 pub enum SurvivorError {
     /// No node has ever lived there.
-    #[error("there is no node in {}: {} is not there", .0.parent().unwrap_or(.0).display(), .0.display())]
+    #[error("there is no node in {}: {} does not exist", .0.parent().unwrap_or(.0).display(), .0.display())]
     NoNode(PathBuf),
     /// The node is in no cluster: it was never taken into one, or follows another node.
-    #[error("the node is in no cluster: start it, with --join if another one is to take it in")]
+    #[error("the node is in no cluster: start it, with --join to add it to one")]
     NoCluster,
     /// What it holds is not what its cluster had agreed on.
-    #[error("the node's metadata differs from its cluster's: another node must go on instead")]
+    #[error("the node's metadata has diverged from its cluster's: recover from another node")]
     InDoubt,
     /// The metadata cannot be opened.
     #[error(transparent)]

@@ -68,8 +68,8 @@ impl ClusterTime {
         let warned = self.warned.swap(time.is_none(), Ordering::Relaxed);
         if time.is_none() && !warned {
             tracing::error!(
-                "the wall clock has jumped by more than five minutes: no records are deleted by \
-                 their age until it is right again, or this node is restarted"
+                "the wall clock has jumped by more than five minutes: time-based retention is paused \
+                 until the clock is corrected or this node is restarted"
             );
         }
         metrics::gauge!(crate::telemetry::RETENTION_PAUSED).set(if time.is_none() {

@@ -35,7 +35,7 @@ pub enum OpenError {
     },
     /// There are records, and nothing says which node they belong to.
     #[error(
-        "{} has records, but not the metadata that says which node it is: put metadata.db and raft back, or \
+        "{} has records, but not the metadata that identifies the node: restore metadata.db and raft, or \
          let the node join its cluster again. {}. `pilgrimage log dump` reads the records",
         .0.display(),
         metadata::KEEP_STORAGE
@@ -72,7 +72,7 @@ pub enum OpenError {
         reason: String,
     },
     /// The node is not taken into its cluster.
-    #[error("the node could not become part of its cluster: {reason}")]
+    #[error("the node could not join its cluster: {reason}")]
     Join {
         /// What the others said.
         reason: String,
@@ -146,7 +146,7 @@ pub enum TopicError {
     #[error(transparent)]
     Route(#[from] RouteError),
     /// The broker is closing.
-    #[error("the broker is closing")]
+    #[error("the broker is shutting down")]
     Closing,
 }
 

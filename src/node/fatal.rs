@@ -10,20 +10,20 @@ pub enum Fatal {
     Metadata,
     /// The directory is not there any more, or another one is in its place.
     #[error(
-        "the directory was removed or replaced while the node ran: what it had acknowledged is lost unless other \
-         nodes have a copy"
+        "the directory was removed or replaced while the node ran: acknowledged records are lost unless \
+         other nodes have a replica"
     )]
     Storage,
     /// The others have gone on without this process, and do not count on it any more (PROTOCOL N2, N8).
     #[error(
-        "while the others did not hear of this node, it was removed from the cluster, or another process took its \
-         place; started again, it joins with nothing"
+        "while this node was unreachable, it was removed from the cluster or replaced by another process; \
+         after a restart it joins as an empty node"
     )]
     Replaced,
     /// The storage is an older copy of itself: of what it had acknowledged something is gone (PROTOCOL M3).
     #[error(
-        "this storage is an older copy: it lacks metadata that the node had acknowledged. Its cluster cannot take it \
-         back as it is. {}",
+        "this storage is an older copy: it lacks metadata that the node had acknowledged. It cannot \
+         rejoin its cluster as it is. {}",
         crate::metadata::KEEP_STORAGE
     )]
     Older,

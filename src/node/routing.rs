@@ -27,15 +27,15 @@ pub enum RouteError {
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
     /// Nobody leads it.
-    #[error("{partition} has no leader: none of the replicas that may lead it is alive")]
+    #[error("{partition} has no leader: no eligible replica is online")]
     NoLeader {
         /// The partition.
         partition: TopicPartition,
     },
     /// Nobody leads it, and no copy is left that may (PROTOCOL S6).
     #[error(
-        "every complete copy of {partition} is lost. To go on without what only they had: \
-         pilgrimage topic recover {} --accept-data-loss", .partition.topic
+        "every complete replica of {partition} is lost. To continue without the lost records: pilgrimage \
+         topic recover {} --accept-data-loss", .partition.topic
     )]
     DataLost {
         /// The partition.
@@ -53,13 +53,13 @@ pub enum RouteError {
     },
     /// A new leader has not yet learned how far the one before it had come (PROTOCOL H4): too few
     /// copies are in sync, or the metadata cannot say whether it still leads.
-    #[error("it is not certain yet where {partition} ends")]
+    #[error("the high watermark of {partition} is not known yet")]
     EndUnknown {
         /// The partition.
         partition: TopicPartition,
     },
     /// The connection to the leader's node broke before it answered.
-    #[error("node {node}, which leads {partition}, did not answer: {reason}")]
+    #[error("node {node}, which leads {partition}, did not respond: {reason}")]
     ConnectionLost {
         /// The partition.
         partition: TopicPartition,
@@ -220,7 +220,7 @@ impl Node {
                         asked = asking => asked,
                         // A node that hangs is replaced long before its connection is given up.
                         () = self.replaced(topic, partition, node) => {
-                            Err(AskError::Lost("another node has taken the lead".into()))
+                            Err(AskError::Lost("another node has become the leader".into()))
                         }
                     };
                     match asked {

@@ -87,7 +87,7 @@ impl Past {
 pub(crate) async fn note_older(storage: PathBuf, cluster: Uuid) {
     let note = move || Past::read(&storage).mark_older(&storage, cluster);
     if let Ok(Err(error)) = tokio::task::spawn_blocking(note).await {
-        tracing::error!(%error, "cannot note that this storage is an older copy");
+        tracing::error!(%error, "cannot mark this storage as an older copy");
     }
 }
 

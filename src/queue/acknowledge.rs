@@ -33,7 +33,7 @@ pub enum Action {
 
 /// The message was delivered again, or is finished: the token no longer counts. Nothing has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[error("the lock on the message is lost: it was delivered again, or is finished")]
+#[error("the lock on the message is lost: it was redelivered or already acknowledged")]
 pub struct LockLost;
 
 /// A message that is to be copied to the dead-letter topic.

@@ -60,12 +60,12 @@ pub enum Refusal {
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
     /// Messages that are in flight are not known by their keys.
-    #[error("whether the order of keys counts is fixed once the queue is there")]
+    #[error("ordering by key cannot be changed after the queue is created")]
     KeyOrderIsFixed,
     /// The queue does not consume that partition.
     #[error("the queue does not consume partition {1} of topic {0}")]
     UnknownPartition(TopicId, Partition),
     /// The reservation has ended by itself, or was answered before; what it held is offered to others.
-    #[error("the reservation is over")]
+    #[error("the reservation has expired")]
     ReservationOver,
 }

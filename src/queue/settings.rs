@@ -135,7 +135,7 @@ impl Settings {
         match &self.dead_letter {
             Some(topic) if topic.is_internal() => refuse(
                 "dead_letter",
-                format!("must not be {topic}, which is the node's own"),
+                format!("must not be {topic}, which is an internal topic"),
             ),
             Some(topic) if self.topics.contains(topic) => refuse(
                 "dead_letter",

@@ -41,7 +41,7 @@ impl Token {
 
 /// Not the text of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not a token that this queue has given out")]
+#[error("not a token that this queue issued")]
 pub struct InvalidToken;
 
 /// Each number in hexadecimal, with the number of its digits (as one digit, less one) before it:

@@ -91,10 +91,10 @@ pub enum AlterAnswer {
 #[serde(rename_all = "snake_case")]
 pub enum ReassignRefused {
     /// The wanted replicas are none, or name a node twice.
-    #[error("the wanted replicas are none, or name a node twice")]
+    #[error("the replica list is empty, or names a node twice")]
     InvalidTarget,
     /// Fewer replicas are wanted than must be in sync.
-    #[error("fewer replicas are wanted than the {min} that must be in sync")]
+    #[error("the replica list is shorter than the {min} that must be in sync")]
     BelowMinInsync {
         /// The topic's `min_insync_replicas`.
         min: u32,
@@ -103,7 +103,7 @@ pub enum ReassignRefused {
     #[error("no replicas are being moved")]
     NotReassigning,
     /// Without the replicas that came, too few in-sync copies would be left.
-    #[error("too few of the former replicas are in sync to go back to them")]
+    #[error("too few of the previous replicas are in sync to cancel the move")]
     TooFewInSync,
 }
 

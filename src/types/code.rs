@@ -3,21 +3,21 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Whether the thing that was asked for happened.
+/// Whether the request had an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It did not happen and will not.
+    /// The request was not applied, and will not be.
     Refused,
-    /// It may have happened, or may happen yet.
+    /// The request may have been applied, or may still be.
     Unknown,
-    /// It has happened before, by an earlier request that was the same.
+    /// An earlier, identical request was applied.
     Applied,
 }
 
 macro_rules! codes {
     ($($(#[doc = $doc:literal])* $name:ident = ($text:literal, $status:literal, $retryable:literal, $outcome:ident),)*) => {
-        /// What went wrong, in one stable word.
+        /// A stable error code.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
         #[serde(rename_all = "snake_case")]
         pub enum Code { $($(#[doc = $doc])* $name,)* }
@@ -51,21 +51,21 @@ macro_rules! codes {
 }
 
 codes! {
-    /// A parameter, header or field is not of its form.
+    /// A parameter, header or field is malformed.
     InvalidRequest = ("invalid_request", 400, false, Refused),
-    /// The body is not what its content type says.
+    /// The body does not match its content type.
     InvalidBody = ("invalid_body", 400, false, Refused),
     /// A name breaks the naming rules.
     InvalidName = ("invalid_name", 400, false, Refused),
     /// A record breaks a rule (size, headers, timestamp).
     InvalidRecord = ("invalid_record", 400, false, Refused),
-    /// A topic setting is out of its bounds.
+    /// A topic setting is out of range.
     InvalidSettings = ("invalid_settings", 400, false, Refused),
     /// The caller may not do this (403), or has no valid credentials (401).
     Forbidden = ("forbidden", 403, false, Refused),
-    /// The `Host` header names a host that this node does not answer for.
+    /// The `Host` header names a host that is not allowed on this node.
     HostNotAllowed = ("host_not_allowed", 403, false, Refused),
-    /// A web page of another origin sent this.
+    /// The request came from a web page whose origin is not allowed.
     OriginNotAllowed = ("origin_not_allowed", 403, false, Refused),
     /// No such route, user, API key or ACL.
     RouteNotFound = ("route_not_found", 404, false, Refused),
@@ -73,7 +73,7 @@ codes! {
     TopicNotFound = ("topic_not_found", 404, false, Refused),
     /// The topic has no such partition.
     PartitionNotFound = ("partition_not_found", 404, false, Refused),
-    /// No record stands at that offset.
+    /// There is no record at that offset.
     RecordNotFound = ("record_not_found", 404, false, Refused),
     /// No broker of that id runs here.
     BrokerNotFound = ("broker_not_found", 404, false, Refused),
@@ -81,80 +81,80 @@ codes! {
     GroupNotFound = ("group_not_found", 404, false, Refused),
     /// The cluster has no such node.
     NodeNotFound = ("node_not_found", 404, false, Refused),
-    /// The route does not take this method.
+    /// The route does not support this method.
     MethodNotAllowed = ("method_not_allowed", 405, false, Refused),
-    /// None of the formats in `Accept` can be given.
+    /// None of the formats in `Accept` is supported.
     NotAcceptable = ("not_acceptable", 406, false, Refused),
     /// The body did not arrive in time.
     RequestTimeout = ("request_timeout", 408, true, Refused),
     /// A topic of that name exists with other settings.
     TopicExists = ("topic_exists", 409, false, Refused),
-    /// The cluster is not, or is no longer, in a state that allows this.
+    /// The current state of the cluster does not allow this.
     Conflict = ("conflict", 409, false, Refused),
-    /// The producer goes on in a newer epoch: somebody else has taken its place.
+    /// The producer is fenced: another instance uses a newer epoch.
     ProducerFenced = ("producer_fenced", 409, false, Refused),
-    /// What the producer sent before this has not arrived; send that first. Or this was sent again since, or
-    /// its topic grew while it came in; send it once more.
+    /// An earlier batch of the producer is missing; send that first. Or a retry overtook this request, or
+    /// its topic grew while it arrived; send it again.
     OutOfOrder = ("out_of_order", 409, true, Refused),
-    /// The producer is not known to the partition, or was silent for too long.
+    /// The producer is unknown to the partition, or its state has expired.
     UnknownProducer = ("unknown_producer", 409, false, Refused),
-    /// The group does not know the member, or was without a sign of it for too long; join anew.
+    /// The member is not in the group, or its session has expired; join again.
     UnknownMember = ("unknown_member", 409, false, Refused),
-    /// Another process has taken the member's place under its instance name.
+    /// The member is fenced: another process joined with its instance name.
     MemberFenced = ("member_fenced", 409, false, Refused),
-    /// The partition was given to the member anew, or its offset was reset, since the records were
-    /// read; poll without the commit.
+    /// The partition was reassigned, or its offset was reset, since the records were read; poll without
+    /// the commit.
     StaleMember = ("stale_member", 409, false, Refused),
     /// The partition belongs to another member of the group; poll without the commit.
     NotOwner = ("not_owner", 409, false, Refused),
-    /// The message was delivered again, or is finished.
+    /// The message was redelivered or already acknowledged.
     LockLost = ("lock_lost", 409, false, Refused),
-    /// The group has members; this needs one without.
+    /// The group has members; stop them first.
     GroupNotEmpty = ("group_not_empty", 409, false, Refused),
-    /// Records that the reader has had are gone by an unclean election: others stand in their place,
-    /// or will. Read on at `start_offset`.
+    /// An unclean election truncated records that the reader has read, and their offsets are reused.
+    /// Continue reading at `start_offset`.
     LogTruncated = ("log_truncated", 409, false, Refused),
-    /// The records were appended by an earlier request, too long ago to say where.
+    /// An earlier request appended the records, and their offsets are no longer known.
     DuplicateUnknownOffset = ("duplicate_unknown_offset", 409, false, Applied),
-    /// The records at that offset are gone (retention or trim).
+    /// The records at that offset were deleted (retention or trim).
     OffsetTrimmed = ("offset_trimmed", 410, false, Refused),
-    /// The record at that offset is damaged on every replica.
+    /// The record at that offset is corrupt on every replica.
     RecordCorrupt = ("record_corrupt", 410, false, Refused),
-    /// The partition does not end, or the group's offset in it does not stand, where it was expected.
+    /// The partition's end offset, or the group's offset, is not the expected one.
     OffsetMismatch = ("offset_mismatch", 412, false, Refused),
     /// The body or a record is larger than allowed.
     TooLarge = ("too_large", 413, false, Refused),
-    /// The content type or encoding is not one that the route takes.
+    /// The route does not support this content type or encoding.
     UnsupportedMediaType = ("unsupported_media_type", 415, false, Refused),
-    /// The offset lies beyond the end of the partition.
+    /// The offset is beyond the end of the partition.
     OffsetOutOfRange = ("offset_out_of_range", 416, false, Refused),
-    /// A node-wide bound on topics or partitions is reached.
+    /// A node-wide limit on topics or partitions is reached.
     LimitReached = ("limit_reached", 422, false, Refused),
-    /// The producer sent something else under this sequence number.
+    /// The producer already used this sequence number for a different batch.
     SequenceReuse = ("sequence_reuse", 422, false, Refused),
-    /// Another request was sent under this idempotency key.
+    /// This idempotency key was already used for a different request.
     IdempotencyKeyReuse = ("idempotency_key_reuse", 422, false, Refused),
     /// Too much work is waiting; try again after `Retry-After`.
     Overloaded = ("overloaded", 429, true, Refused),
     /// The request's headers are too large.
     HeadersTooLarge = ("headers_too_large", 431, false, Refused),
-    /// Something broke inside the node; the request may have had its effect.
+    /// Internal error in the node; the request may have been applied.
     Internal = ("internal", 500, true, Unknown),
-    /// No replica of the partition that may lead it is alive.
+    /// The partition has no leader: no eligible replica is online.
     NoLeader = ("no_leader", 503, true, Refused),
-    /// Every copy of the partition that surely had all of its records is lost. It stays so until an operator
-    /// accepts that: `pilgrimage topic recover TOPIC --accept-data-loss`.
+    /// Every replica known to have all of the partition's records is lost. It stays offline until an
+    /// operator accepts the loss: `pilgrimage topic recover TOPIC --accept-data-loss`.
     DataLost = ("data_lost", 503, false, Refused),
     /// Leadership moved before the acknowledgement; the new leader may or may not have the records.
     LeadershipLost = ("leadership_lost", 503, true, Unknown),
     /// The node that leads the partition cannot be reached; nothing was sent to it.
     NodeUnreachable = ("node_unreachable", 503, true, Refused),
-    /// The connection to the node that leads the partition broke before it answered.
+    /// The connection to the partition's leader broke before it responded.
     ConnectionLost = ("connection_lost", 503, true, Unknown),
-    /// The in-sync replicas, or the nodes that vote on the metadata, did not confirm in time; they may
-    /// yet.
+    /// The in-sync replicas, or the metadata quorum, did not confirm in time; the request may still be
+    /// applied.
     AckTimeout = ("ack_timeout", 504, true, Unknown),
-    /// Fewer in-sync replicas than the topic demands.
+    /// The partition has fewer in-sync replicas than the topic requires.
     NotEnoughReplicas = ("not_enough_replicas", 503, true, Refused),
     /// The node is starting or stopping.
     NotReady = ("not_ready", 503, true, Refused),
@@ -162,11 +162,11 @@ codes! {
     StorageFailed = ("storage_failed", 503, false, Unknown),
     /// The write failed and was undone; nothing was appended.
     WriteFailed = ("write_failed", 503, true, Refused),
-    /// The partition's storage has failed earlier and takes no more records.
+    /// The partition's storage has failed and accepts no more records.
     PartitionOffline = ("partition_offline", 503, false, Refused),
     /// The bytes at this offset do not match their checksum; they are not served.
     Corrupt = ("corrupt", 503, true, Refused),
-    /// The disk has no room.
+    /// The disk is full.
     InsufficientStorage = ("insufficient_storage", 507, true, Refused),
 }
 

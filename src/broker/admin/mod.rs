@@ -143,8 +143,8 @@ pub enum ClusterError {
     Partition(#[from] UnknownPartition),
     /// Another copy has more than the one that was to lead without a proof that it has everything.
     #[error(
-        "the copy on node {better} has more records than that on node {chosen} ({most} and {least}): \
-         choose that one"
+        "the replica on node {better} has more records than the one on node {chosen} ({most} and \
+         {least}): choose that one"
     )]
     BetterCopy {
         /// Who was to lead.
@@ -160,7 +160,7 @@ pub enum ClusterError {
     #[error("{0}")]
     Refused(String, Code),
     /// It was done for so many partitions, and failed for another.
-    #[error("it is done for {0} of the partitions, and not for all: {1}")]
+    #[error("the operation succeeded for only {0} of the partitions: {1}")]
     Partly(usize, Box<Self>),
     /// The metadata did not take it.
     #[error("{}", partition::chain(.0))]

@@ -58,7 +58,7 @@ impl Broker {
         self.order(Command::RemoveNode { id }).await?;
         // The controller sends it nothing any more. Elsewhere that is found out in time.
         if let Err(error) = self.node().store().remove_learner(id).await {
-            tracing::debug!(error = partition::chain(&error), "a node that is removed");
+            tracing::debug!(error = partition::chain(&error), "a removed node");
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Broker {
         } else if by.is_none() && is_live {
             // The same again, after the old one of that name has gone, would empty the new one.
             let text = format!(
-                "node {name} is at work, and no older one of that name is left to be replaced. If it has just died, say it again in a moment; to give away what it has, drain it"
+                "node {name} is active, and there is no older node of that name to replace. If it has just failed, retry in a moment; to move its replicas away, drain it"
             );
             return Err(ClusterError::Refused(text, Code::Conflict));
         }
@@ -141,7 +141,7 @@ impl Broker {
         if replicas.len() < copies.min(nodes) || copies < replicas.len() {
             // The cluster would go on to make it so.
             let text = format!(
-                "topic {topic} has {copies} copies of each partition, not {}: name as many nodes, or change its replication_factor",
+                "topic {topic} has {copies} replicas of each partition, not {}: name as many nodes, or change its replication_factor",
                 replicas.len()
             );
             return Err(ClusterError::Refused(text, Code::InvalidRequest));
@@ -235,7 +235,7 @@ impl Broker {
         });
         let elected = elected.await?;
         let node = self.name_of(leader);
-        tracing::warn!(%topic, %partition, node, end = %end.end, "unclean election: what only other copies have is given up");
+        tracing::warn!(%topic, %partition, node, end = %end.end, "unclean election: records that only other replicas have are lost");
         metrics::counter!(crate::telemetry::UNCLEAN_ELECTIONS).increment(1);
         Ok(elected)
     }
@@ -331,7 +331,7 @@ impl Broker {
             .await;
         let Some(own) = extents.get(&chosen) else {
             let node = self.name_of(chosen);
-            let text = format!("node {node} does not say how far its copy goes; try again");
+            let text = format!("node {node} did not report its log end offset; try again");
             return Err(ClusterError::Refused(text, Code::NodeUnreachable));
         };
         match extents.iter().max_by_key(|(_, extent)| **extent) {
@@ -402,7 +402,7 @@ pub(in crate::broker) async fn run_elections(
             // Abandoned on shutdown: the next controller decides again.
             let elected = stop.run_until_cancelled(broker.elect_by_policy(&topic, partition));
             if let Some(Err(error)) = elected.await {
-                tracing::warn!(%topic, %partition, %error, "no leader is chosen");
+                tracing::warn!(%topic, %partition, %error, "no leader was elected");
             }
         });
     }

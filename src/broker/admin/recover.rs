@@ -124,7 +124,7 @@ impl Broker {
                 }
                 Ok(None) if until <= Instant::now() => {
                     let text = format!(
-                        "the copies of {topic}/{partition} do not say how far they go; try again"
+                        "the replicas of {topic}/{partition} did not report their log end offsets; try again"
                     );
                     return Err(ClusterError::Refused(text, Code::NodeUnreachable));
                 }
@@ -153,8 +153,9 @@ impl Broker {
         // First, so that nobody passes over what comes in the place of the records that are lost.
         if !topic.is_internal() && !self.set_back(topic, partition, end.shared).await {
             let text = format!(
-                "not all groups and queues can be set back to where {topic}/{partition} ends; try again. If their \
-                 own partitions are lost, first: pilgrimage topic recover {} --accept-data-loss",
+                "not all groups and queues could be reset to the end of {topic}/{partition}; try again. \
+                 If their own partitions are lost, first run: pilgrimage topic recover {} \
+                 --accept-data-loss",
                 coordinator::TOPIC
             );
             return Err(ClusterError::Refused(text, Code::NoLeader));
@@ -177,8 +178,8 @@ impl Broker {
     ) -> ClusterError {
         let node = self.name_of(node);
         let text = format!(
-            "node {node} has {has} records of {topic}/{partition}, and may come back: start it again. If its disk \
-             is lost, say so first: pilgrimage node replace {node}"
+            "node {node} has {has} records of {topic}/{partition}, and may come back: start it again. If \
+             its disk is lost, first run: pilgrimage node replace {node}"
         );
         ClusterError::Refused(text, Code::Conflict)
     }

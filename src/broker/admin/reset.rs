@@ -214,7 +214,7 @@ impl Broker {
         );
         let missing = groups.missing.as_ref().or(queues.missing.as_ref());
         if let Some(error) = missing {
-            tracing::error!(%topic, %partition, %end, %error, "some groups and queues cannot be set back to where the records end: reset them");
+            tracing::error!(%topic, %partition, %end, %error, "some groups and queues could not be reset to the log end: reset them manually");
         }
         let mut all = missing.is_none();
         let ahead = groups.all.into_iter().filter(|(_, group)| {
@@ -257,11 +257,11 @@ impl Broker {
         for (name, told) in told {
             match told {
                 Ok(()) => {
-                    tracing::warn!(group = %name, %topic, %partition, %end, "set back to where the records end")
+                    tracing::warn!(group = %name, %topic, %partition, %end, "offset reset to the log end")
                 }
                 Err(error) => {
                     all = false;
-                    tracing::error!(group = %name, %topic, %partition, %end, %error, "not set back to where the records end: reset it")
+                    tracing::error!(group = %name, %topic, %partition, %end, %error, "cannot reset the offset to the log end: reset it manually")
                 }
             }
         }

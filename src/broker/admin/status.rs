@@ -66,7 +66,7 @@ impl Broker {
             problems: Vec::new(),
         };
         if self.node().is_closing() {
-            status.problems.push("the broker is closing".into());
+            status.problems.push("the broker is shutting down".into());
         }
         if space.is_short() {
             let free = status.disk_free;

@@ -63,7 +63,7 @@ impl Broker {
         if self.parts.auth.enabled.set(enabled).is_err() {
             return Err(AuthError::Failed(
                 Code::Conflict,
-                "authentication is enabled already".into(),
+                "authentication is already enabled".into(),
             ));
         }
         let storage = &self.options().storage;

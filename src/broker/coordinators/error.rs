@@ -17,7 +17,7 @@ pub enum Denial {
     #[error("there is no group {0}")]
     NotFound(GroupName),
     /// Nobody has made a queue of this name, or it was deleted.
-    #[error("there is no queue {0}; make one, or say which topics it takes its messages from")]
+    #[error("there is no queue {0}; create it, or name the topics that it consumes")]
     NoQueue(GroupName),
     /// Groups and queues share their names.
     #[error("{0} is a queue, not a consumer group")]
@@ -26,23 +26,27 @@ pub enum Denial {
     #[error("{0} is a consumer group, not a queue")]
     IsGroup(GroupName),
     /// Another transaction was sent under this key.
-    #[error("another transaction was sent before under this idempotency key")]
+    #[error("this idempotency key was already used for a different transaction")]
     KeyReused,
     /// A transaction over the same partitions is decided, and its records are still on their way.
-    #[error("an earlier transaction over the same partitions is not all there yet")]
+    #[error("an earlier transaction on the same partitions is not complete yet; retry")]
     EarlierUnfinished,
     /// What a transaction finishes of a queue is in the order of keys: the next message of a key must not be
     /// handed out before its records are there. Nobody outside hears this.
-    #[error("messages in the order of their keys are held until a transaction is there")]
+    #[error("key-ordered messages are held until a transaction completes; retry")]
     KeyOrdered,
     /// The same request was sent before, and is still being decided.
-    #[error("the same transaction is on its way already; ask again under its key how it ended")]
+    #[error(
+        "the same transaction is already in progress; retry with its idempotency key to get the outcome"
+    )]
     OnItsWay,
     /// The queue asked what had become of the transaction before it was decided.
-    #[error("the transaction was not decided while its messages were held: nothing has happened")]
+    #[error("the transaction was aborted: it did not commit while its messages were reserved")]
     TooLate,
     /// A transaction would finish messages that its sender no longer has.
-    #[error("{0} of the messages were delivered again, or are finished: nothing has happened")]
+    #[error(
+        "the transaction was aborted: {0} of the messages were redelivered or already acknowledged"
+    )]
     LocksLost(usize),
     /// The group refused.
     #[error(transparent)]
@@ -63,8 +67,8 @@ pub enum GroupError {
     Denied(Denial),
     /// The member has read from before the partition was given to it anew, or was reset.
     #[error(
-        "{0} is finished that far already, or was reassigned or reset since the member read it; poll again \
-         without the commit"
+        "{0} is already committed that far, or was reassigned or reset since the member read it; poll \
+         again without the commit"
     )]
     Stale(TopicPartition),
     /// The partition belongs to another member, or to nobody.
@@ -86,7 +90,7 @@ pub enum GroupError {
     #[error(transparent)]
     Produce(#[from] ProduceError),
     /// A queue takes its messages from other topics.
-    #[error("the queue {queue} does not take messages of topic {topic}")]
+    #[error("queue {queue} does not consume topic {topic}")]
     NotItsTopic {
         /// The queue.
         queue: GroupName,
@@ -101,7 +105,7 @@ pub enum GroupError {
     )]
     TransactionTooLarge,
     /// The transaction is decided, and all of it will happen; not all of it has yet.
-    #[error("the transaction is decided, but not all of it is there yet: {0}")]
+    #[error("the transaction is committed, but not all of its records are visible yet: {0}")]
     NotAllThereYet(Box<GroupError>),
     /// The coordinator could not be asked, or did not answer.
     #[error(transparent)]

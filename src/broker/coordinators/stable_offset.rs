@@ -136,7 +136,7 @@ impl Broker {
                 Ok(incomplete) if closes(coordinator, &incomplete) => return,
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::debug!(%coordinator, %error, "whether transactions are complete is not known");
+                    tracing::debug!(%coordinator, %error, "cannot determine whether transactions are complete");
                 }
             }
         }

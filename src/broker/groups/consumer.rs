@@ -24,7 +24,7 @@ pub enum ConsumerError<E> {
     #[error(transparent)]
     Poll(#[from] GroupError),
     /// The work on a record failed.
-    #[error("a record was not finished: {0}")]
+    #[error("a record was not processed: {0}")]
     Work(E),
 }
 

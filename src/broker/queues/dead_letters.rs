@@ -53,7 +53,7 @@ pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator)
         };
         let stop = broker.node().tasks().stopping();
         if let Err(error) = broker.bury(&coordinator).await {
-            tracing::warn!(%error, "dead messages are not in their dead-letter topic yet");
+            tracing::warn!(%error, "dead messages are not yet written to their dead-letter topic");
         }
         drop(broker);
         tokio::select! {
@@ -175,7 +175,8 @@ impl Broker {
     ) -> Result<(), GroupError> {
         let names = self.node().names(std::iter::once(letter.topic));
         let Some(topic) = names.get(&letter.topic) else {
-            tracing::error!(%queue, offset = %letter.offset, "a dead message is gone with its topic before it was copied");
+            tracing::error!(%queue, offset = %letter.offset, "a dead message was deleted with its topic before it was \
+                                                              dead-lettered");
             return Ok(());
         };
         let Some(stored) = self
@@ -247,7 +248,8 @@ impl Broker {
             return Ok(());
         }
         let place = format!("{topic}/{}", letter.partition);
-        tracing::error!(%queue, place, offset = %letter.offset, "a dead message cannot be copied, and stays there alone");
+        tracing::error!(%queue, place, offset = %letter.offset, "cannot write a message to the dead-letter topic; it stays \
+                                                                 only in its source topic");
         Ok(())
     }
 
@@ -495,7 +497,8 @@ impl Broker {
                 Some(whole) => record = whole.record,
                 None if record.value.is_some() => {}
                 None => {
-                    tracing::error!(%queue, letter = %stored.offset, "the message of a dead letter that was cut is gone");
+                    tracing::error!(%queue, letter = %stored.offset, "the original message of a truncated dead letter no longer \
+                                                                      exists");
                     return Ok(false);
                 }
             }

@@ -392,7 +392,7 @@ impl Broker {
             (_, Some(topic)) => Ok(Some(topic)),
             (Ok(_), None) if !is_there => Ok(None),
             _ => Err(TopicError::Metadata(
-                "a topic has not come to this node yet".into(),
+                "this node has not received a topic's metadata yet".into(),
             )),
         }
     }
@@ -556,7 +556,7 @@ pub(super) async fn run(broker: WeakBroker, coordinator: Coordinator) {
                         let _ = coordinator.ask(move |desk| finish(desk, key, done)).await;
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "a transaction is decided and not all there yet");
+                        tracing::warn!(%error, "a transaction is committed but not complete yet");
                     }
                 }
                 key

@@ -139,7 +139,7 @@ impl Broker {
         };
         // If the queue is not told, or nobody knows, it asks.
         if comes_to_nothing && let Err(error) = self.tell(&queue, id, false).await {
-            tracing::debug!(%queue, %error, "messages stay with a transaction for a while");
+            tracing::debug!(%queue, %error, "cannot release a transaction's messages yet");
         }
         decided
     }
@@ -187,7 +187,7 @@ impl Broker {
                     Ok(Some(happened)) => self.tell(&queue, id, happened).await?,
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::warn!(%queue, %error, "what became of a transaction is not known yet");
+                        tracing::warn!(%queue, %error, "the outcome of a transaction is not known yet");
                         silent.insert(decider);
                     }
                 }

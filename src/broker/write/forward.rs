@@ -223,7 +223,7 @@ impl Broker {
         tokio::select! {
             biased;
             asked = asked => asked,
-            () = self.given_up(node) => Err(AskError::Lost("it was taken for dead".into())),
+            () = self.given_up(node) => Err(AskError::Lost("it was declared dead".into())),
         }
     }
 
@@ -299,7 +299,7 @@ pub(in crate::broker) async fn take(
     };
     let front = broker.parts.passing.front.load_full();
     if front.is_none_or(|front| front.try_send(passed).is_err()) {
-        let reason = "nobody answers clients here now";
+        let reason = "this node is not serving clients now";
         return Ok(refuse(StatusCode::SERVICE_UNAVAILABLE, reason));
     }
     match answered.await {
@@ -309,7 +309,7 @@ pub(in crate::broker) async fn take(
         }
         Err(_) => Ok(refuse(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "the request was given up",
+            "the request was abandoned",
         )),
     }
 }

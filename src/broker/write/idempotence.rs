@@ -226,7 +226,7 @@ impl Broker {
                 id,
                 ..Producer::default()
             }),
-            Ok(_) => Err(TopicError::Metadata("unexpected answer".into())),
+            Ok(_) => Err(TopicError::Metadata("unexpected response".into())),
             Err(error) => Err(TopicError::Apply(error)),
         }
     }

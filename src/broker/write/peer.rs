@@ -38,7 +38,7 @@ impl Broker {
             Ok((_, handle)) => {
                 let Some(batches) = split(bytes, &ask.lengths) else {
                     let partition = handle.name().clone();
-                    let reason = "the batches are not as long as they say".into();
+                    let reason = "the batches do not match their declared lengths".into();
                     return bare(Ok(Err(AppendError::Write { partition, reason })));
                 };
                 let request = AppendRequest {

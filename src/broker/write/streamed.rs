@@ -150,12 +150,12 @@ impl Holder {
             };
             match heard {
                 Ok(Some((answer, _))) => Ok(Some(answer)),
-                Ok(None) => Err(AskError::Lost("it has given the list up".into())),
+                Ok(None) => Err(AskError::Lost("it abandoned the request".into())),
                 Err(error) => Err(AskError::Lost(error.to_string())),
             }
         };
         let said = self.broker.while_counted_on(self.node, said);
-        let late = |_| Err(AskError::Lost("it does not answer".into()));
+        let late = |_| Err(AskError::Lost("it does not respond".into()));
         tokio::time::timeout(streamed_leader::PATIENCE, said)
             .await
             .unwrap_or_else(late)
@@ -173,7 +173,7 @@ impl Holder {
         match self.say(&Word::Append, &[]).await.map_err(Failed::Asked)? {
             Some(Answer::Appended(outcomes)) => Ok(outcomes),
             _ => Err(Failed::Asked(AskError::Lost(
-                "it has answered something else".into(),
+                "it sent an unexpected response".into(),
             ))),
         }
     }

@@ -83,7 +83,7 @@ pub(in crate::broker) fn serve(broker: &Broker, incoming: Incoming) -> Body {
     tasks.spawn("parts", async move {
         let held = stop.run_until_cancelled(hold(&broker, incoming, &answers));
         if let Some(Err(reason)) = held.await {
-            tracing::debug!(reason, "a list has not come to its end");
+            tracing::debug!(reason, "a forwarded record list is incomplete");
         }
     });
     body(flowing)
@@ -110,7 +110,7 @@ async fn hold(
     say(Answer::Held).await?;
     let word = tokio::time::timeout(PATIENCE, messages.next()).await;
     if !matches!(word, Ok(Ok(Some((Word::Append, _))))) {
-        return Err("the list was given up at its end".into());
+        return Err("the record list was abandoned at its end".into());
     }
     let outcomes = match broker.node().topic_by_id(listed.id) {
         Some(topic) => broker.append_parts(&topic, held.parts, held.ending).await,
@@ -156,10 +156,10 @@ async fn gather(
             continue;
         };
         let word = word.map_err(|error| error.to_string())?;
-        let (lengths, bytes) = match word.ok_or("the list was given up")? {
+        let (lengths, bytes) = match word.ok_or("the record list was abandoned")? {
             (Word::Records(lengths), bytes) => (lengths, bytes),
             (Word::End(ending, outlines), _) => break (ending, outlines),
-            (Word::Append, _) => return Err("the list has not ended".into()),
+            (Word::Append, _) => return Err("the record list is incomplete".into()),
         };
         let fits = SPARED + bytes.len() <= room.available_permits();
         let share = fits.then(|| room.clone().try_acquire_many_owned(bytes.len() as u32));
@@ -171,7 +171,8 @@ async fn gather(
         let mut rest = &bytes[..];
         for (partition, length) in lengths {
             let split = rest.split_at_checked(length);
-            let (records, behind) = split.ok_or("the records are not as long as they say")?;
+            let (records, behind) =
+                split.ok_or("the records do not match their declared lengths")?;
             parts.entry(partition).or_default().take_over(records);
             rest = behind;
         }
@@ -208,7 +209,7 @@ impl Broker {
             };
             let batch = batch.ok_or_else(|| AppendError::Write {
                 partition: topic.name_of(partition),
-                reason: "its batch was not made".into(),
+                reason: "its batch was not built".into(),
             })?;
             let request = AppendRequest {
                 batches: vec![owned(batch)],

@@ -35,20 +35,20 @@ impl<S: Sync> FromRequestParts<S> for PathNode {
     }
 }
 
-/// The cluster, its nodes, and what is wrong with it.
+/// Describes the cluster, its nodes and its health.
 #[utoipa::path(get, path = "/v1/cluster", tag = "Cluster", responses((status = 200, body = Cluster)))]
 pub(crate) async fn get_cluster(State(app): State<Arc<App>>) -> axum::Json<Cluster> {
     axum::Json(wire(&app.broker, app.broker.cluster().await))
 }
 
-/// The nodes, those that are away too.
+/// Lists the nodes, including offline ones.
 #[utoipa::path(get, path = "/v1/nodes", tag = "Cluster", responses((status = 200, body = NodeList)))]
 pub(crate) async fn list_nodes(State(app): State<Arc<App>>) -> axum::Json<NodeList> {
     let nodes = wire(&app.broker, app.broker.cluster().await).nodes;
     axum::Json(NodeList { nodes })
 }
 
-/// A node, its load and its part in the cluster.
+/// Describes a node, its load and its role in the cluster.
 #[utoipa::path(get, path = "/v1/nodes/{node}", tag = "Cluster",
     params(("node" = String, Path, description = "Id of the node")),
     responses(
@@ -67,18 +67,18 @@ pub(crate) async fn describe_node(
     Ok(axum::Json(node))
 }
 
-/// Which partitions of a node a list shows.
+/// Paging parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct HeldParams {
-    /// Most partitions of this page, 1 to 1000; absent = 100.
+    /// Maximum partitions per page, 1 to 1000; absent = 100.
     limit: Option<usize>,
-    /// `next_page_token` of the page before.
+    /// `next_page_token` of the previous page.
     page_token: Option<String>,
 }
 
-/// The partitions of which a node has a copy, page by page.
+/// Lists the partitions of which a node has a replica, page by page.
 #[utoipa::path(get, path = "/v1/nodes/{node}/partitions", tag = "Cluster",
     params(("node" = String, Path, description = "Id of the node"), HeldParams),
     responses(
@@ -102,7 +102,7 @@ pub(crate) async fn list_held_partitions(
     });
     let after = match after {
         Some(None) => {
-            let wrong = "page_token is not one of a list of a node's partitions";
+            let wrong = "page_token is not from a list of a node's partitions";
             return Err(ApiError::invalid(wrong));
         }
         Some(after) => after,
@@ -297,21 +297,24 @@ fn damaged(broker: &Broker, range: broker::DamagedRange) -> DamagedRange {
     let (state, text) = match range.state {
         DamageState::Damaged => (
             "damaged",
-            "cannot be read; other copies are asked for them".into(),
+            "cannot be read; being fetched from other replicas".into(),
         ),
-        DamageState::Lost => ("lost", "damaged on every copy; the bytes are kept".into()),
+        DamageState::Lost => (
+            "lost",
+            "corrupt on every replica; the bytes are kept".into(),
+        ),
         DamageState::Repaired => (
             "repaired",
-            "replaced by those of another copy; the damaged bytes are in the quarantine".into(),
+            "repaired from another replica; the corrupt bytes are in the quarantine".into(),
         ),
         DamageState::Differs(node) => {
             let node = broker.name_of(node);
-            ("differs", format!("node {node} has other records there"))
+            (
+                "differs",
+                format!("node {node} has different records there"),
+            )
         }
-        DamageState::CutOff => (
-            "cut_off",
-            "a write that had been cut short, taken away into the quarantine".into(),
-        ),
+        DamageState::CutOff => ("cut_off", "a torn write, moved to the quarantine".into()),
     };
     DamagedRange {
         topic: range.partition.topic.to_string(),
@@ -325,11 +328,11 @@ fn damaged(broker: &Broker, range: broker::DamagedRange) -> DamagedRange {
     }
 }
 
-/// Makes a node give everything away: its leaderships at once, its replicas as others have copies.
+/// Drains a node: its leaderships move at once, and its replicas as their replacements catch up.
 #[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "Cluster",
     params(("node" = String, Path, description = "Id of the node")),
     responses(
-        (status = 204, description = "It gives everything away"),
+        (status = 204, description = "The node is draining"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn drain_node(
@@ -340,11 +343,11 @@ pub(crate) async fn drain_node(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Lets a node that was draining keep what it has and get more.
+/// Cancels a drain: the node keeps its replicas and can get more.
 #[utoipa::path(delete, path = "/v1/nodes/{node}/drain", tag = "Cluster",
     params(("node" = String, Path, description = "Id of the node")),
     responses(
-        (status = 204, description = "It keeps what it has"),
+        (status = 204, description = "The node is not draining"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn undrain_node(
@@ -355,15 +358,15 @@ pub(crate) async fn undrain_node(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Gives what a node has to another one, and forgets it once it holds nothing and is not at work:
-/// how a dead node is replaced. Taken back by undraining it.
+/// Replaces a dead node: moves its replicas to another node, and removes it once it is empty and stopped.
+/// Undraining the node cancels this.
 #[utoipa::path(put, path = "/v1/nodes/{node}/replacement", tag = "Cluster",
-    params(("node" = String, Path, description = "Id of the node that goes")),
-    request_body(content = Replace, description = "Which node gets what it has; may be left out"),
+    params(("node" = String, Path, description = "Id of the node to replace")),
+    request_body(content = Replace, description = "The node that gets its replicas; optional"),
     responses(
-        (status = 202, description = "It is on its way: see /v1/cluster"),
+        (status = 202, description = "The replacement has started: see /v1/cluster"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The other node is not at work", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The other node is not active", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn replace_node(
     State(app): State<Arc<App>>,
@@ -375,13 +378,13 @@ pub(crate) async fn replace_node(
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Forgets a node that holds no replicas and is not at work.
+/// Removes a stopped node that holds no replicas.
 #[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "Cluster",
     params(("node" = String, Path, description = "Id of the node")),
     responses(
-        (status = 204, description = "It is forgotten"),
+        (status = 204, description = "The node is removed"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It is at work, or holds replicas", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The node is active, or holds replicas", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn remove_node(
     State(app): State<Arc<App>>,
@@ -391,7 +394,7 @@ pub(crate) async fn remove_node(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Moves a partition's replicas. They are copied first; the old ones go when the new are in sync.
+/// Reassigns a partition's replicas. The old replicas are removed once the new ones are in sync.
 #[utoipa::path(put, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "Cluster",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
@@ -399,7 +402,7 @@ pub(crate) async fn remove_node(
     ),
     request_body = Reassign,
     responses(
-        (status = 202, description = "They are on their way: see /v1/cluster"),
+        (status = 202, description = "The reassignment has started: see /v1/cluster"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json"),
     ))]
@@ -409,21 +412,21 @@ pub(crate) async fn reassign(
     PathPartition(partition): PathPartition,
     OptionalJson(wanted): OptionalJson<Option<Reassign>>,
 ) -> Result<StatusCode, ApiError> {
-    let wanted = wanted.ok_or_else(|| ApiError::invalid("the body says which nodes"))?;
+    let wanted = wanted.ok_or_else(|| ApiError::invalid("the body must name the nodes"))?;
     let nodes: Result<Vec<BrokerId>, InvalidName> =
         wanted.nodes.into_iter().map(BrokerId::try_from).collect();
     app.broker.reassign(&topic, partition, &nodes?).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Takes back a move of replicas that is under way.
+/// Cancels a reassignment in progress.
 #[utoipa::path(delete, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "Cluster",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
         ("partition" = u32, Path, description = "Index of the partition"),
     ),
     responses(
-        (status = 204, description = "The former replicas stay"),
+        (status = 204, description = "The previous replicas stay"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json"),
     ))]
@@ -436,7 +439,7 @@ pub(crate) async fn cancel_reassign(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Makes an in-sync replica the leader, or, named unclean, any replica of a partition without one.
+/// Makes an in-sync replica the leader. With `unclean`, elects any replica of a leaderless partition.
 #[utoipa::path(put, path = "/v1/topics/{topic}/partitions/{partition}/leader", tag = "Cluster",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
@@ -444,7 +447,7 @@ pub(crate) async fn cancel_reassign(
     ),
     request_body = Elect,
     responses(
-        (status = 204, description = "It leads"),
+        (status = 204, description = "The node is the leader"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json"),
     ))]
@@ -454,7 +457,7 @@ pub(crate) async fn elect(
     PathPartition(partition): PathPartition,
     OptionalJson(wanted): OptionalJson<Option<Elect>>,
 ) -> Result<StatusCode, ApiError> {
-    let wanted = wanted.ok_or_else(|| ApiError::invalid("the body says which node"))?;
+    let wanted = wanted.ok_or_else(|| ApiError::invalid("the body must name the node"))?;
     let node = BrokerId::try_from(wanted.node)?;
     app.broker
         .elect(&topic, partition, &node, wanted.unclean)
@@ -462,10 +465,11 @@ pub(crate) async fn elect(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Lets the partitions of a topic go on that are answered `data_lost`, without what only their lost copies had.
+/// Brings a topic's `data_lost` partitions back online, without the records that only their lost replicas
+/// had.
 ///
-/// Each is led by the copy that lacks least, or by an empty one, in an epoch that is listed in its
-/// `unclean_epochs`. Readers are told (`log_truncated`); groups and queues go back to where the records end.
+/// The most complete replica, or an empty one, becomes the leader in an epoch that is listed in
+/// `unclean_epochs`. Readers get `log_truncated`; groups and queues are reset to the log end.
 #[utoipa::path(post, path = "/v1/topics/{topic}/recover", tag = "Cluster",
     params(("topic" = String, Path, description = "Name of the topic")),
     request_body = Recover,
@@ -473,7 +477,7 @@ pub(crate) async fn elect(
         (status = 200, body = Recovered),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "A node that has records of it may come back", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "A node that has records of the topic may come back", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn recover_topic(
     State(app): State<Arc<App>>,

@@ -92,7 +92,7 @@ fn topic_of(name: Option<&str>) -> Result<TopicName, Failed> {
     TopicName::try_from(name.unwrap_or(DEFAULT_TOPIC)).map_err(Failed::because)
 }
 
-/// Starts another broker in this process, with a storage of its own.
+/// Starts another broker in this process, with its own storage.
 #[utoipa::path(post, path = "/start", tag = "Console routes", request_body = StartBroker, responses(
     (status = 200, description = "\"Broker started\"", body = String),
     (status = 400, description = "\"Broker is already running\", or the reason", body = String),
@@ -112,7 +112,7 @@ pub(crate) async fn start(
     Ok(axum::Json("Broker started"))
 }
 
-/// Stops a broker, of this node or another one; its data stays.
+/// Stops a broker of this node or another one; its data is kept.
 #[utoipa::path(post, path = "/stop", tag = "Console routes", request_body = BrokerRef, responses(
     (status = 200, description = "\"Broker stopped\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\"", body = String),
@@ -131,9 +131,9 @@ pub(crate) async fn stop(
 
 /// Sends a message through a broker.
 ///
-/// The same request sent again under the same `Idempotency-Key` sends nothing twice.
+/// A retry with the same `Idempotency-Key` does not send a duplicate.
 #[utoipa::path(post, path = "/send", tag = "Console routes", request_body = SendMessage, params(
-    ("Idempotency-Key" = Option<String>, Header, description = "A key that belongs to this request alone, 1 to 255 characters"),
+    ("Idempotency-Key" = Option<String>, Header, description = "A key unique to this request, 1 to 255 characters"),
 ), responses(
     (status = 200, description = "\"Message sent\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\", or the reason", body = String),
@@ -163,7 +163,7 @@ pub(crate) async fn send(
     Ok(axum::Json("Message sent"))
 }
 
-/// Hands out the next message.
+/// Returns the next message.
 #[utoipa::path(post, path = "/consume", tag = "Console routes", request_body = ConsumeMessage, responses(
     (status = 200, description = "The message, or \"No messages available\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\", or the reason", body = String),
@@ -208,7 +208,7 @@ pub(crate) async fn consume(
 
 const NO_MESSAGES: &str = "No messages available";
 
-/// Whether a broker is up and takes messages.
+/// Reports whether a broker is up and accepts messages.
 #[utoipa::path(post, path = "/status", tag = "Console routes", request_body = BrokerRef, responses(
     (status = 200, description = "Whether it is up and can write", body = bool),
     (status = 400, description = "\"No broker is running with the given ID\"", body = String),

@@ -20,7 +20,7 @@ use crate::telemetry::{
 };
 use crate::types::{GroupName, TopicName};
 
-/// The node, its load and its storage.
+/// Describes the node, its load and its storage.
 #[utoipa::path(get, path = "/v1/node", tag = "Node", responses((status = 200, body = Node)))]
 pub(crate) async fn get_node(State(app): State<Arc<App>>) -> axum::Json<Node> {
     let status = app.broker.status();
@@ -60,7 +60,7 @@ pub(crate) async fn get_node(State(app): State<Arc<App>>) -> axum::Json<Node> {
 fn problems(app: &App) -> Vec<String> {
     let mut problems = app.broker.status().problems_for_all();
     if !app.broker.has_majority() {
-        problems.push("nobody leads the metadata: topics, leaders and nodes cannot change".into());
+        problems.push("there is no controller: topics, leaders and nodes cannot change".into());
     }
     if app.stop.is_cancelled() {
         problems.insert(0, "the node is shutting down".into());
@@ -68,7 +68,7 @@ fn problems(app: &App) -> Vec<String> {
     problems
 }
 
-/// Whether the process is alive: always, if it answers.
+/// Liveness check: succeeds whenever the process responds.
 #[utoipa::path(get, path = "/healthz", tag = "Node", responses((status = 200, body = Health)))]
 pub(crate) async fn healthz() -> axum::Json<Health> {
     axum::Json(well())
@@ -91,10 +91,11 @@ pub(crate) fn alive() -> Vec<u8> {
     [head.into_bytes(), body].concat()
 }
 
-/// Whether the node takes requests: not while it starts, shuts down, has a full disk or catches up after losing its storage.
+/// Readiness check: fails while the node starts, shuts down, has a full disk or catches up after losing its
+/// storage.
 #[utoipa::path(get, path = "/readyz", tag = "Node", responses(
     (status = 200, body = Health),
-    (status = 503, description = "It does not", body = Health),
+    (status = 503, description = "The node is not ready", body = Health),
 ))]
 pub(crate) async fn readyz(
     State(app): State<Arc<App>>,
@@ -241,7 +242,7 @@ fn put_standings(text: &mut String, lags: &Lags, queues: &[ListedQueue]) {
     }
 }
 
-/// The document of this interface.
+/// The OpenAPI document of this API.
 #[utoipa::path(get, path = "/openapi.json", tag = "Node", responses(
     (status = 200, description = "OpenAPI 3.1", body = Object),
 ))]

@@ -197,7 +197,7 @@ pub(crate) fn read_error(error: axum::Error) -> ApiError {
     }
     ApiError::new(
         Code::InvalidBody,
-        format!("the request body broke off: {cause}"),
+        format!("the request body was interrupted: {cause}"),
     )
 }
 
@@ -242,7 +242,7 @@ impl Progress {
                 if is_slow && AHEAD <= held && admission.is_short() {
                     return Err(ApiError::new(
                         Code::RequestTimeout,
-                        "the request body comes slowly, and others wait for the memory that it takes",
+                        "the request body is arriving too slowly, and other requests need its memory",
                     ));
                 }
                 *self = Self::within(self.rest);

@@ -89,9 +89,7 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
         match event.get(required) {
             Some(raw) if raw.get().starts_with('"') && raw.get() != "\"\"" => {}
             _ => {
-                return Err(format!(
-                    "the event's {required} must be a text that is not empty"
-                ));
+                return Err(format!("the event's {required} must be a non-empty string"));
             }
         }
     }
@@ -147,7 +145,7 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
         }
         (None, Some(data)) => {
             let text: Cow<'_, str> =
-                serde_json::from_str(data.get()).map_err(|_| "data_base64 must be a text")?;
+                serde_json::from_str(data.get()).map_err(|_| "data_base64 must be a string")?;
             let bytes = STANDARD
                 .decode(text.as_bytes())
                 .map_err(|error| format!("data_base64: {error}"))?;
@@ -173,7 +171,7 @@ fn attribute(name: &str, raw: &RawValue) -> Result<Bytes, String> {
             .map(Bytes::from)
             .map_err(|error| format!("{name} is not valid text: {error}")),
         Some(b'{' | b'[' | b'n') | None => {
-            Err(format!("{name} must be a text, a number or a truth value"))
+            Err(format!("{name} must be a string, a number or a boolean"))
         }
         Some(_) => Ok(Bytes::copy_from_slice(raw.get().as_bytes())),
     }
@@ -243,7 +241,7 @@ mod tests {
             Some(&b"\0\xff"[..])
         );
         for (bad, why) in [
-            ("7", "not what it should be"),
+            ("7", "invalid request body"),
             (
                 r#"{"specversion":"1.0","id":"","source":"/s","type":"t"}"#,
                 "event 1: the event's id",
@@ -254,7 +252,7 @@ mod tests {
             ),
             (
                 r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","x":{}}"#,
-                "x must be a text",
+                "x must be a string",
             ),
             (
                 r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","data":1,"data_base64":""}"#,

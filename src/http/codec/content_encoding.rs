@@ -158,7 +158,7 @@ impl Decoder {
 fn damaged(what: &str) -> ApiError {
     ApiError::new(
         Code::InvalidBody,
-        format!("the request body is not whole, valid {what}"),
+        format!("the request body is truncated or is not valid {what}"),
     )
 }
 

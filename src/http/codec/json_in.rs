@@ -43,12 +43,8 @@ pub(crate) fn records_of(body: &Bytes) -> Result<Asked, ApiError> {
 
 /// Takes the record that stands at `index` of such a body; `text` is all of it and nothing else.
 pub(crate) fn record_at(index: usize, text: &Bytes) -> Result<Addressed, ApiError> {
-    let refused = |why: String| {
-        ApiError::new(
-            Code::InvalidBody,
-            format!("the body is not what it should be: {why}"),
-        )
-    };
+    let refused =
+        |why: String| ApiError::new(Code::InvalidBody, format!("invalid request body: {why}"));
     if index == limits::JSON_RECORDS {
         return Err(refused(too_many_for_json()));
     }
@@ -64,7 +60,7 @@ fn too_many_for_json() -> String {
 pub(crate) fn not_json(error: &serde_json::Error) -> ApiError {
     ApiError::new(
         Code::InvalidBody,
-        format!("the body is not what it should be: {}", plain(error)),
+        format!("invalid request body: {}", plain(error)),
     )
 }
 
@@ -144,7 +140,10 @@ impl<'de: 'a, 'a> Deserialize<'de> for Listed<'a> {
 
 /// Why a list of records is refused.
 pub(crate) fn too_many() -> String {
-    format!("a request may have {} records", limits::JSON_RECORDS)
+    format!(
+        "a request may have at most {} records",
+        limits::JSON_RECORDS
+    )
 }
 
 struct Records<'b> {
@@ -320,7 +319,7 @@ mod tests {
             ),
             (
                 r#"{"records":[{"value":1,"headers":7}]}"#,
-                "an object of texts",
+                "an object of strings",
             ),
             (r#"{"records":[{"value":01}]}"#, "invalid number"),
         ] {
@@ -342,7 +341,7 @@ mod tests {
         let error = serde_json::from_str::<crate::api::v1::AcknowledgeRequest>(json).unwrap_err();
         assert_eq!(
             not_json(&error).problem().detail,
-            "the body is not what it should be: invalid type: string \"one\", expected an object at line 1 column 15"
+            "invalid request body: invalid type: string \"one\", expected an object at line 1 column 15"
         );
     }
 

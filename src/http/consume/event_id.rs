@@ -37,7 +37,7 @@ impl Cursor {
         };
         parts().ok_or_else(|| {
             ApiError::invalid(format!(
-                "Last-Event-ID {:?} is not of this group's events",
+                "Last-Event-ID {:?} is not an event id of this group",
                 cut(text)
             ))
         })

@@ -33,18 +33,18 @@ use crate::http::error::ApiError;
 use crate::http::extract::{Group, Params, no_page};
 use crate::types::{Code, GroupName, Offset};
 
-/// What a stream of events shares in.
+/// Parameters of a group's event stream.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct EventParams {
-    /// Topics by name or pattern, with commas between them.
+    /// Topic names or patterns, comma-separated.
     topics: String,
-    /// Where to begin in partitions for which the group has no offset: `earliest` (the default),
-    /// `latest`, or `timestamp:T`.
+    /// Start position in partitions for which the group has no offset: `earliest` (the default), `latest`,
+    /// or `timestamp:T`.
     start: Option<String>,
-    /// What counts as finished: `auto` (the default), what has arrived three seconds ago; or `manual`, only what
-    /// the client commits itself, as the member and in the generation that the last `assignment` event named.
+    /// `auto` (the default) commits records three seconds after delivery. With `manual` the client commits,
+    /// using the member and generation of the last `assignment` event.
     commit: Option<Commit>,
     /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
     /// `schema_id` to their records.
@@ -53,7 +53,7 @@ pub(crate) struct EventParams {
     decode: bool,
 }
 
-/// Who says what is finished.
+/// Who commits offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Commit {
@@ -79,17 +79,17 @@ const SILENT: u32 = 5;
 /// How often a stream with nothing to say says so.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// Reads as a member of a group, as events (`text/event-stream`) that never end.
+/// Consumes as a group member, as an endless stream of server-sent events (`text/event-stream`).
 ///
-/// The first event of every assignment is `assignment`; each record is an event whose `id` says what
-/// the member has had so far. A client that connects again with `Last-Event-ID`, as browsers do by
-/// themselves, goes on right behind it, whatever was committed meanwhile. What has arrived at the
-/// client's system is committed three seconds after it was sent if the connection still stands: what a
-/// client that never comes back had last comes again, to the next member. Who must know what is
-/// committed polls, or commits itself with `commit=manual`: then what it has not committed comes again to whoever
-/// joins next, and what others have committed while its member was given up does not.
+/// Every assignment starts with an `assignment` event. Each record is an event whose `id` holds the
+/// member's positions. A client that reconnects with `Last-Event-ID`, as browsers do automatically,
+/// continues right after it, regardless of commits in between. A record that has reached the client's
+/// system is committed three seconds after it was sent if the connection is still open, so the last records
+/// of a client that never returns are redelivered to the next member. To control commits, poll, or use
+/// `commit=manual`: uncommitted records are then redelivered to the next member, and records that others
+/// committed while the member was expired are not.
 #[utoipa::path(get, path = "/v1/groups/{group}/events", tag = "Groups",
-    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), EventParams),
+    params(("group" = String, Path, description = "Name of the group; created if it does not exist"), EventParams),
     responses(
         (status = 200, description = "Events", body = String, content_type = "text/event-stream"),
         (status = 400, body = Problem, content_type = "application/problem+json"),

@@ -46,7 +46,7 @@ pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
 
 pub(crate) fn member(id: &str) -> Result<MemberId, ApiError> {
     id.parse()
-        .map_err(|_| ApiError::invalid("member is not one that a poll has answered"))
+        .map_err(|_| ApiError::invalid("member must be an id that a poll returned"))
 }
 
 pub(crate) fn who(
@@ -57,7 +57,7 @@ pub(crate) fn who(
         (Some(id), Some(generation)) => Ok(Some((member(id)?, generation))),
         (None, None) => Ok(None),
         _ => Err(ApiError::invalid(
-            "member and generation belong together: give both as the last poll answered them",
+            "member and generation belong together: give both as the last poll returned them",
         )),
     }
 }
@@ -79,7 +79,7 @@ fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiErr
     let known = who(request.member.as_ref(), request.generation)?;
     if known.is_none() && request.topics.is_empty() {
         return Err(ApiError::invalid(
-            "the first poll of a member names its topics",
+            "the first poll of a member must name its topics",
         ));
     }
     let instance = request.instance.as_ref();
@@ -136,22 +136,21 @@ fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiErr
     })
 }
 
-/// Reads records as a member of a group: joins, shows that it is alive, commits, and reads, in one
-/// request.
+/// Polls as a group member: joins, heartbeats, commits and reads in one request.
 ///
-/// The first poll names `topics`. Every further one gives `member` and `generation` of the last
-/// answer and, once its records are finished, its `next` as `commit`. What was not committed comes
-/// again. Topics that do not exist yet are named in `missing`, and waited for.
-/// `Accept: application/vnd.pilgrimage.batches` gives the records as batches, with the rest of the
-/// answer in the header `pilgrimage-membership`.
+/// The first poll names `topics`. Each later one gives `member` and `generation` of the last response and,
+/// once its records are processed, its `next` as `commit`. Uncommitted records are redelivered. Topics that
+/// do not exist yet are listed in `missing`, and assigned once they exist. `Accept:
+/// application/vnd.pilgrimage.batches` returns the records as batches, with the rest of the response in the
+/// header `pilgrimage-membership`.
 #[utoipa::path(post, path = "/v1/groups/{group}/poll", tag = "Groups",
-    params(("group" = String, Path, description = "Name of the group; made if it does not exist"), DecodeParams, ValuesHeader),
+    params(("group" = String, Path, description = "Name of the group; created if it does not exist"), DecodeParams, ValuesHeader),
     request_body(content = PollRequest),
     responses(
         (status = 200, body = v1::Polled),
         (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, description = "What is committed names a partition that does not exist", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The member is gone, or what it commits is no longer its own; the code says how to go on", body = Problem, content_type = "application/problem+json"),
+        (status = 404, description = "The commit names a partition that does not exist", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The member is unknown, or no longer owns what it commits; the code says how to continue", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn poll(
     State(app): State<Arc<App>>,
@@ -323,15 +322,15 @@ fn page(
     Ok((headers.into_iter().collect(), vec![out.into()]))
 }
 
-/// Commits offsets apart from a poll.
+/// Commits offsets without a poll.
 #[utoipa::path(post, path = "/v1/groups/{group}/commit", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group")),
     request_body(content = CommitRequest),
     responses(
-        (status = 204, description = "All of it is kept"),
+        (status = 204, description = "All offsets are committed"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "Nothing is kept; the code says how to go on", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Nothing is committed; the code says how to continue", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn commit(
     State(app): State<Arc<App>>,
@@ -346,12 +345,12 @@ pub(crate) async fn commit(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Takes a member out of its group: its partitions go to the others at once.
+/// Removes a member from its group; its partitions are reassigned at once.
 #[utoipa::path(post, path = "/v1/groups/{group}/leave", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group")),
     request_body(content = LeaveRequest),
     responses(
-        (status = 204, description = "It is not a member"),
+        (status = 204, description = "The member is not in the group"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn leave(
@@ -373,21 +372,21 @@ fn state(phase: Phase) -> GroupState {
     }
 }
 
-/// Which groups or queues a list shows.
+/// Paging parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct PageParams {
-    /// Most names of this page, 1 to 1000; absent = 100.
+    /// Maximum names per page, 1 to 1000; absent = 100.
     limit: Option<usize>,
-    /// `next_page_token` of the page before.
+    /// `next_page_token` of the previous page.
     page_token: Option<String>,
 }
 
 impl PageParams {
     pub(crate) fn page(&self) -> Result<Page, ApiError> {
         let after = self.page_token.as_deref().map(str::parse).transpose();
-        let wrong = |_| ApiError::invalid("page_token is not one of a list of groups or queues");
+        let wrong = |_| ApiError::invalid("page_token is not from a list of groups or queues");
         Ok(Page {
             after: after.map_err(wrong)?,
             limit: Some(page_limit(self.limit)?),
@@ -432,7 +431,7 @@ pub(crate) fn known<T>(listed: Listed<T>) -> Result<(Vec<T>, Option<String>), Ap
     }
 }
 
-/// The consumer groups by name, page by page.
+/// Lists consumer groups by name, page by page.
 #[utoipa::path(get, path = "/v1/groups", tag = "Groups", params(PageParams), responses(
     (status = 200, body = GroupList),
     (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -461,7 +460,7 @@ pub(crate) async fn list_groups(
     }))
 }
 
-/// Who is in a group, who has what, and how far it is.
+/// Describes a group: its members, their partitions, and its offsets and lag.
 #[utoipa::path(get, path = "/v1/groups/{group}", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group")),
     responses(
@@ -522,12 +521,12 @@ pub(crate) fn offset_of(at: &PartitionOffset) -> GroupOffset {
     }
 }
 
-/// Of which topic a group forgets how far it is.
+/// The scope of a group deletion.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ForgetParams {
-    /// Only this topic; absent = the group goes.
+    /// Delete only the offsets in this topic; absent = delete the group.
     topic: Option<String>,
 }
 
@@ -535,9 +534,9 @@ pub(crate) struct ForgetParams {
 #[utoipa::path(delete, path = "/v1/groups/{group}", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group"), ForgetParams),
     responses(
-        (status = 204, description = "It is gone"),
+        (status = 204, description = "The group or its offsets are deleted"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It has members", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The group has members", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_group(
     State(app): State<Arc<App>>,

@@ -37,11 +37,11 @@ fn matches(headers: &HeaderMap, tag: &str) -> bool {
     wanted.peek().is_none() || wanted.any(names)
 }
 
-/// How far a group is, by topic and partition.
+/// Returns a group's offsets and lag, by topic and partition.
 #[utoipa::path(get, path = "/v1/groups/{group}/offsets", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group")),
     responses(
-        (status = 200, body = GroupOffsets, headers(("etag" = String, description = "Of these offsets, for `If-Match`"))),
+        (status = 200, body = GroupOffsets, headers(("etag" = String, description = "Version of these offsets, for `If-Match`"))),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_offsets(
@@ -54,11 +54,10 @@ pub(crate) async fn get_offsets(
     Ok((tag, axum::Json(GroupOffsets { offsets })))
 }
 
-/// Sets offsets of a group, forward or back, also while members read: they go on from there.
+/// Moves a group's offsets forward or back. Active members continue from there.
 ///
-/// With `dry_run` nothing is changed, and the answer says what would be. With `If-Match`, nothing is
-/// changed if the group has moved since its offsets were read: of several who try that at once, one
-/// succeeds.
+/// With `dry_run` nothing is changed, and the response shows what would be. With `If-Match`, nothing is
+/// changed if the offsets have moved since they were read: of several concurrent requests, one succeeds.
 #[utoipa::path(put, path = "/v1/groups/{group}/offsets", tag = "Groups",
     params(
         ("group" = String, Path, description = "Name of the group"),
@@ -69,7 +68,7 @@ pub(crate) async fn get_offsets(
         (status = 200, body = ResetResult),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 412, description = "The offsets are not those of `If-Match`", body = Problem, content_type = "application/problem+json"),
+        (status = 412, description = "The offsets do not match `If-Match`", body = Problem, content_type = "application/problem+json"),
         (status = 416, description = "`to` is beyond the log end and looks like a time", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn reset_offsets(
@@ -90,7 +89,7 @@ pub(crate) async fn reset_offsets(
             if !matches(&headers, &tag_of(&seen.partitions)) {
                 return Err(ApiError::new(
                     Code::OffsetMismatch,
-                    "the group's offsets are not what they were when their etag was read: read them again",
+                    "the group's offsets have changed since their etag was read: read them again",
                 ));
             }
             app.broker
@@ -106,7 +105,7 @@ pub(crate) fn wanted(request: &ResetRequest) -> Result<ResetOffsets, ApiError> {
     let parse = |to: &str| {
         From::parse(to).map_err(|_| {
             ApiError::invalid(format!(
-                "to {:?} is none of earliest, latest, an offset and timestamp:MILLISECONDS (or RFC 3339)",
+                "to {:?} must be earliest, latest, an offset or timestamp:MILLISECONDS (or RFC 3339)",
                 cut(to)
             ))
         })
@@ -114,11 +113,13 @@ pub(crate) fn wanted(request: &ResetRequest) -> Result<ResetOffsets, ApiError> {
     let to = match request.to.as_deref().map(parse).transpose()? {
         None if request.shift == 0 => {
             return Err(ApiError::invalid(
-                "say where to: with to, with shift, or with both",
+                "give the target position: to, shift, or both",
             ));
         }
         Some(From::Each(_)) => {
-            return Err(ApiError::invalid("to is one place, not one per partition"));
+            return Err(ApiError::invalid(
+                "to must be one position, not one per partition",
+            ));
         }
         Some(From::Every(begin)) => Some(begin),
         Some(From::At(at)) => Some(Begin::Offset(at.offset)),

@@ -84,15 +84,15 @@ fn patched(mut settings: Settings, patch: &QueuePatch) -> Result<Settings, ApiEr
     Ok(settings)
 }
 
-/// Makes a queue, or changes settings of one that is there; what the body does not name stays.
+/// Creates a queue or changes its settings; omitted settings keep their values.
 #[utoipa::path(put, path = "/v1/queues/{group}", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
-    request_body(content = QueuePatch, description = "May be left out"),
+    request_body(content = QueuePatch, description = "Optional"),
     responses(
-        (status = 200, description = "It has these settings now", body = v1::Queue),
-        (status = 201, description = "It was made", body = v1::Queue),
+        (status = 200, description = "The queue has these settings now", body = v1::Queue),
+        (status = 201, description = "The queue is created", body = v1::Queue),
         (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The name is a consumer group's", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name belongs to a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_queue(
     State(app): State<Arc<App>>,
@@ -176,7 +176,7 @@ fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
     }
 }
 
-/// What a queue does, and where its messages are.
+/// Describes a queue: its settings and message counts.
 #[utoipa::path(get, path = "/v1/queues/{group}", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     responses(
@@ -191,7 +191,7 @@ pub(crate) async fn get_queue(
     Ok(axum::Json(wire(&queue, &described)))
 }
 
-/// The queues by name, page by page.
+/// Lists queues by name, page by page.
 #[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
     (status = 200, body = QueueList),
     (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -218,11 +218,11 @@ pub(crate) async fn list_queues(
     }))
 }
 
-/// Forgets a queue. Its topics and their messages stay.
+/// Deletes a queue. Its topics and their messages are kept.
 #[utoipa::path(delete, path = "/v1/queues/{group}", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     responses(
-        (status = 204, description = "It is gone"),
+        (status = 204, description = "The queue is deleted"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_queue(
@@ -233,17 +233,17 @@ pub(crate) async fn delete_queue(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Hands out messages. The consumer has them to itself until their lock ends, and says with
-/// `acknowledge` what became of each.
+/// Acquires messages. Each is locked for the consumer until the lock expires or the consumer settles it
+/// with `acknowledge`.
 ///
-/// A queue that does not exist is made, with the topic of its own name or the given ones.
+/// A missing queue is created, consuming the given topics or the topic with its name.
 #[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), DecodeParams, ValuesHeader),
-    request_body(content = AcquireRequest, description = "May be left out"),
+    request_body(content = AcquireRequest, description = "Optional"),
     responses(
-        (status = 200, description = "Up to `max` messages; none if there are none in time", body = Acquired),
+        (status = 200, description = "Up to `max` messages; none if the wait expires", body = Acquired),
         (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The name is a consumer group's", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name belongs to a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn acquire(
     State(app): State<Arc<App>>,
@@ -338,8 +338,8 @@ fn put_message(out: &mut Vec<u8>, message: &Message, decoded: &Decoded, layout: 
     put_stored(out, message.partition, &message.record, decoded, layout);
 }
 
-/// Takes in what became of messages: `accept` them, `release` them to others, `reject` them for
-/// good, or `renew` their lock.
+/// Acknowledges messages: `accept` them, `release` them for redelivery, `reject` them as dead letters, or
+/// `renew` their locks.
 #[utoipa::path(post, path = "/v1/queues/{group}/acknowledge", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     request_body(content = AcknowledgeRequest),
@@ -412,7 +412,7 @@ pub(crate) fn actions(request: &AcknowledgeRequest) -> Result<Vec<(Token, Action
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct LettersParams {
-    /// At most so many, the newest: 1 to 100,000; absent = 100.
+    /// Maximum number of the newest dead letters, 1 to 100,000; absent = 100.
     limit: Option<usize>,
     /// Returns keys and values in the schema registry's wire format as JSON.
     #[serde(default)]
@@ -420,10 +420,10 @@ pub(crate) struct LettersParams {
     decode: bool,
 }
 
-/// The newest dead letters of a queue, the oldest of them first, and no more than 16 MiB of them.
+/// Returns the newest dead letters of a queue, oldest first, up to 16 MiB.
 ///
-/// Headers `dead-letter-*` tell where each came from, after how many deliveries, and why. Where several
-/// queues have one topic for their letters, the newest 100,000 records of each partition are looked at.
+/// The `dead-letter-*` headers give each one's source, delivery count and reason. If several queues share a
+/// dead-letter topic, the newest 100,000 records of each partition are searched.
 #[utoipa::path(get, path = "/v1/queues/{group}/dead-letters", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), LettersParams),
     responses(
@@ -472,11 +472,11 @@ pub(crate) async fn dead_letters(
     Ok(json_response(desk.hand_out(room, out.into())?.into()))
 }
 
-/// Sends dead letters back to the topics that they came from, each once. Everybody who reads those
-/// topics gets them again.
+/// Sends dead letters back to their source topics, each once. Every consumer of those topics receives them
+/// again.
 #[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
-    request_body(content = RedriveRequest, description = "May be left out"),
+    request_body(content = RedriveRequest, description = "Optional"),
     responses(
         (status = 200, body = Redriven),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -516,9 +516,9 @@ pub(crate) async fn redrive(
     Ok(axum::Json(Redriven { redriven }))
 }
 
-/// Lets a queue begin anew elsewhere, forward or back. What consumers have of it is void.
+/// Moves a queue forward or back to another position. The tokens of in-flight messages become invalid.
 ///
-/// With `dry_run` nothing is changed, and the answer says what would be.
+/// With `dry_run` nothing is changed, and the response shows what would be.
 #[utoipa::path(put, path = "/v1/queues/{group}/offsets", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     request_body(content = ResetRequest),

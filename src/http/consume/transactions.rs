@@ -79,23 +79,24 @@ fn each_once<'de, D: Deserializer<'de>>(
     deserializer.deserialize_map(Topics)
 }
 
-/// Appends records to any topics and finishes what they were made of, all of it or nothing.
+/// Atomically appends records to any topics, commits group offsets and acknowledges queue messages.
 ///
-/// Offsets of a consumer group, and messages of a queue, are finished in the same step: what reads,
-/// works and writes does so exactly once. Sent again under its `Idempotency-Key` a transaction
-/// happens once; a key counts among those that finish something of the same group and queue. An answer of 503 or 504 leaves open whether it did: repeat it under its key.
+/// This gives exactly-once consume-process-produce. A retry with the same `Idempotency-Key` is applied
+/// once; a key is scoped to transactions of the same group and queue. After a 503 or 504 the outcome is
+/// unknown: retry with the same key.
 #[utoipa::path(post, path = "/v1/transactions", tag = "Records",
-    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's name, 1 to 255 characters"), TransactionParams),
+    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's idempotency key, 1 to 255 characters"), TransactionParams),
     request_body(content = TransactionRequest),
     responses(
-        (status = 200, description = "All of it has happened", body = Transacted),
+        (status = 200, description = "The transaction is committed", body = Transacted),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "What it would finish belongs to somebody else by now; nothing has happened", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Its partitions or messages now belong to another consumer; the \
+                                      transaction is aborted", body = Problem, content_type = "application/problem+json"),
         (status = 413, body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "Another transaction was sent under this key", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "This key was used for a different transaction", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, description = "It is decided, and not all of it is there yet", body = Problem, content_type = "application/problem+json"),
+        (status = 504, description = "The transaction is committed, but not all of its records are visible yet", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn transact(
     State(app): State<Arc<App>>,

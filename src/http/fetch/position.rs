@@ -45,7 +45,7 @@ impl Start {
             // What a reader is given as `next` that has had nothing yet is one, too.
             Ok(min @ (From::At(_) | From::Each(_) | From::Every(Begin::Earliest))) => Ok(min),
             _ => Err(ApiError::invalid(format!(
-                "min_offset {:?} is neither an offset nor what an earlier answer gave as next",
+                "min_offset {:?} is neither an offset nor the next of an earlier response",
                 cut(text)
             ))),
         });
@@ -94,7 +94,7 @@ impl From {
     pub(crate) fn parse(text: &str) -> Result<Self, ApiError> {
         let refused = || {
             let (shown, why) = (cut(text), why_no_position(text));
-            ApiError::invalid(format!("{shown:?} is no position: {why}"))
+            ApiError::invalid(format!("{shown:?} is not a position: {why}"))
         };
         match text.to_ascii_lowercase().as_str() {
             "earliest" => return Ok(Self::Every(Begin::Earliest)),

@@ -78,7 +78,7 @@ impl Sink for First {
         DecodeParams,
     ),
     responses(
-        (status = 200, description = "The value, with the content type it came with", body = Binary, content_type = "application/octet-stream"),
+        (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
         (status = 204, description = "The record is a tombstone"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 410, description = "The record is deleted", body = Problem, content_type = "application/problem+json"),
@@ -145,7 +145,7 @@ pub(crate) async fn one_record(
 ) -> Result<Response, ApiError> {
     if wanted.limit != Some(1) || wanted.follow {
         return Err(ApiError::invalid(
-            "application/octet-stream is one record's value: say limit=1",
+            "application/octet-stream returns one record's value: use limit=1",
         ));
     }
     let until = Instant::now() + wanted.wait;
@@ -178,7 +178,7 @@ pub(crate) async fn one_record(
                 return Err(ApiError::new(
                     Code::RecordNotFound,
                     format!(
-                        "there is no such record of topic {topic} within max_bytes; go on with from={next}"
+                        "there is no such record of topic {topic} within max_bytes; continue with from={next}"
                     ),
                 ));
             }

@@ -118,8 +118,9 @@ pub(crate) async fn pass_on(
         (Err(error), None) => Err(error.into()),
         (Ok((head, bytes)), None) => {
             let mut response = Response::new(Body::from(bytes));
-            *response.status_mut() = StatusCode::from_u16(head.status)
-                .map_err(|_| ApiError::new(Code::Internal, "the leader's answer has no status"))?;
+            *response.status_mut() = StatusCode::from_u16(head.status).map_err(|_| {
+                ApiError::new(Code::Internal, "the leader's response has no status")
+            })?;
             *response.headers_mut() = read(head.headers);
             Ok(ControlFlow::Break(response))
         }
@@ -138,7 +139,7 @@ where
     let last = stream::once(async move {
         let (end, heard) = oneshot::channel();
         let told = ends.send(end).await.is_ok() && heard.await.is_ok();
-        let cut_off = || BodyError::Broken("the node cut its client off".into());
+        let cut_off = || BodyError::Broken("the node closed its client's connection".into());
         told.then(|| Frame::data(Bytes::new())).ok_or_else(cut_off)
     });
     StreamBody::new(BodyStream::new(body).chain(last))

@@ -18,22 +18,22 @@ use crate::http::auth::caller::scope;
 use crate::http::error::ApiError;
 use crate::record::Producer;
 
-/// How a request says that it is sent again.
+/// Headers that make a request safe to retry.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "describes headers that `once` reads")]
 pub(crate) struct OnceHeaders {
-    /// A key that belongs to this request alone, 1 to 255 characters: what is sent again under it
-    /// within a day is not appended again.
+    /// A key unique to this request, 1 to 255 characters. A retry with the same key within a day is not
+    /// appended again.
     #[param(rename = "Idempotency-Key")]
     idempotency_key: Option<String>,
     /// The id of an idempotent producer.
     #[param(rename = "Pilgrimage-Producer-Id", nullable = false)]
     producer_id: Option<u64>,
-    /// Its epoch; absent = 0.
+    /// The producer epoch; absent = 0.
     #[param(rename = "Pilgrimage-Producer-Epoch", nullable = false)]
     producer_epoch: Option<u16>,
-    /// How many records it sent to the partition before.
+    /// The sequence number: how many records the producer sent to the partition before.
     #[param(rename = "Pilgrimage-Producer-Sequence", nullable = false)]
     producer_sequence: Option<u32>,
 }
@@ -43,7 +43,7 @@ fn text(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiError> {
     let Some(value) = values.next() else {
         return Ok(None);
     };
-    let invalid = || ApiError::invalid(format!("{name} is given once, in visible ASCII"));
+    let invalid = || ApiError::invalid(format!("{name} must be given once, in visible ASCII"));
     if values.next().is_some() {
         return Err(invalid());
     }
@@ -56,7 +56,7 @@ fn number<T: std::str::FromStr>(headers: &HeaderMap, name: &str) -> Result<Optio
         return Ok(None);
     };
     let number = text.parse();
-    let number = number.map_err(|_| ApiError::invalid(format!("{name} is not a number in bounds")));
+    let number = number.map_err(|_| ApiError::invalid(format!("{name} is not a number in range")));
     number.map(Some)
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn once(headers: &HeaderMap, stamp: Option<ProducerStamp>) -> Result<
         }),
         _ => {
             return Err(ApiError::invalid(format!(
-                "{HEADER_PRODUCER_ID} and {HEADER_PRODUCER_SEQUENCE} go together"
+                "{HEADER_PRODUCER_ID} and {HEADER_PRODUCER_SEQUENCE} must be given together"
             )));
         }
     };
@@ -92,7 +92,7 @@ pub(crate) fn once(headers: &HeaderMap, stamp: Option<ProducerStamp>) -> Result<
             base_sequence: stamp.sequence,
         })),
         _ => Err(ApiError::invalid(
-            "give an idempotency key or a producer's sequence, and that once",
+            "give either one idempotency key or one producer sequence",
         )),
     }?;
     Ok(match scope(headers) {
@@ -110,9 +110,9 @@ pub(crate) fn put_replayed(response: &mut Response, replayed: bool) {
     }
 }
 
-/// Gives an identity to a producer that counts what it sends, so that nothing is appended twice.
+/// Creates an idempotent producer id. Sequence numbers prevent duplicate appends.
 ///
-/// It begins in epoch 0, and in each partition with sequence 0: each record counts one further.
+/// The producer starts in epoch 0, with sequence 0 in each partition; each record adds one.
 #[utoipa::path(post, path = "/v1/producers", tag = "Records",
     responses(
         (status = 200, body = NewProducer),

@@ -416,7 +416,7 @@ pub(crate) async fn produce(
     if params.expected_offset.is_some() && params.acks.acks() == Acks::None {
         // Where the first lines end is where the next ones have to begin.
         return Err(ApiError::invalid(
-            "lines with expected_offset need an acknowledgement: say acks=all or acks=leader",
+            "lines with expected_offset need an acknowledgement: use acks=all or acks=leader",
         ));
     }
     let lines = Lines::new(Pieces::of_text(headers, body)?);

@@ -30,16 +30,16 @@ use crate::http::schemas::{Accepted, Binary, CloudEvent, CloudEventBatch};
 use crate::record::{Format, Record, says_when};
 use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date};
 
-/// What to wait for before the answer.
+/// The acknowledgement level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AcksParam {
-    /// Every in-sync replica has the records, as durably as the topic asks for.
+    /// Every in-sync replica has the records, at the topic's durability.
     #[default]
     All,
-    /// The leader has them, as durably as the topic asks for.
+    /// The leader has the records, at the topic's durability.
     Leader,
-    /// Nothing: the records are accepted for processing.
+    /// No acknowledgement: the records are accepted for processing.
     None,
 }
 
@@ -106,16 +106,16 @@ pub(crate) fn position(placed: &Placed) -> Position {
     }
 }
 
-/// Where the record goes, and what to wait for.
+/// Parameters of a publish request.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct PublishParams {
     /// The record's key: any bytes, percent-encoded. Its murmur2 hash chooses the partition, as in Kafka.
     key: Option<String>,
-    /// Puts the record into this partition; absent = by key, or any.
+    /// Target partition; absent = chosen by key, or any.
     partition: Option<u32>,
-    /// What to wait for.
+    /// The acknowledgement level.
     #[serde(default)]
     #[param(inline, required = false)]
     acks: AcksParam,
@@ -132,14 +132,13 @@ pub(crate) struct PublishParams {
 
 /// Publishes the body as one record, exactly as it is sent.
 ///
-/// The content type is kept and given back; JSON (`application/json`) stays JSON, `text/*` text.
-/// JSON is stored in UTF-8 without a byte order mark.
-/// Headers `Pilgrimage-Header-NAME`, `deliver-after`, `deliver-at` and CloudEvents' `ce-*` become headers of the
-/// record. The same
-/// request sent again under the same `Idempotency-Key` is answered as the first time.
+/// The content type is stored and returned; JSON (`application/json`) stays JSON, and `text/*` stays text.
+/// JSON is stored in UTF-8 without a byte order mark. Headers `Pilgrimage-Header-NAME`, `deliver-after`,
+/// `deliver-at` and CloudEvents' `ce-*` become headers of the record. A retry with the same
+/// `Idempotency-Key` gets the original response.
 ///
-/// CloudEvents are accepted in binary, structured and batch mode. The response to a batch has the position of
-/// its first event.
+/// CloudEvents are accepted in binary, structured and batch mode. The response to a batch has the position
+/// of its first event.
 #[utoipa::path(post, path = "/v1/topics/{topic}/publish", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders),
     request_body(content(
@@ -151,15 +150,15 @@ pub(crate) struct PublishParams {
     )),
     responses(
         (status = 200, description = "Stored. Only an empty batch of CloudEvents has no position", body = Published),
-        (status = 202, description = "With acks=none: accepted, nothing more", body = Accepted),
-        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
+        (status = 202, description = "With acks=none: accepted, with no guarantee", body = Accepted),
+        (status = 307, description = "With `Pilgrimage-Redirect: leader`: another node leads the partition"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 408, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The producer's sequence is not the one that is due", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The producer's sequence number is not the expected one", body = Problem, content_type = "application/problem+json"),
         (status = 412, description = "The partition does not end at the expected offset", body = Problem, content_type = "application/problem+json"),
         (status = 413, body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "Something else was sent under this key or sequence number", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "This key or sequence number was used for a different request", body = Problem, content_type = "application/problem+json"),
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
         (status = 507, body = Problem, content_type = "application/problem+json"),

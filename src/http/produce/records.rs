@@ -34,16 +34,16 @@ use crate::partition::Appended;
 use crate::record::split_batches;
 use crate::types::{Code, Offset, Partition, TopicName, limits};
 
-/// Where the records go, and what to wait for.
+/// Parameters of a produce request.
 #[derive(Debug, Clone, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ProduceParams {
-    /// What to wait for.
+    /// The acknowledgement level.
     #[serde(default)]
     #[param(inline, required = false)]
     pub(crate) acks: AcksParam,
-    /// Puts the records that name no partition of their own into this one; absent = by key, or any.
+    /// Partition for records that name none; absent = chosen by key, or any.
     pub(crate) partition: Option<u32>,
     /// Append only if the partition ends at this offset; needs all records in one partition.
     pub(crate) expected_offset: Option<u64>,
@@ -57,16 +57,16 @@ pub(crate) struct ProduceParams {
     pub(crate) encode: bool,
 }
 
-/// Appends records: those of one partition together or not at all.
+/// Appends records, atomically per partition.
 ///
-/// `application/json` is one request of up to 100,000 records. `application/x-ndjson`, one record per
-/// line, may be as long as it likes and is acknowledged once, at its end; with
-/// `Accept: application/x-ndjson` also stretch by stretch while it goes on. CloudEvents come singly
-/// or in batches. `application/vnd.pilgrimage.batches` are batches in the log's own layout.
+/// `application/json` is one request of up to 100,000 records. `application/x-ndjson`, one record per line,
+/// has no length limit and is acknowledged at its end; with `Accept: application/x-ndjson`, also chunk by
+/// chunk while it arrives. CloudEvents come singly or in batches. `application/vnd.pilgrimage.batches` is
+/// binary batches in the log's format.
 ///
-/// The same request sent again under the same `Idempotency-Key`, or by the same producer under the
-/// same sequence, is answered as the first time and nothing is appended. Of an NDJSON stream that is
-/// sent again under its key, what had been appended is not appended again, and the rest is.
+/// A retry with the same `Idempotency-Key`, or the same producer and sequence, gets the original response
+/// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
+/// appended before.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders),
     request_body(content(
@@ -77,19 +77,19 @@ pub(crate) struct ProduceParams {
         (Binary = "application/vnd.pilgrimage.batches"),
     )),
     responses(
-        (status = 200, description = "By the form of the body", content(
+        (status = 200, description = "The response depends on the content type of the request", content(
             (ProduceResponse = "application/json"), (StreamAck = "application/x-ndjson"),
         )),
-        (status = 202, description = "With acks=none: accepted, nothing more", body = ProduceResponse),
-        (status = 307, description = "With `Pilgrimage-Redirect: leader`: the partition's leader is elsewhere"),
+        (status = 202, description = "With acks=none: accepted, with no guarantee", body = ProduceResponse),
+        (status = 307, description = "With `Pilgrimage-Redirect: leader`: another node leads the partition"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 408, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The producer's sequence is not the one that is due", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The producer's sequence number is not the expected one", body = Problem, content_type = "application/problem+json"),
         (status = 412, description = "The partition does not end at the expected offset", body = Problem, content_type = "application/problem+json"),
         (status = 413, body = Problem, content_type = "application/problem+json"),
         (status = 415, body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "Something else was sent under this key or sequence number", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "This key or sequence number was used for a different request", body = Problem, content_type = "application/problem+json"),
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
         (status = 507, body = Problem, content_type = "application/problem+json"),
@@ -127,13 +127,13 @@ pub(crate) async fn produce(
                 Once::No => None,
                 Once::Key(key) if STREAM_KEY_BYTES < key.len() => {
                     return Err(ApiError::invalid(format!(
-                        "the idempotency key of a stream of lines has at most {STREAM_KEY_BYTES} characters"
+                        "the idempotency key of an NDJSON stream has at most {STREAM_KEY_BYTES} characters"
                     )));
                 }
                 Once::Key(key) if !key.is_empty() => Some(key),
                 _ => {
                     return Err(ApiError::invalid(
-                        "a stream of lines takes an idempotency key, and no producer's sequence",
+                        "an NDJSON stream takes an idempotency key, not a producer sequence",
                     ));
                 }
             };

@@ -315,7 +315,7 @@ async fn a_row_that_was_changed_behind_our_back_is_refused() {
         assert_eq!(
             refusal(&place.path()).await,
             format!(
-                "{} is damaged: table {table}: a row does not match its checksum; restore it from a backup",
+                "{} is corrupt: table {table}: a row does not match its checksum; restore it from a backup",
                 place.path().display()
             )
         );
@@ -340,7 +340,7 @@ async fn damaged_files_are_refused_or_harmless_and_never_panic() {
     )
     .unwrap();
     assert!(
-        refusal(&garbage.path()).await.contains(" is damaged: "),
+        refusal(&garbage.path()).await.contains(" is corrupt: "),
         "garbage was not called damaged"
     );
 
@@ -367,7 +367,7 @@ async fn damaged_files_are_refused_or_harmless_and_never_panic() {
     assert_ne!(refused, 0);
     let image = Place::new();
     std::fs::write(image.path(), &whole[..whole.len() / 2]).unwrap();
-    assert!(refusal(&image.path()).await.contains(" is damaged: "));
+    assert!(refusal(&image.path()).await.contains(" is corrupt: "));
 }
 
 /// The files of a running store, as a dead process leaves them; the length of the write-ahead log

@@ -127,7 +127,7 @@ impl Peering {
             }
             Some(false) => {}
         }
-        let lost = || Err(AskError::Lost("the node is closing".into()));
+        let lost = || Err(AskError::Lost("the node is shutting down".into()));
         Ok((answer.await.unwrap_or_else(|_| lost())?, Bytes::new()))
     }
 
@@ -152,7 +152,7 @@ impl Peering {
                 }
                 return;
             }
-            Ok(_) => AskError::Lost("not every append was answered".into()),
+            Ok(_) => AskError::Lost("the response does not cover every append".into()),
             Err(error) => error,
         };
         for reply in replies {

@@ -22,7 +22,7 @@ pub(crate) enum AskError {
     #[error("not reached: {0}")]
     NotSent(String),
     /// It was asked, and no answer came: it may have done what it was asked for.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Lost(String),
 }
 

@@ -40,7 +40,7 @@ impl RaftTransport for Wires {
         Box::pin(async move {
             let unknown = || Unreachable {
                 sent: false,
-                why: "it is not known where the node is".into(),
+                why: "the node's address is not known".into(),
             };
             let peer = self.0.get().and_then(|peering| peering.peer(to));
             let peer = peer.ok_or_else(unknown)?;

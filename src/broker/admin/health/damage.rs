@@ -17,13 +17,13 @@ impl Judge<'_> {
         if let Some((topic, _)) = lost.first() {
             findings.push(Finding {
                 hint: Some(
-                    "reading goes on behind them, and what is left of them is kept; if a node with \
-                     another copy is away, start it"
+                    "readers skip them, and the corrupt bytes are kept; if a node with another replica is \
+                     offline, start it"
                         .into(),
                 ),
                 topic: lost.iter().all(|(of, _)| of == topic).then(|| topic.clone()),
                 ..critical(format!(
-                    "{} damaged on every copy: {}",
+                    "{} corrupt on every replica: {}",
                     verb(lost.len(), "a range of records is", "ranges of records are"),
                     names(&lost)
                 ))
@@ -42,7 +42,7 @@ impl Judge<'_> {
                         "start the nodes that are down: the records are fetched from them".into(),
                     ),
                     ..warning(format!(
-                        "node {} cannot read {}, and waits for another copy",
+                        "node {} cannot read {}, and waits for another replica",
                         node.name,
                         names(&open)
                     ))
@@ -54,12 +54,12 @@ impl Judge<'_> {
                 if !differs.is_empty() {
                     findings.push(of(Finding {
                         hint: Some(format!(
-                            "see what is right with pilgrimage log dump, then have the copy on {} \
-                             made anew: pilgrimage cluster reassign",
+                            "compare the replicas with pilgrimage log dump, then recreate the replica on \
+                             {}: pilgrimage cluster reassign",
                             other.name
                         )),
                         ..critical(format!(
-                            "node {} has other records than its leader {}: {}",
+                            "node {} has diverged from its leader {}: {}",
                             other.name,
                             node.name,
                             names(&differs)
@@ -71,15 +71,15 @@ impl Judge<'_> {
                 self.damaged(|at, range| at == id && range.state == DamageState::Repaired);
             if !repaired.is_empty() {
                 findings.push(of(Finding {
-                    hint: Some("look at its disk before more is damaged".into()),
+                    hint: Some("check its disk before more records are corrupted".into()),
                     ..notice(format!(
-                        "{} on the disk of node {} had changed by {}, and {} fetched again",
+                        "{} on the disk of node {} {} corrupt, and {} fetched again",
                         match repaired.len() {
                             1 => "1 range of records".to_owned(),
                             more => format!("{more} ranges of records"),
                         },
                         node.name,
-                        verb(repaired.len(), "itself", "themselves"),
+                        verb(repaired.len(), "was", "were"),
                         verb(repaired.len(), "was", "were"),
                     ))
                 }));

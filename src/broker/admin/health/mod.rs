@@ -123,28 +123,26 @@ impl Judge<'_> {
             let hint = match voters.len() {
                 0 => None,
                 _ => Some(format!(
-                    "it takes {majority} of the {} ({}); start those that are down. If most of them are gone for \
-                     good: pilgrimage cluster recover --help",
+                    "a quorum needs {majority} of the {} ({}); start those that are down. If a majority \
+                     is permanently lost: pilgrimage cluster recover --help",
                     plural(voters.len(), "voter"),
                     names(&voters)
                 )),
             };
             findings.push(Finding {
                 hint,
-                ..critical(
-                    "nobody leads the metadata: topics, leaders and nodes cannot change".into(),
-                )
+                ..critical("there is no controller: topics, leaders and nodes cannot change".into())
             });
         } else if !silent.is_empty() && voters.len() - silent.len() < majority {
             findings.push(Finding {
                 hint: Some(format!(
-                    "it takes {majority} of them; start {} again. If most of them are gone for good: \
-                     pilgrimage cluster recover --help",
+                    "a quorum needs {majority} of them; start {} again. If a majority is permanently \
+                     lost: pilgrimage cluster recover --help",
                     alternatives(silent.iter().map(|node| &node.name))
                 )),
                 ..critical(format!(
-                    "{} of the {} on the metadata {} not answer ({}): topics, leaders and nodes \
-                     cannot change",
+                    "{} of the {} on the metadata {} not respond ({}): topics, leaders and nodes cannot \
+                     change",
                     silent.len(),
                     plural(voters.len(), "voter"),
                     verb(silent.len(), "does", "do"),
@@ -160,17 +158,19 @@ impl Judge<'_> {
                 .count()
         {
             findings.push(Finding {
-                hint: Some("three nodes or more share that, and can do without one of them".into()),
+                hint: Some(
+                    "a cluster of three or more nodes tolerates the loss of one voter".into(),
+                ),
                 node: Some(only.name.clone()),
                 ..notice(format!(
-                    "node {} decides alone on topics and leaders: without it they cannot change",
+                    "node {} is the only voter: without it, topics and leaders cannot change",
                     only.name
                 ))
             });
         } else if !silent.is_empty() && voters.len() - silent.len() <= majority {
             findings.push(warning(format!(
-                "{} of the {} on the metadata {} not answer ({}): if one more fails, topics and \
-                 leaders cannot change",
+                "{} of the {} on the metadata {} not respond ({}): if one more fails, topics and leaders \
+                 cannot change",
                 silent.len(),
                 plural(voters.len(), "voter"),
                 verb(silent.len(), "does", "do"),
@@ -213,44 +213,47 @@ impl Judge<'_> {
             });
             let (text, hint) = if complete.iter().any(|node| self.is_live(*node)) {
                 // It would lead, if anybody could say so.
-                let text =
-                    format!("{names} {have} no leader until the metadata can be changed again");
+                let text = format!("{names} {have} no leader until the metadata quorum is back");
                 (text, None)
             } else if complete.is_empty() {
-                let text = format!("{names} {have} no leader, and no copy surely has every record");
+                let text = format!(
+                    "{names} {have} no leader, and no replica is known to have every record"
+                );
                 let hint = give_up.map(|command| {
-                    format!("to go on with what a copy has, give up what it lacks: {command}")
+                    format!("to elect a replica and lose the records that it lacks: {command}")
                 });
                 (text, hint)
             } else if first.is_lost {
                 let nodes = self.names(complete.iter().copied());
                 let text = format!(
-                    "{names} {have} no leader: every complete copy is lost with the {} of {} {}",
+                    "{names} {have} no leader: every complete replica was lost with the {} of {} {}",
                     verb(nodes.len(), "disk", "disks"),
                     verb(nodes.len(), "node", "nodes"),
                     list(&nodes)
                 );
                 let hint = format!(
-                    "to go on without what only that had: pilgrimage topic recover {} --accept-data-loss",
+                    "to continue without the lost records: pilgrimage topic recover {} --accept-data-loss",
                     first.partition.topic
                 );
                 (text, Some(hint))
             } else {
                 let nodes = self.names(complete.iter().copied());
                 let only = match nodes.len() {
-                    1 => format!("the only complete copy is on node {}", list(&nodes)),
-                    _ => format!("the only complete copies are on nodes {}", list(&nodes)),
+                    1 => format!("the only complete replica is on node {}", list(&nodes)),
+                    _ => format!("the only complete replicas are on nodes {}", list(&nodes)),
                 };
                 let start = format!("start {} again", alternatives(&nodes));
                 let hint = match give_up {
                     None if holders.count() == 1 => format!(
-                        "{start}; if its disk is lost, so are its records; then say so: \
-                         pilgrimage node replace {}",
+                        "{start}; if its disk is lost, so are its records; then run: pilgrimage node \
+                         replace {}",
                         nodes.first().map_or("", |name| name.as_str())
                     ),
                     None => start,
                     Some(command) => {
-                        format!("{start}; if its disk is lost, give up what only it has: {command}")
+                        format!(
+                            "{start}; if its disk is lost, accept the loss of the records that only it has: {command}"
+                        )
                     }
                 };
                 (format!("{names} {have} no leader: {only}"), Some(hint))
@@ -282,7 +285,7 @@ impl Judge<'_> {
             ),
             topic: one_topic(under.iter().map(|partition| &partition.topic)),
             ..critical(format!(
-                "{} {} fewer in-sync copies than {} demand{}: acks=all is refused",
+                "{} {} fewer in-sync replicas than {} require{}: acks=all is refused",
                 partitions(under.iter().copied()),
                 verb(under.len(), "has", "have"),
                 verb(under.len(), "its topic", "their topics"),
@@ -308,19 +311,19 @@ impl Judge<'_> {
         match node.entry.status {
             NodeStatus::Fenced => findings.push(of(self.gone(node, missing))),
             NodeStatus::Registered if node.report.is_none() => findings.push(of(Finding {
-                hint: Some("if it has ended, what it said last tells why; start it again".into()),
-                ..warning(format!("node {name} began to start, and does not answer"))
+                hint: Some("if it has exited, its log shows why; start it again".into()),
+                ..warning(format!("node {name} stopped responding during startup"))
             })),
             NodeStatus::Registered => findings.push(of(notice(format!("node {name} is starting")))),
             NodeStatus::Active | NodeStatus::Draining => {
                 if node.report.is_none() {
                     let asked = self.name(self.status.node);
-                    let text = format!("node {name} did not answer node {asked} in time");
+                    let text = format!("node {name} did not respond to node {asked} in time");
                     findings.push(of(warning(text)));
                 }
                 if 0 < missing {
                     let text = format!(
-                        "node {name} is at work, and {} of its copies {} not in sync yet",
+                        "node {name} is active, and {} of its replicas {} not in sync yet",
                         missing,
                         verb(missing, "is", "are")
                     );
@@ -352,24 +355,26 @@ impl Judge<'_> {
         let name = &node.name;
         if node.replicas == 0 {
             return match node.entry.successor {
-                Some(_) => notice(format!("node {name} is gone, and is about to be forgotten")),
+                Some(_) => notice(format!(
+                    "node {name} is offline, and is about to be removed"
+                )),
                 None => Finding {
                     hint: Some(format!(
-                        "start it again, or forget it: pilgrimage node remove {name}"
+                        "start it again, or remove it: pilgrimage node remove {name}"
                     )),
-                    ..notice(format!("node {name} is gone, and holds nothing"))
+                    ..notice(format!("node {name} is offline, and holds no replicas"))
                 },
             };
         }
         let since = node.silent_ms.map(span);
         let silence = match since {
-            Some(since) => format!("node {name} has not answered for {since}"),
-            None => format!("node {name} does not answer"),
+            Some(since) => format!("node {name} has not responded for {since}"),
+            None => format!("node {name} does not respond"),
         };
         let lack = match missing {
             0 => String::new(),
-            1 => "; one partition has one copy less than it should".into(),
-            _ => format!("; {missing} partitions have one copy less than they should"),
+            1 => "; one partition is missing a replica".into(),
+            _ => format!("; {missing} partitions are missing a replica"),
         };
         if node.entry.draining {
             let to = match node.entry.successor {
@@ -381,12 +386,14 @@ impl Judge<'_> {
                 .given_up_by(node)
                 .filter(|ailing| self.is_everywhere(ailing));
             return match (self.stuck(node), homeless.filter(|_| is_any).count()) {
-                (0, 0) => warning(format!("{silence}{lack}; its copies are being made {to}")),
+                (0, 0) => warning(format!(
+                    "{silence}{lack}; its replicas are being recreated {to}"
+                )),
                 (0, homeless) => Finding {
-                    hint: Some("start another node to have as many copies as before".into()),
+                    hint: Some("start another node to restore the replication factor".into()),
                     ..warning(format!(
-                        "{silence}{lack}; {} of its copies {} not made anew: every other node at work has one \
-                         already",
+                        "{silence}{lack}; {} of its replicas {} not recreated: every other active node \
+                         already has one",
                         homeless,
                         verb(homeless, "is", "are")
                     ))
@@ -406,12 +413,12 @@ impl Judge<'_> {
         let name = &node.name;
         if node.replicas == 0 {
             let then = match node.entry.successor {
-                Some(_) => "stop it, and it is forgotten".into(),
-                None => format!("stop it, then forget it: pilgrimage node remove {name}"),
+                Some(_) => "stop it, and it is removed automatically".into(),
+                None => format!("stop it, then remove it: pilgrimage node remove {name}"),
             };
             return Finding {
                 hint: Some(then),
-                ..notice(format!("node {name} holds nothing any more"))
+                ..notice(format!("node {name} is drained"))
             };
         }
         if let Some(awaited) = self.awaited(node) {
@@ -420,15 +427,15 @@ impl Judge<'_> {
                     "start it; if it will not come back: pilgrimage node replace {awaited}"
                 )),
                 ..warning(format!(
-                    "node {name} keeps copies that only node {awaited} could take, which is away; it has {} left",
-                    plural(node.replicas as usize, "copy")
+                    "node {name} keeps replicas that can only move to node {awaited}, which is offline; it has {} left",
+                    plural(node.replicas as usize, "replica")
                 ))
             };
         }
         match self.stuck(node) {
             0 => notice(format!(
-                "node {name} gives everything away: {} left",
-                plural(node.replicas as usize, "copy")
+                "node {name} is draining: {} left",
+                plural(node.replicas as usize, "replica")
             )),
             stuck => self.cannot_give(node, stuck),
         }
@@ -442,8 +449,8 @@ impl Judge<'_> {
                  pilgrimage node undrain {name}"
             )),
             ..warning(format!(
-                "node {name} cannot give {} away: every other node at work has one already",
-                plural(stuck, "copy")
+                "node {name} cannot move {}: every other active node already has one",
+                plural(stuck, "replica")
             ))
         }
     }
@@ -518,12 +525,12 @@ impl Judge<'_> {
             }
             findings.push(Finding {
                 hint: Some(format!(
-                    "let UDP through between them and {}",
+                    "allow UDP traffic between them and {}",
                     node.entry.peer
                 )),
                 node: Some(node.name.clone()),
                 ..warning(format!(
-                    "gossip of node {} does not reach {}: its next address may be learned late",
+                    "gossip of node {} does not reach {}: an address change may be noticed late",
                     node.name,
                     some(&deaf)
                 ))

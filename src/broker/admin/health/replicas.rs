@@ -25,7 +25,7 @@ impl Judge<'_> {
                 hint: Some("start another node, or lower min_insync_replicas of the topic".into()),
                 topic: one_topic(names.clone().map(|partition| &partition.topic)),
                 ..warning(format!(
-                    "{} {} only as many copies as must be in sync: without one of {} nodes acks=all is refused",
+                    "{} {} only as many replicas as must be in sync: without one of {} nodes acks=all is refused",
                     partitions(names),
                     verb(edge.len(), "has", "have"),
                     verb(edge.len(), "its", "their"),
@@ -39,7 +39,7 @@ impl Judge<'_> {
         findings.push(Finding {
             topic: one_topic(few.iter().map(|partition| &partition.topic)),
             ..notice(format!(
-                "{} {} fewer copies than {} want{}; {} at work",
+                "{} {} fewer replicas than {} request{}; {} active",
                 partitions(few.iter().copied()),
                 verb(few.len(), "has", "have"),
                 verb(few.len(), "its topic", "their topics"),
@@ -66,7 +66,7 @@ impl Judge<'_> {
             findings.push(Finding {
                 topic: one_topic(growing.iter().map(|partition| &partition.topic)),
                 ..notice(format!(
-                    "{} {} another copy",
+                    "{} {} another replica",
                     partitions(growing.iter().copied()),
                     verb(growing.len(), "gets", "get"),
                 ))

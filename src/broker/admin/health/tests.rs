@@ -155,11 +155,11 @@ fn metadata_that_has_lost_its_majority_cannot_change_whoever_still_thinks_to_lea
     status.lose(3);
     let lost = finding(
         Critical,
-        "2 of the 3 voters on the metadata do not answer (two and three): topics, leaders and nodes \
+        "2 of the 3 voters on the metadata do not respond (two and three): topics, leaders and nodes \
          cannot change",
     )
     .hint(
-        "it takes 2 of them; start two or three again. If most of them are gone for good: pilgrimage cluster \
+        "a quorum needs 2 of them; start two or three again. If a majority is permanently lost: pilgrimage cluster \
          recover --help",
     );
     assert_eq!(findings(&status, &[]).first(), Some(&lost));
@@ -169,10 +169,10 @@ fn metadata_that_has_lost_its_majority_cannot_change_whoever_still_thinks_to_lea
 fn a_node_that_decides_alone_for_others_is_named() {
     let mut status = cluster(2);
     status.nodes[1].voter = false;
-    let alone = "node one decides alone on topics and leaders: without it they cannot change";
+    let alone = "node one is the only voter: without it, topics and leaders cannot change";
     let alone = finding(Notice, alone)
         .of_node("one")
-        .hint("three nodes or more share that, and can do without one of them");
+        .hint("a cluster of three or more nodes tolerates the loss of one voter");
     assert_eq!(findings(&status, &[]), [alone]);
 }
 
@@ -185,11 +185,11 @@ fn a_node_that_is_gone_is_named_with_its_silence_and_what_is_missing() {
         .collect();
     let gone = finding(
         Warning,
-        "node two has not answered for 12 s; 14 partitions have one copy less than they should",
+        "node two has not responded for 12 s; 14 partitions are missing a replica",
     );
     let votes = finding(
         Warning,
-        "1 of the 3 voters on the metadata does not answer (two): if one more fails, topics and \
+        "1 of the 3 voters on the metadata does not respond (two): if one more fails, topics and \
          leaders cannot change",
     );
     assert_eq!(
@@ -215,21 +215,21 @@ fn a_partition_without_a_leader_names_who_has_what_is_missing() {
     let expected = [
         finding(
             Critical,
-            "partition orders/6 has no leader, and no copy surely has every record",
+            "partition orders/6 has no leader, and no replica is known to have every record",
         )
         .of_orders()
         .hint(
-            "to go on with what a copy has, give up what it lacks: \
+            "to elect a replica and lose the records that it lacks: \
              pilgrimage cluster lead orders 6 two --unclean",
         ),
         finding(
             Critical,
-            "partitions orders/3 and orders/5 have no leader: the only complete copy is on node three",
+            "partitions orders/3 and orders/5 have no leader: the only complete replica is on node three",
         )
         .of_orders()
         .of_node("three")
         .hint(
-            "start three again; if its disk is lost, give up what only it has: \
+            "start three again; if its disk is lost, accept the loss of the records that only it has: \
              pilgrimage cluster lead orders 3 one --unclean",
         ),
     ];
@@ -249,11 +249,11 @@ fn with_too_few_in_sync_it_is_said_that_writes_are_refused() {
         .collect();
     let under = finding(
         Critical,
-        "partitions orders/0, orders/1, orders/2, orders/3 and 3 more have fewer in-sync copies than their \
-         topics demand: acks=all is refused",
+        "partitions orders/0, orders/1, orders/2, orders/3 and 3 more have fewer in-sync replicas than their \
+         topics require: acks=all is refused",
     );
     let behind = |node: &str| {
-        let text = format!("node {node} is at work, and 7 of its copies are not in sync yet");
+        let text = format!("node {node} is active, and 7 of its replicas are not in sync yet");
         finding(Warning, &text).of_node(node)
     };
     assert_eq!(
@@ -276,7 +276,7 @@ fn metadata_that_nobody_leads_comes_first() {
         node.report = None;
     }
     let silent = |node: &str| {
-        let text = format!("node {node} did not answer node one in time");
+        let text = format!("node {node} did not respond to node one in time");
         finding(Warning, &text).of_node(node)
     };
     assert_eq!(
@@ -284,11 +284,11 @@ fn metadata_that_nobody_leads_comes_first() {
         [
             finding(
                 Critical,
-                "nobody leads the metadata: topics, leaders and nodes cannot change"
+                "there is no controller: topics, leaders and nodes cannot change"
             )
             .hint(
-                "it takes 2 of the 3 voters (one, two and three); start those that are down. If most of them \
-                 are gone for good: pilgrimage cluster recover --help"
+                "a quorum needs 2 of the 3 voters (one, two and three); start those that are down. If a majority \
+                 is permanently lost: pilgrimage cluster recover --help"
             ),
             silent("two"),
             silent("three"),
@@ -307,10 +307,10 @@ fn gossip_that_does_not_arrive_is_said_of_who_is_not_heard() {
         findings(&status, &[]),
         [finding(
             Warning,
-            "gossip of node three does not reach one and two: its next address may be learned late"
+            "gossip of node three does not reach one and two: an address change may be noticed late"
         )
         .of_node("three")
-        .hint("let UDP through between them and three:9080")]
+        .hint("allow UDP traffic between them and three:9080")]
     );
 }
 
@@ -363,17 +363,17 @@ fn a_node_that_leaves_tells_how_much_is_left_and_what_comes_next() {
     let two = |severity, text| [finding(severity, text).of_node("two")];
     assert_eq!(
         drained(|node| node.replicas = 1, &[]),
-        two(Notice, "node two gives everything away: 1 copy left")
+        two(Notice, "node two is draining: 1 replica left")
     );
     let held = [partition(1, &[1, 2, 3], Some(1), &[1, 2, 3], &[])];
     assert_eq!(
         drained(|_| {}, &held),
-        two(Notice, "node two gives everything away: 9 copies left")
+        two(Notice, "node two is draining: 9 replicas left")
     );
     assert_eq!(
         drained(|node| node.replicas = 0, &[]),
-        two(Notice, "node two holds nothing any more")
-            .map(|f| f.hint("stop it, then forget it: pilgrimage node remove two"))
+        two(Notice, "node two is drained")
+            .map(|f| f.hint("stop it, then remove it: pilgrimage node remove two"))
     );
     let demanded = Ailing {
         min_insync: 4,
@@ -384,7 +384,7 @@ fn a_node_that_leaves_tells_how_much_is_left_and_what_comes_next() {
         drained(|_| {}, &[demanded]),
         two(
             Warning,
-            "node two cannot give 1 copy away: every other node at work has one already"
+            "node two cannot move 1 replica: every other active node already has one"
         )
         .map(|f| f.hint(
             "add a node, lower the min_insync_replicas of their topics, or keep this one: \
@@ -405,8 +405,8 @@ fn a_dead_node_that_is_replaced_is_told_to_whom_its_copies_go() {
         findings(&status, std::slice::from_ref(&ailing)),
         [finding(
             Warning,
-            "node two has not answered for 12 s; one partition has one copy less than it should; \
-             its copies are being made on node four"
+            "node two has not responded for 12 s; one partition is missing a replica; \
+             its replicas are being recreated on node four"
         )
         .of_node("two")]
     );
@@ -414,22 +414,24 @@ fn a_dead_node_that_is_replaced_is_told_to_whom_its_copies_go() {
     status.entry(2).successor = Some(Successor::Any);
     status.entry(4).draining = true;
     let found = findings(&status, std::slice::from_ref(&ailing));
-    let nowhere = "node two has not answered for 12 s; one partition has one copy less than it should; 1 of its \
-                   copies is not made anew: every other node at work has one already";
+    let nowhere = "node two has not responded for 12 s; one partition is missing a replica; 1 of its \
+                   replicas is not recreated: every other active node already has one";
     assert_eq!(found[0].text, nowhere);
     status.entry(4).draining = false;
     status.nodes[1].replicas = 0;
     assert_eq!(
         findings(&status, &[]),
-        [finding(Notice, "node two is gone, and is about to be forgotten").of_node("two")]
+        [finding(Notice, "node two is offline, and is about to be removed").of_node("two")]
     );
     status.entry(2).draining = false;
     status.entry(2).successor = None;
     assert_eq!(
         findings(&status, &[]),
-        [finding(Notice, "node two is gone, and holds nothing")
-            .of_node("two")
-            .hint("start it again, or forget it: pilgrimage node remove two")]
+        [
+            finding(Notice, "node two is offline, and holds no replicas")
+                .of_node("two")
+                .hint("start it again, or remove it: pilgrimage node remove two")
+        ]
     );
 }
 
@@ -460,7 +462,7 @@ fn partitions_that_get_more_copies_than_they_had_are_a_notice() {
     let finding = |text| finding(Notice, text).of_orders();
     assert_eq!(
         findings(&cluster(3), std::slice::from_ref(&growing)),
-        [finding("partition orders/0 gets another copy")]
+        [finding("partition orders/0 gets another replica")]
     );
     // Once the copy is complete, nothing is left to say.
     Arc::make_mut(&mut growing.record).isr.insert(NodeId(3));
@@ -475,13 +477,13 @@ fn a_topic_that_wants_more_copies_than_there_are_nodes_is_a_notice() {
         findings(&cluster(1), &[lone]),
         [finding(
             Notice,
-            "partition orders/0 has fewer copies than its topic wants; one node is at work"
+            "partition orders/0 has fewer replicas than its topic requests; one node is active"
         )
         .of_orders()]
     );
     // What goes on only as long as nothing happens is worth more than a notice.
     let edge = partition(0, &[1, 2], Some(1), &[1, 2], &[]);
-    let text = "partition orders/0 has only as many copies as must be in sync: without one of its nodes \
+    let text = "partition orders/0 has only as many replicas as must be in sync: without one of its nodes \
                 acks=all is refused";
     let edge_is = finding(Warning, text)
         .of_orders()
@@ -550,22 +552,22 @@ fn damaged_records_are_named_with_what_can_be_done() {
     let expected = [
         (
             Severity::Critical,
-            "a range of records is damaged on every copy: orders/2 at offsets 10 to 12",
+            "a range of records is corrupt on every replica: orders/2 at offsets 10 to 12",
             None,
         ),
         (
             Severity::Critical,
-            "node two has other records than its leader one: orders/2 at offsets 30 to 31",
+            "node two has diverged from its leader one: orders/2 at offsets 30 to 31",
             one.clone(),
         ),
         (
             Severity::Warning,
-            "node one cannot read orders/2 at offset 20, and waits for another copy",
+            "node one cannot read orders/2 at offset 20, and waits for another replica",
             one,
         ),
         (
             Severity::Notice,
-            "1 range of records on the disk of node two had changed by itself, and was fetched again",
+            "1 range of records on the disk of node two was corrupt, and was fetched again",
             Some("two".to_owned()),
         ),
     ];
