@@ -55,7 +55,7 @@ inside() { "${compose[@]}" exec -T "$@"; }
 whole() {
   local status
   status=$(inside "$1" pilgrimage cluster status --url http://127.0.0.1:8080)
-  [ "$(grep -cE '^broker[123] +active +(controller|votes) ' <<<"$status")" -eq 3 ] && grep -q '0 without leader, 0 under-replicated' <<<"$status"
+  [ "$(grep -cE '^broker[123] +active +(controller|voter) ' <<<"$status")" -eq 3 ] && grep -q '0 without leader, 0 under-replicated' <<<"$status"
 }
 acknowledged() { cat "$work"/acknowledged.* | wc -l; }
 more_than() { [ "$(acknowledged)" -gt "$1" ]; }

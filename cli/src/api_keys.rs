@@ -29,7 +29,7 @@ enum Action {
         #[arg(long, short)]
         user: String,
         /// How long the key is valid, such as 90d. Default: until it is deleted.
-        #[arg(long, value_name = "SPAN", value_parser = input::span_ms)]
+        #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
         expires_in: Option<u64>,
     },
     /// List the keys, without their secrets.

@@ -43,10 +43,10 @@ struct Changes {
     #[arg(long, value_name = "SHARE", value_parser = |text: &str| or_none(text, share))]
     disk: Option<OrNone<f64>>,
     /// How long the load must stay above a target before nodes are added; at first 30s.
-    #[arg(long, value_name = "SPAN", value_parser = input::span_ms)]
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
     scale_up_after: Option<u64>,
     /// How long fewer nodes must have been enough before one is removed; at first 5m.
-    #[arg(long, value_name = "SPAN", value_parser = input::span_ms)]
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
     scale_down_after: Option<u64>,
 }
 

@@ -14,10 +14,10 @@ use crate::probe;
 use crate::registry::{Entry, Registry};
 use crate::target::{self, Target};
 
-/// Stop a broker: it finishes what it has begun, and its data stays.
+/// Stop a broker gracefully. Its data is kept.
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
-    /// The broker.
+    /// The broker's id.
     #[arg(long, short)]
     id: BrokerId,
 }
@@ -25,7 +25,7 @@ pub(crate) struct StopArgs {
 /// Send a message through a broker.
 #[derive(Debug, Args)]
 pub(crate) struct SendArgs {
-    /// The broker.
+    /// The broker's id.
     #[arg(value_name = "BROKER_ID")]
     id: BrokerId,
     /// The message.
@@ -38,10 +38,10 @@ pub(crate) struct SendArgs {
     key: Option<String>,
 }
 
-/// Tell whether a broker, or the node, is up and its disk can be written, and what else is wrong.
+/// Show whether a broker or node is up and its disk is writable, and list any problems.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// The broker; without it: the node that commands speak to.
+    /// The broker's id. Default: the current node.
     #[arg(long, short)]
     id: Option<BrokerId>,
     /// Check only the readiness of a node on loopback, as a container's health check does: with or without TLS,
@@ -113,7 +113,7 @@ async fn stop_process(process: &Entry) -> Result<(), Failure> {
     };
     if signal().is_none() {
         return Err(Failure::failed(format!(
-            "the broker {} (process {}) cannot be told to stop",
+            "cannot signal broker {} (process {}) to stop",
             process.id, process.pid
         ))
         .hint("it may belong to another user"));
@@ -128,7 +128,7 @@ async fn stop_process(process: &Entry) -> Result<(), Failure> {
     {
         if STOP_PATIENCE < begun.elapsed() {
             return Err(Failure::failed(format!(
-                "the broker {} (process {}) was told to stop but still runs after {} s",
+                "broker {} (process {}) is still running {} s after the stop signal",
                 process.id,
                 process.pid,
                 STOP_PATIENCE.as_secs()

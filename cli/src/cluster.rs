@@ -11,7 +11,7 @@ use crate::output::{self, Output, bytes};
 use crate::recover::{self, RecoverArgs};
 use crate::target::Target;
 
-/// Show the cluster, and move what it holds.
+/// Show the cluster, reassign replicas and elect leaders.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
@@ -20,15 +20,15 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show what is wrong, the nodes, and what is being moved (the default).
+    /// Show health findings, nodes and reassignments (the default).
     Status,
-    /// Move a partition's replicas to these nodes; without nodes, take back a move.
+    /// Move a partition's replicas to these nodes; without nodes, cancel a reassignment.
     Reassign {
         /// The topic.
         topic: TopicName,
         /// The partition.
         partition: u32,
-        /// Nodes, the first preferred as leader.
+        /// The nodes; the first is the preferred leader.
         nodes: Vec<BrokerId>,
         #[command(flatten)]
         wait: Wait,
@@ -41,7 +41,8 @@ enum Action {
         partition: u32,
         /// The node.
         node: BrokerId,
-        /// Of a partition that nobody leads: acknowledged records that only others have are lost.
+        /// Elect an out-of-sync replica of a leaderless partition. Acknowledged records that it lacks are
+        /// lost.
         #[arg(long)]
         unclean: bool,
     },
@@ -75,12 +76,12 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
             let done =
                 json!({"topic": topic, "partition": partition, "nodes": nodes, "done": waits});
             output.one(&done, || match (nodes.is_empty(), waits) {
-                (true, _) => "The former replicas stay.".into(),
+                (true, _) => "The reassignment is cancelled; the previous replicas stay.".into(),
                 (_, true) => {
                     let nodes = nodes.join(", ");
                     format!("The replicas of {topic}/{partition} are on {nodes}.")
                 }
-                _ => "The replicas are on their way: see pilgrimage cluster status.".into(),
+                _ => "The reassignment has started: see pilgrimage cluster status.".into(),
             })
         }
         Action::Lead {
@@ -117,7 +118,7 @@ pub(crate) fn copied(copy: &Copying) -> String {
             let of = bytes(copy.bytes);
             format!("{percent} % ({copied} of {total} records, {of} in all)")
         }
-        _ => "its leader does not say how far it is".into(),
+        _ => "progress not reported by its leader".into(),
     }
 }
 
@@ -125,7 +126,7 @@ fn shown(cluster: &Cluster) -> String {
     let counts = &cluster.partitions;
     let controller = cluster.controller.as_deref().unwrap_or("nobody");
     let health = match cluster.findings.first() {
-        None => "all is well".to_owned(),
+        None => "healthy".to_owned(),
         Some(_) => {
             let findings: Vec<String> = cluster.findings.iter().map(told).collect();
             format!("see below\n\n{}\n", findings.join("\n"))
@@ -201,7 +202,7 @@ mod tests {
                 copy(Some(0), Some(0)),
                 "100 % (0 of 0 records, 2.0 KiB in all)",
             ),
-            (copy(None, None), "its leader does not say how far it is"),
+            (copy(None, None), "progress not reported by its leader"),
         ] {
             assert_eq!(copied(&copy), text);
         }

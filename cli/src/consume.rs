@@ -19,15 +19,15 @@ use crate::target::Target;
 
 const AFTER_HELP: &str = "\
 Three forms:
-  pilgrimage consume BROKER_ID      the next message, by a position that the broker keeps: asking
-                                    again gives the message after it. --topic, --group and --wait
-                                    say whose position and for how long.
-  pilgrimage consume --topic TOPIC  records of the topic from --from on. Moves no position: the same
-                                    command gives the same records again.
+  pilgrimage consume BROKER_ID      the next message, from a position that the broker stores: each
+                                    call advances it. --topic and --group select the position, and
+                                    --wait sets how long to wait.
+  pilgrimage consume --topic TOPIC  the topic's records, starting at --from. Stores no position: the
+                                    same command returns the same records again.
   pilgrimage consume --group GROUP --topic TOPIC
                                     as a member of a consumer group, which shares the topic's
-                                    partitions; what was printed is committed. With --queue message
-                                    by message, from the queue of that name.
+                                    partitions; printed records are committed. With --queue, message
+                                    by message from the queue of that name.
 
 `--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given.
 `--format text` escapes control characters on a terminal.
@@ -41,27 +41,28 @@ the same value. It adds two fields where \"value\" alone is not enough:
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct ConsumeArgs {
-    /// The broker whose next message is wanted.
+    /// The broker to read the next message from.
     #[arg(value_name = "BROKER_ID", required_unless_present_any = ["topic", "group", "queue"])]
     id: Option<BrokerId>,
-    /// The topic. With --group also a pattern such as 'orders.*', and more than one.
+    /// The topic. With --group, may be repeated or be a pattern such as 'orders.*'.
     #[arg(long, short, value_parser = input::topic_or_pattern)]
     topic: Vec<String>,
-    /// Who reads: a consumer group, with --queue a queue; with BROKER_ID, whose position goes on.
+    /// The consumer group; with --queue, the queue; with BROKER_ID, the name of the stored position.
     #[arg(long, short)]
     group: Option<String>,
-    /// Name under which this member of --group comes back after a restart: until then nobody else gets its
-    /// partitions, for up to 45 seconds.
+    /// Static member name in --group. After a restart the member gets its partitions back; they are held
+    /// for up to 45 seconds.
     #[arg(long, requires = "group", conflicts_with_all = ["id", "queue"])]
     instance: Option<String>,
     /// Take messages from the queue that --group names, and accept them.
     #[arg(long, requires = "group", conflicts_with = "id")]
     queue: bool,
     /// How long to wait for a message (with BROKER_ID).
-    #[arg(long, value_name = "SPAN", requires = "id", value_parser = input::span)]
+    #[arg(long, value_name = "DURATION", requires = "id", value_parser = input::span)]
     wait: Option<Duration>,
-    /// Where to begin: earliest, latest, an offset, a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS), or
-    /// PARTITION:OFFSET,... With --group one of the words or a time: where the group has no offset yet.
+    /// Start position: earliest, latest, an offset, a time (2026-01-31, RFC 3339, -1h,
+    /// timestamp:MILLISECONDS), or PARTITION:OFFSET,... With --group: earliest, latest or a time, used
+    /// where the group has no offset yet.
     #[arg(
         long,
         value_name = "POSITION",
@@ -72,17 +73,17 @@ pub(crate) struct ConsumeArgs {
     /// Only this partition.
     #[arg(long, short, conflicts_with = "id")]
     partition: Option<u32>,
-    /// Which copy is read: the leader's, or that of the node which is asked, if it has one in sync. That spares a hop,
-    /// and may lack the newest records for a moment.
+    /// Replica to read: the leader's, or the contacted node's if it is in sync. The latter saves a hop, and
+    /// may briefly lack the newest records.
     #[arg(long, conflicts_with_all = ["id", "group"], ignore_case = true, value_parser = ["leader", "local"])]
     replica: Option<String>,
-    /// Goes on with what arrives, until it is interrupted. Begins at the end unless --from says otherwise.
+    /// Keep reading new records until interrupted. Starts at the end unless --from is given.
     #[arg(long, short, conflicts_with = "id")]
     follow: bool,
-    /// Ends after so many records.
+    /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "RECORDS", conflicts_with = "id")]
     limit: Option<u64>,
-    /// How records are written.
+    /// Output format of the records.
     #[arg(long, value_enum, ignore_case = true, conflicts_with = "id")]
     format: Option<RecordFormat>,
     /// Only records with this key.
@@ -91,7 +92,7 @@ pub(crate) struct ConsumeArgs {
     /// Only records with this header; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", conflicts_with = "id", value_parser = input::pair)]
     filter_header: Vec<(String, String)>,
-    /// Only records whose JSON value has this at a JSON pointer (/customer/id=7); may be repeated.
+    /// Only records whose JSON value matches at a JSON pointer (/customer/id=7); may be repeated.
     #[arg(long, value_name = "/POINTER=VALUE", conflicts_with = "id", value_parser = json_filter::parse)]
     filter_json: Vec<JsonFilter>,
     /// Shows keys and values in the schema registry's wire format as JSON; filters see the JSON.
@@ -99,10 +100,10 @@ pub(crate) struct ConsumeArgs {
     decode: bool,
 }
 
-/// How records are written.
+/// Output format of the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RecordFormat {
-    /// PARTITION:OFFSET, time, key and value for people.
+    /// PARTITION:OFFSET, time, key and value, human-readable.
     Text,
     /// One JSON document with all records.
     Json,
@@ -162,7 +163,7 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
     });
     if args.follow && format == RecordFormat::Json {
         return Err(Failure::usage(
-            "a JSON document must end: use --format ndjson with --follow",
+            "--follow cannot write one JSON document: use --format ndjson with --follow",
         ));
     }
     if let Some(group) = &args.group {
@@ -235,7 +236,7 @@ async fn share(
         args.filter_key.is_some() || !args.filter_header.is_empty() || !args.filter_json.is_empty();
     if args.partition.is_some() || filters {
         return Err(Failure::usage(
-            "a group's members take what comes: --partition and --filter-* do not go with --group",
+            "--partition and --filter-* cannot be used with --group: members read all assigned records",
         ));
     }
     let start = match &args.from {
@@ -245,9 +246,9 @@ async fn share(
         None => None,
         Some(_) => {
             return Err(Failure::usage(
-                "with --group, --from is earliest, latest or timestamp:MILLISECONDS, and says where a new group begins",
+                "with --group, --from is earliest, latest or timestamp:MILLISECONDS, and sets where a new group starts",
             )
-            .hint("`pilgrimage group reset` and `pilgrimage queue reset` set where one goes on"));
+            .hint("`pilgrimage group reset` and `pilgrimage queue reset` move an existing one"));
         }
     };
     let printer = Printer::new(format, args.limit);

@@ -11,7 +11,7 @@ use crate::endpoint::{Tls, TlsOptions, normalize};
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
 
-/// Name nodes, and choose the one that commands speak to.
+/// Manage contexts: named nodes that commands connect to.
 #[derive(Debug, Args)]
 pub(crate) struct ContextArgs {
     #[command(subcommand)]
@@ -20,28 +20,28 @@ pub(crate) struct ContextArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Give a node a name, or change where a name leads.
+    /// Create a context, or change its URL.
     ///
-    /// Stores --ca-file, --client-cert and --client-key for the context. A new URL removes what was stored for the
-    /// old ones, including the login.
+    /// Stores --ca-file, --client-cert and --client-key for the context. A new URL removes what was stored
+    /// for the old ones, including the login.
     Set {
-        /// The name.
+        /// The context's name.
         name: String,
-        /// The node's address, or those of several nodes of one cluster, with commas between them.
+        /// The node's address, or a comma-separated list of nodes of one cluster.
         #[arg(value_name = "ADDRESS")]
         address: String,
     },
-    /// Make a name the one that commands speak to.
+    /// Make a context the current one.
     Use {
-        /// The name.
+        /// The context's name.
         name: String,
     },
-    /// Remove a name with its login and TLS settings.
+    /// Remove a context with its login and TLS settings.
     Remove {
-        /// The name.
+        /// The context's name.
         name: String,
     },
-    /// Show all names.
+    /// List the contexts.
     List,
 }
 
@@ -87,7 +87,7 @@ impl Contexts {
     pub(crate) fn url(&self, name: &str) -> Result<&str, Failure> {
         self.contexts.get(name).map(String::as_str).ok_or_else(|| {
             Failure::new(Exit::NotFound, format!("there is no context {name:?}"))
-                .hint("`pilgrimage context list` shows all, `pilgrimage context set NAME ADDRESS` makes one")
+                .hint("`pilgrimage context list` shows all, `pilgrimage context set NAME ADDRESS` creates one")
         })
     }
 }
@@ -133,7 +133,7 @@ pub(crate) fn run(args: ContextArgs, tls: &TlsOptions, output: Output) -> Result
             output.one(&contexts, || said)
         }
         Action::Use { name } => {
-            let said = format!("commands now speak to {name} ({})", contexts.url(&name)?);
+            let said = format!("commands now go to {name} ({})", contexts.url(&name)?);
             contexts.current = Some(name);
             contexts.save()?;
             output.one(&contexts, || said)
@@ -147,7 +147,7 @@ pub(crate) fn run(args: ContextArgs, tls: &TlsOptions, output: Output) -> Result
             contexts.contexts.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.save()?;
-            output.one(&contexts, || format!("{name} is forgotten"))
+            output.one(&contexts, || format!("context {name} removed"))
         }
         Action::List => {
             let current = contexts.current.as_deref();

@@ -31,21 +31,21 @@ pub(crate) struct GroupArgs {
 enum Action {
     /// List the groups.
     List,
-    /// Show who is in a group, who has what, and how far it is.
+    /// Show a group's members, their partitions, and its offsets and lag.
     Describe {
-        /// Its name.
+        /// The group's name.
         group: GroupName,
     },
-    /// Set offsets of a group, forward or back. Members go on from there.
+    /// Move a group's offsets forward or back. Members continue from there.
     Reset {
-        /// Its name.
+        /// The group's name.
         group: GroupName,
         #[command(flatten)]
         reset: ResetArgs,
     },
     /// Delete a group without members, or its offsets in one topic.
     Delete {
-        /// Its name.
+        /// The group's name.
         group: GroupName,
         /// Only its offsets in this topic.
         #[arg(long, short)]
@@ -53,14 +53,15 @@ enum Action {
     },
 }
 
-/// Where offsets are set to.
+/// The target of an offset reset.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = true, args = ["to", "shift"])]
 pub(crate) struct ResetArgs {
-    /// Where to: earliest, latest, an offset, or a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+    /// Target position: earliest, latest, an offset, or a time (2026-01-31, RFC 3339, -1h,
+    /// timestamp:MILLISECONDS).
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Option<String>,
-    /// So many records further, or back (-100).
+    /// Shift by this many records; negative (-100) moves back.
     #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]
     shift: Option<i64>,
     /// Only partitions of this topic.
@@ -100,7 +101,7 @@ pub(crate) async fn run(args: GroupArgs, target: &Target, output: Output) -> Res
                 groups, missing, ..
             } = client.groups().await?;
             if let Some(missing) = missing {
-                output::remark(&format!("there may be others: {missing}"));
+                output::remark(&format!("the list may be incomplete: {missing}"));
             }
             output.many(&groups, || list(&groups))
         }
@@ -121,7 +122,7 @@ pub(crate) async fn run(args: GroupArgs, target: &Target, output: Output) -> Res
                 },
                 || match only {
                     None => format!("group {group} deleted"),
-                    Some(topic) => format!("group {group} has forgotten how far it was in {topic}"),
+                    Some(topic) => format!("offsets of group {group} in {topic} deleted"),
                 },
             )
         }
@@ -194,7 +195,7 @@ fn describe(group: &Group) -> String {
             "OFFSET>",
             "END>",
             "LAG>",
-            "FOR>",
+            "LAG AGE>",
             "MEMBER",
         ],
         offsets.collect(),
@@ -220,7 +221,7 @@ pub(crate) fn moved(result: &ResetResult) -> String {
         rows.collect(),
     );
     match result.dry_run {
-        true => format!("{table}\nNothing was changed: this is what would be."),
+        true => format!("{table}\nNothing was changed: this is a dry run."),
         false => table,
     }
 }
@@ -374,7 +375,7 @@ async fn topics_of(client: &Client, group: &GroupName) -> Result<Vec<String>, Fa
     let topics: BTreeSet<String> = known.into_iter().map(|at| at.topic).collect();
     match topics.is_empty() {
         true => Err(Failure::usage(format!(
-            "group {group} has read nothing yet: name a --topic, or take messages of a queue with --queue"
+            "group {group} has no offsets yet: give a --topic, or use --queue to read a queue"
         ))),
         false => Ok(topics.into_iter().collect()),
     }
@@ -393,8 +394,8 @@ async fn check_topics(
         // Its messages would be taken, whichever topic is named.
         Ok(queue) if is_queue && !is_same(&queue.settings.topics, topics) => {
             return Err(Failure::usage(format!(
-                "queue {group} hands out the messages of {}: leave --topic out, or change the queue with \
-                 `pilgrimage queue set`",
+                "queue {group} consumes {}: leave --topic out, or change the queue with `pilgrimage queue \
+                 set`",
                 queue.settings.topics.join(", ")
             )));
         }
@@ -436,7 +437,7 @@ async fn all_read(client: &Client, group: &GroupName, member: Option<&str>) -> R
         Some(at) => Err(Failure::new(
             Exit::Unavailable,
             format!(
-                "{}/{} cannot be read now; the others are",
+                "{}/{} cannot be read now; continuing with the other partitions",
                 at.topic, at.partition
             ),
         )),
@@ -474,7 +475,7 @@ async fn consume(
             };
             for gone in consumer.skipped() {
                 output::remark(&format!(
-                    "{}/{}: the {} records from offset {} on were gone before {group} had read them",
+                    "{}/{}: {} records from offset {} were gone before {group} read them",
                     gone.topic,
                     gone.partition,
                     gone.to.saturating_sub(gone.from),
@@ -506,7 +507,7 @@ async fn consume(
         && !found.members.is_empty()
     {
         output::remark(&format!(
-            "nothing was read, and {} records are unfinished: other members have their partitions",
+            "nothing was read, and {} records are uncommitted: other members have their partitions",
             found.lag
         ));
     }
@@ -550,7 +551,7 @@ async fn take(
         match accepted {
             Err(error) if !last && goes_on(&error, follow).await => continue,
             Ok(accepted) if accepted < taken => output::remark(&format!(
-                "{} messages were not accepted in time: others get them, too",
+                "{} messages were not accepted in time and will be redelivered",
                 taken - accepted
             )),
             accepted => drop(accepted?),

@@ -17,7 +17,7 @@ pub(crate) fn confirm(question: &str, word: &str, refused: &str) -> Result<(), F
     }
     match answer.trim() == word {
         true => Ok(()),
-        false => Err(Failure::failed(refused).hint("--yes does it without asking")),
+        false => Err(Failure::failed(refused).hint("--yes skips the confirmation")),
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn one_topic(topics: &[String]) -> Result<Option<TopicName>, Failure>
             let name = one.parse().map(Some);
             name.map_err(|error| Failure::usage(format!("--topic {one}: {error}")))
         }
-        _ => Err(Failure::usage("several topics go with --group alone")),
+        _ => Err(Failure::usage("several topics need --group")),
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn span_ms(text: &str) -> Result<u64, String> {
     let span = parse_span(text).or((text == "0").then_some(Duration::ZERO));
     let millis = span.and_then(|span| u64::try_from(span.as_millis()).ok());
     let millis = millis.filter(|millis| *millis <= LARGEST);
-    millis.ok_or_else(|| format!("{text:?} is no span of time; write 500ms, 10s, 5m, 12h or 7d"))
+    millis.ok_or_else(|| format!("{text:?} is not a duration; write 500ms, 10s, 5m, 12h or 7d"))
 }
 
 /// The same where the name of the setting says that a number alone means milliseconds.
@@ -67,7 +67,9 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     parse_size(text)
         .filter(|bytes| *bytes <= LARGEST)
         .ok_or_else(|| {
-            format!("{text:?} is no size; write a number of bytes, or 64KiB, 256MiB, 10GiB, 500MB")
+            format!(
+                "{text:?} is not a size; write a number of bytes, or 64KiB, 256MiB, 10GiB, 500MB"
+            )
         })
 }
 

@@ -15,7 +15,7 @@ use crate::output;
 /// Whether to wait.
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Wait until it is done, and show how far it is.
+    /// Wait until it is done, and show progress.
     #[arg(long, short)]
     pub(crate) wait: bool,
 }
@@ -55,7 +55,7 @@ impl Standstill {
             let findings = cluster.findings.iter().map(cluster::told);
             let findings: Vec<String> = findings.collect();
             output::remark(&format!(
-                "{left} copies are left, and none has moved for {} seconds. It goes on as soon as it can.\n{}",
+                "{left} replicas remain, with no progress for {} seconds. The move continues in the background.\n{}",
                 PATIENCE.as_secs(),
                 findings.join("\n")
             ));
@@ -99,13 +99,13 @@ pub(crate) async fn empty(client: &Client, number: u32) -> Result<(), Failure> {
     loop {
         let cluster = client.cluster().await?;
         let left = left(&cluster, number);
-        let bar = bar.get_or_insert_with(|| self::bar("{bar:30} {pos}/{len} copies {msg}", left));
+        let bar = bar.get_or_insert_with(|| self::bar("{bar:30} {pos}/{len} replicas {msg}", left));
         let Some(left) = left.filter(|left| *left != 0) else {
             bar.finish_and_clear();
             return Ok(());
         };
         bar.set_position(bar.length().unwrap_or(left).saturating_sub(left));
-        bar.set_message(format!("{} on their way", cluster.moves.len()));
+        bar.set_message(format!("{} in progress", cluster.moves.len()));
         bar.suspend(|| standstill.look(&cluster, left));
         tokio::time::sleep(LOOK).await;
     }

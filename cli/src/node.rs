@@ -13,7 +13,7 @@ use crate::moving::{self, Wait};
 use crate::output::{self, Output, bytes};
 use crate::target::Target;
 
-/// Describe nodes, and let them come and go.
+/// List, describe, drain, remove and replace nodes.
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -24,36 +24,36 @@ pub(crate) struct NodeArgs {
 enum Action {
     /// List the nodes of the cluster, with their load.
     List,
-    /// Describe a node and what it holds; without an id, the one that commands speak to (the default).
+    /// Describe a node and its replicas; without an id, the current node (the default).
     Describe {
-        /// Its id.
+        /// The node's id.
         node: Option<BrokerId>,
     },
-    /// Make a node give everything away, before it leaves.
+    /// Move all leaderships and replicas off a node, before removing it.
     Drain {
-        /// Its id.
+        /// The node's id.
         node: BrokerId,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Let a node that was draining, or being replaced, keep what it has.
+    /// Cancel the drain or replacement of a node.
     Undrain {
-        /// Its id.
+        /// The node's id.
         node: BrokerId,
     },
-    /// Forget a node that holds nothing and is not at work.
+    /// Remove a stopped node that holds no replicas.
     Remove {
-        /// Its id.
+        /// The node's id.
         node: BrokerId,
     },
-    /// Give what a node has to another one, and forget it: for a node that will not come back.
+    /// Move a node's replicas to another node and remove it: for a node that will not come back.
     ///
-    /// A new node that starts under the old one's id replaces it automatically if each of its
-    /// partitions has an in-sync replica. Name that id alone to wait for that, or to force it.
+    /// A new node that starts under the old one's id replaces it automatically if each of its partitions
+    /// has an in-sync replica. Name that id alone to wait for that, or to force it.
     Replace {
-        /// The node that goes.
+        /// The node to replace.
         old: BrokerId,
-        /// The node that gets what it has; without one, those with most room.
+        /// The node that gets its replicas. Default: the least loaded nodes.
         new: Option<BrokerId>,
         #[command(flatten)]
         wait: Wait,
@@ -77,19 +77,19 @@ pub(crate) async fn run(args: NodeArgs, target: &Target, output: Output) -> Resu
             }
             let done = json!({"node": node, "draining": true, "done": wait.wait});
             output.one(&done, || match wait.wait {
-                true => format!("Node {node} holds nothing any more."),
-                false => format!("Node {node} gives everything away."),
+                true => format!("Node {node} holds no replicas."),
+                false => format!("Node {node} is draining."),
             })
         }
         Action::Undrain { node } => {
             client.drain_node(&node, false).await?;
             let done = json!({"node": node, "draining": false});
-            output.one(&done, || format!("Node {node} keeps what it has."))
+            output.one(&done, || format!("Node {node} is not draining."))
         }
         Action::Remove { node } => {
             client.remove_node(&node).await?;
             output.one(&json!({"removed": node}), || {
-                format!("Node {node} is forgotten.")
+                format!("Node {node} is removed.")
             })
         }
         Action::Replace { old, new, wait } => {
@@ -134,11 +134,11 @@ async fn replace(
         }
     }
     output.one(&done, || match wait.wait {
-        true if to == OTHERS => format!("Node {old} holds nothing any more."),
-        true => format!("What node {old} had is on {to}."),
+        true if to == OTHERS => format!("Node {old} holds no replicas."),
+        true => format!("The replicas of node {old} are on {to}."),
         false => {
             format!(
-                "What node {old} has goes to {to}; then it is forgotten, once it is not at work."
+                "The replicas of node {old} are moving to {to}; it is removed once it is empty and stopped."
             )
         }
     })
@@ -171,7 +171,15 @@ pub(crate) fn table(nodes: &[ClusterNode]) -> String {
     });
     output::table(
         &[
-            "NODE", "STATE", "METADATA", "LEADS>", "COPIES>", "IN SYNC>", "IN>", "OUT>", "FREE>",
+            "NODE",
+            "STATE",
+            "METADATA",
+            "LEADS>",
+            "REPLICAS>",
+            "IN SYNC>",
+            "IN>",
+            "OUT>",
+            "FREE>",
             "URL",
         ],
         rows.collect(),
@@ -181,15 +189,15 @@ pub(crate) fn table(nodes: &[ClusterNode]) -> String {
 fn role(node: &ClusterNode) -> &'static str {
     match (node.controller, node.voter) {
         (true, _) => "controller",
-        (false, true) => "votes",
-        (false, false) => "follows",
+        (false, true) => "voter",
+        (false, false) => "learner",
     }
 }
 
 /// How a node is, in a few words.
 fn state(node: &ClusterNode) -> String {
     let mut state = match (node.status.as_str(), node.silent_ms) {
-        ("fenced", Some(silent)) => format!("silent for {} s", silent / 1000),
+        ("fenced", Some(silent)) => format!("no heartbeat for {} s", silent / 1000),
         ("fenced", None) => "silent".into(),
         (status, _) => status.to_owned(),
     };
@@ -239,7 +247,7 @@ fn shown(described: &Described) -> String {
             "Number",
             format!("{}, incarnation {}", node.number, node.incarnation),
         ),
-        ("Since", node.registered_at.clone()),
+        ("Registered", node.registered_at.clone()),
         ("URL", or_none(&node.url)),
         ("Peers", or_none(&node.peer)),
         ("Rack", node.rack.clone().unwrap_or_else(|| "none".into())),
@@ -256,7 +264,7 @@ fn shown(described: &Described) -> String {
         let load = &report.load;
         fields.extend([
             ("Version", report.version.clone()),
-            ("Up for", output::span(report.uptime_ms)),
+            ("Uptime", output::span(report.uptime_ms)),
             (
                 "In",
                 format!(
@@ -273,7 +281,10 @@ fn shown(described: &Described) -> String {
                     bytes(load.bytes_out as u64)
                 ),
             ),
-            ("Copied", format!("{}/s", bytes(load.copied_bytes as u64))),
+            (
+                "Replicated",
+                format!("{}/s", bytes(load.copied_bytes as u64)),
+            ),
             ("CPU", format!("{:.0} % of a core", load.cpu * 100.0)),
             ("Memory", bytes(report.memory)),
             (
@@ -285,7 +296,7 @@ fn shown(described: &Described) -> String {
                     bytes(report.bytes)
                 ),
             ),
-            ("Gossip hears", report.hears.join(", ")),
+            ("Gossip peers", report.hears.join(", ")),
             (
                 "Metadata log",
                 format!(
@@ -349,7 +360,7 @@ pub(crate) fn damage(nodes: &[ClusterNode], which: impl Fn(&DamagedRange) -> boo
         return String::new();
     }
     let columns = [
-        "DAMAGE ON",
+        "CORRUPTION IN",
         "PARTITION",
         "FROM>",
         "TO>",

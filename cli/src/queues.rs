@@ -12,7 +12,7 @@ use crate::groups::{ResetArgs, moved};
 use crate::output::{self, Output, millis};
 use crate::target::Target;
 
-/// Make, list, describe and delete queues; look at dead letters and send them back.
+/// Create, list, describe and delete queues; show and redrive dead letters.
 #[derive(Debug, Args)]
 pub(crate) struct QueueArgs {
     #[command(subcommand)]
@@ -23,78 +23,79 @@ pub(crate) struct QueueArgs {
 enum Action {
     /// List the queues.
     List,
-    /// Show what a queue does, and where its messages are.
+    /// Show a queue's settings and message counts.
     Describe {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
     },
-    /// Make a queue, or change settings of one that is there.
+    /// Create a queue, or change its settings.
     Set {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
         #[command(flatten)]
         settings: Settings,
     },
     /// Show the newest dead letters of a queue.
     DeadLetters {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
-        /// Most letters.
+        /// Maximum number of dead letters.
         #[arg(long, short = 'n', default_value_t = 20)]
         limit: usize,
     },
-    /// Send dead letters back to the topics that they came from.
+    /// Send dead letters back to their source topics.
     Redrive {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
-        /// Most letters.
+        /// Maximum number of dead letters.
         #[arg(long, short = 'n')]
         limit: Option<usize>,
     },
-    /// Let a queue begin anew elsewhere. What consumers have of it is void.
+    /// Move a queue to another position. The tokens of in-flight messages become invalid.
     Reset {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
         #[command(flatten)]
         reset: ResetArgs,
     },
-    /// Forget a queue. Its topics stay.
+    /// Delete a queue. Its topics are kept.
     Delete {
-        /// Its name.
+        /// The queue's name.
         queue: GroupName,
     },
 }
 
 #[derive(Debug, Clone, Args)]
 struct Settings {
-    /// A topic whose messages it hands out; may be repeated. At first the one of the queue's name.
+    /// A topic that the queue consumes; may be repeated. Default: the topic with the queue's name.
     #[arg(long = "topic", short, value_name = "TOPIC")]
     topics: Vec<TopicName>,
-    /// Where a new queue begins: earliest, latest, or a time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+    /// Start position of a new queue: earliest, latest, or a time (2026-01-31, RFC 3339, -1h,
+    /// timestamp:MILLISECONDS).
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     start: Option<String>,
-    /// How long a consumer has for a message: 30s, 5m.
-    #[arg(long, value_name = "SPAN")]
+    /// Lock duration (visibility timeout) of a delivered message: 30s, 5m.
+    #[arg(long, value_name = "DURATION")]
     lock: Option<String>,
-    /// Deliveries after which a message that was not accepted is dead.
+    /// Maximum deliveries before a message becomes a dead letter.
     #[arg(long)]
     max_deliveries: Option<u32>,
-    /// Pause after a first delivery that failed; each further one doubles it.
-    #[arg(long, value_name = "SPAN")]
+    /// Retry backoff after the first failed delivery; doubles with each further one.
+    #[arg(long, value_name = "DURATION")]
     backoff: Option<String>,
-    /// Longest such pause.
-    #[arg(long, value_name = "SPAN")]
+    /// Maximum retry backoff.
+    #[arg(long, value_name = "DURATION")]
     max_backoff: Option<String>,
-    /// Hand out messages with one key one after another.
+    /// Deliver messages with the same key one at a time, in order.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     key_ordered: Option<bool>,
-    /// Where dead letters go; an empty text = nowhere.
+    /// Dead-letter topic; an empty string means none.
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Most messages of one partition that consumers have at once.
+    /// Maximum in-flight messages per partition.
     #[arg(long)]
     max_in_flight: Option<u32>,
-    /// Whether retention leaves messages alone that are not finished.
+    /// Whether retention keeps unacknowledged messages.
     #[arg(long, value_name = "true|false")]
     keep_unfinished: Option<bool>,
 }
@@ -113,7 +114,7 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
                 queues, missing, ..
             } = client.queues().await?;
             if let Some(missing) = missing {
-                output::remark(&format!("there may be others: {missing}"));
+                output::remark(&format!("the list may be incomplete: {missing}"));
             }
             output.many(&queues, || list(&queues))
         }
@@ -144,7 +145,7 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
         }
         Action::DeadLetters { queue, limit } => {
             let found = client.dead_letters(&queue, limit).await?;
-            let none = || Failure::failed(format!("queue {queue} keeps no dead letters"));
+            let none = || Failure::failed(format!("queue {queue} has no dead-letter topic"));
             let (topic, letters) = (found.topic.ok_or_else(none)?, found.records);
             // How far redrive has come is kept as the offsets of this group.
             let redriven = match format!("{queue}.redrive").parse() {
@@ -161,7 +162,7 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
                 .redrive(&queue, &RedriveRequest { max: limit })
                 .await?;
             output.one(&redriven, || {
-                format!("{} dead letters sent back", redriven.redriven)
+                format!("{} dead letters redriven", redriven.redriven)
             })
         }
         Action::Reset { queue, reset } => {
@@ -206,7 +207,7 @@ fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
         ]
     });
     output::table(
-        &["TIME", "FROM", "DELIVERIES>", "SENT BACK", "REASON"],
+        &["TIME", "FROM", "DELIVERIES>", "REDRIVEN", "REASON"],
         rows.collect(),
     )
 }
@@ -219,7 +220,7 @@ fn list(queues: &[QueueSummary]) -> String {
         name.chain(counts.map(|count| count.to_string())).collect()
     });
     output::table(
-        &["NAME", "READY>", "IN FLIGHT>", "DELAYED>", "DIED>"],
+        &["NAME", "READY>", "IN FLIGHT>", "DELAYED>", "DEAD>"],
         rows.collect(),
     )
 }
@@ -258,16 +259,16 @@ fn describe(queue: &Queue) -> String {
         (
             "Retention",
             if settings.keep_unfinished {
-                "waits for messages to be finished"
+                "keeps unacknowledged messages"
             } else {
-                "deletes unfinished messages, too"
+                "also deletes unacknowledged messages"
             }
             .into(),
         ),
         ("Ready", counts.ready.to_string()),
         ("In flight", counts.in_flight.to_string()),
         ("Delayed", counts.delayed.to_string()),
-        ("Died", counts.dead.to_string()),
+        ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
     ]);
     let rows = queue.partitions.iter().map(|at| {
@@ -284,11 +285,11 @@ fn describe(queue: &Queue) -> String {
     let headings = [
         "TOPIC",
         "PARTITION>",
-        "DONE TO>",
+        "ACKED TO>",
         "READY>",
         "IN FLIGHT>",
         "DELAYED>",
-        "DIED>",
+        "DEAD>",
     ];
     format!("{head}\n\n{}", output::table(&headings, rows.collect()))
 }

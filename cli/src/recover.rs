@@ -12,25 +12,25 @@ use crate::input;
 use crate::output::{self, Output};
 
 const AFTER_HELP: &str = "\
-When most of the nodes that vote on metadata are gone for good, the others still have all of it, and nobody may
-change it. Stop every node that is left, then:
-  1. pilgrimage cluster recover -s DIR --dry-run   on each: the one with the highest term and entry knows most
+When a majority of the voters is permanently lost, the remaining nodes still have the metadata, but no quorum to
+change it. Stop every remaining node, then:
+  1. pilgrimage cluster recover -s DIR --dry-run   on each: the one with the highest term and entry is most up to date
   2. pilgrimage cluster recover -s DIR             on that one; start it
   3. pilgrimage cluster recover -s DIR --follow    on each other one; start it with --join and the first one's address
-  4. pilgrimage node replace OLD NEW               for each node that is gone
-While most of the voters can still be started (the only one, two of three, three of five), start them instead: nothing
-is lost then. A node that was given up and comes back is refused by the new cluster.
+  4. pilgrimage node replace OLD NEW               for each lost node
+If a majority of the voters can still be started (the only one, two of three, three of five), start them instead:
+nothing is lost then. The new cluster refuses an abandoned node that comes back.
 --follow takes effect at the node's next start. If the cluster at --join was not recovered directly from the node's
 own, that start fails, --follow is cancelled, and the node keeps its metadata and its replicas. --cluster overrides
 this check, for a cluster that was recovered by an earlier release or in several steps.";
 
 const UNCHANGED: &str = "nothing was changed";
 
-/// Go on without most of the voters, which are gone for good. The node must not run.
+/// Recover a cluster that has permanently lost its quorum. The node must be stopped.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct RecoverArgs {
-    /// The node's directory.
+    /// The node's storage directory.
     #[arg(
         long,
         short,
@@ -45,10 +45,10 @@ pub(crate) struct RecoverArgs {
     /// Follow this cluster without proof that it was recovered from the node's own. Records that it lacks are lost.
     #[arg(long, value_name = "ID", requires = "follow")]
     cluster: Option<Uuid>,
-    /// Show what the node knows, and change nothing.
+    /// Show the state of the node's metadata, and change nothing.
     #[arg(long, conflicts_with_all = ["follow", "cluster", "yes"])]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
 }
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     }
     if !args.yes {
         let question = format!(
-            "{}\n\nLet this node alone decide, in a new cluster, and give up on the others? Type yes: ",
+            "{}\n\nMake this node the only voter of a new cluster, and abandon the other voters? Type yes: ",
             shown(&remains)
         );
         input::confirm(&question, "yes", UNCHANGED)?;
@@ -107,7 +107,7 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     let mut done = told(&remains);
     done["cluster_id"] = json!(cluster);
     output.one(&done, || {
-        format!("The node decides alone, in cluster {cluster}. Start it as before.")
+        format!("The node is the only voter of cluster {cluster}. Start it as before.")
     })
 }
 
@@ -154,9 +154,9 @@ fn shown(remains: &Remains) -> String {
         ("Cluster", remains.cluster_id.to_string()),
         ("Voters", voters.join(", ")),
         (
-            "Knows",
+            "Metadata log",
             format!("term {}, entry {}", remains.term, remains.entry),
         ),
-        ("Complete copies", copies),
+        ("Complete replicas", copies),
     ])
 }

@@ -71,7 +71,7 @@ pub(crate) enum RegisterError {
     Running(Box<Entry>),
     #[error("a broker with the id {0} is already starting or stopping here")]
     Busy(BrokerId),
-    #[error("enter the broker in {dir}: {source}")]
+    #[error("cannot register the broker in {dir}: {source}")]
     Io {
         dir: PathBuf,
         source: std::io::Error,

@@ -15,11 +15,11 @@ use crate::registry::{Entry, Registry};
 /// Where a node listens unless it is told otherwise.
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 
-/// Options that name a node. Without any: the current context, else the one node that runs on this
-/// machine, else the default address.
+/// Options that select a node. Default: the current context, else the only node running on this machine,
+/// else the default address.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Target {
-    /// A node's URL, or several with commas.
+    /// Node URL, or a comma-separated list.
     #[arg(
         long,
         env = "PILGRIMAGE_URL",
@@ -28,7 +28,7 @@ pub(crate) struct Target {
         hide_env_values = true
     )]
     pub(crate) url: Option<String>,
-    /// Name of the node, as set with `pilgrimage context`. Goes before PILGRIMAGE_URL.
+    /// Context to use, as set with `pilgrimage context`. Overrides PILGRIMAGE_URL.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
     #[command(flatten)]
@@ -271,7 +271,7 @@ fn say_late(what: &str) {
     static SAID: std::sync::Once = std::sync::Once::new();
     SAID.call_once(|| {
         output::remark(&format!(
-            "{what}: no answer yet. `pilgrimage cluster` says what is wrong"
+            "{what}: no response yet. `pilgrimage cluster` shows what is wrong"
         ));
     });
 }

@@ -24,7 +24,7 @@ const LEAF_DAYS: u32 = 730;
 /// Every server certificate is valid for these.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Make certificates for development: a CA, a server certificate and client certificates.
+/// Create certificates for development: a CA, a server certificate and client certificates.
 #[derive(Debug, Args)]
 pub(crate) struct TlsArgs {
     #[command(subcommand)]
@@ -32,14 +32,14 @@ pub(crate) struct TlsArgs {
     /// Directory of the certificates and keys.
     #[arg(long, global = true, value_name = "DIR", default_value = "tls")]
     dir: PathBuf,
-    /// Replaces files that exist.
+    /// Replace existing files.
     #[arg(long, global = true)]
     force: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum TlsCommand {
-    /// Make a CA (ca.pem, ca-key.pem) and a server certificate (server.pem, server-key.pem).
+    /// Create a CA (ca.pem, ca-key.pem) and a server certificate (server.pem, server-key.pem).
     Init(Hosts),
     /// Issue a new server certificate from the existing CA, to renew it or to change its names.
     Server(Hosts),
@@ -53,7 +53,7 @@ enum TlsCommand {
 
 #[derive(Debug, Args)]
 struct Hosts {
-    /// A name or IP address of the server besides localhost, 127.0.0.1 and ::1; several by comma.
+    /// Names or IP addresses of the server besides localhost, 127.0.0.1 and ::1, comma-separated.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = host_name)]
     host: Vec<String>,
 }

@@ -76,10 +76,10 @@ struct Settings {
     /// Read the password from the first line of stdin.
     #[arg(long)]
     password_stdin: bool,
-    /// Most requests per second on each node, or none.
+    /// Maximum requests per second on each node, or none.
     #[arg(long, value_name = "N", value_parser = requests)]
     requests_per_second: Option<Limit>,
-    /// Most bytes per second on each node, such as 10MiB, or none.
+    /// Maximum bytes per second on each node, such as 10MiB, or none.
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     bytes_per_second: Option<Limit>,
 }
@@ -141,7 +141,7 @@ pub(crate) async fn run(args: UserArgs, target: &Target, output: Output) -> Resu
         } => {
             if find(&client, &name).await?.is_some() {
                 return Err(
-                    Failure::new(Exit::Refused, format!("user {name} exists already"))
+                    Failure::new(Exit::Refused, format!("user {name} already exists"))
                         .hint("`pilgrimage user set` changes a user"),
                 );
             }

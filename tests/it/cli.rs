@@ -330,7 +330,7 @@ async fn topics_are_made_shown_changed_trimmed_and_deleted() {
         shell
             .run(&create)
             .text()
-            .starts_with("topic orders exists already")
+            .starts_with("topic orders already exists")
     );
     shell
         .run(&["topic", "create", "orders", "--partitions", "3"])

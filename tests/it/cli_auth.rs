@@ -176,7 +176,7 @@ async fn users_keys_and_acls_are_managed() {
     let created = admin.feed(create, ADA_PASSWORD);
     assert!(created.text().starts_with("user ada created"));
     assert!(created.err.contains("billing is not a built-in role"));
-    admin.feed(create, ADA_PASSWORD).failed(4, "exists already");
+    admin.feed(create, ADA_PASSWORD).failed(4, "already exists");
     admin.run("user set ada").failed(2, "nothing to set");
     let user = admin
         .run("user set ada --bytes-per-second 1MiB -o json")

@@ -96,7 +96,7 @@ async fn a_new_group_begins_where_it_is_told_and_metrics_tell_its_lag() {
     assert_eq!(consume("new", &["--from", "latest"]).text(), "");
     assert_eq!(consume("first", &["-n", "2"]).text(), "a\nb");
     assert_eq!(consume("all", &["--from", "earliest"]).text(), "a\nb\nc");
-    consume("all", &["--from", "1"]).failed(2, "where a new group begins");
+    consume("all", &["--from", "1"]).failed(2, "where a new group starts");
     shell.run(&["produce", "orders", "d"]).ok();
     let metrics = get(&shell, "/metrics").await;
     for (group, lag) in [("all", 1), ("first", 2), ("new", 1)] {

@@ -214,7 +214,7 @@ async fn an_intact_quorum_names_the_stranger_keeps_running_and_does_not_follow_i
     );
 
     // The refusal has cost the node nothing: it is still half of the quorum.
-    let stranger = format!("node n0 at 127.0.0.1:{} is a stranger", trio.ports[0].1);
+    let stranger = format!("node n0 at 127.0.0.1:{} is foreign", trio.ports[0].1);
     trio.start(1, &[]);
     trio.reports(1, &stranger).await;
     trio.start(2, &[]);
@@ -257,5 +257,8 @@ async fn a_rolling_wipe_that_waits_for_readiness_loses_nothing() {
     replace.args(["node", "replace", "n2", "--wait", "--url", client.url()]);
     let replaced = replace.output().unwrap();
     let said = String::from_utf8_lossy(&replaced.stdout);
-    assert_eq!(said, "What node n2 had is on node n2.\n", "{replaced:?}");
+    assert_eq!(
+        said, "The replicas of node n2 are on node n2.\n",
+        "{replaced:?}"
+    );
 }

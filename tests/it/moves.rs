@@ -198,7 +198,7 @@ async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accept
 
         let said = cluster.told(&["topic", "recover", "orders", "--accept-data-loss"]);
         assert!(
-            said.starts_with("orders/0 goes on at offset 0, led by "),
+            said.starts_with("orders/0 continues at offset 0, led by "),
             "{said}"
         );
         publish_each(&client, &topic, "xyz").await;

@@ -35,7 +35,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
     cluster.nodes[1].kill();
     cluster.nodes.remove(1);
     wait_until("the silence to be noticed", || async {
-        cluster.told(&["node", "list"]).contains("silent for")
+        cluster.told(&["node", "list"]).contains("no heartbeat for")
     })
     .await;
     // A topic that is made meanwhile gets all of its copies when it is back.
@@ -46,7 +46,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
     assert_eq!(client.topic(&away).await.unwrap().replication_factor, 3);
     cluster.add("two", "another-disk").await;
     let said = cluster.told(&["node", "replace", "two", "--wait"]);
-    assert_eq!(said, "What node two had is on node two.\n");
+    assert_eq!(said, "The replicas of node two are on node two.\n");
     wait_until("the old one to be forgotten", || async {
         let list = cluster.told(&["node", "list"]);
         names(&list) == ["one", "three", "two"]
@@ -64,7 +64,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
     // A node that is well leaves in the same words.
     cluster.add("four", "four").await;
     let said = cluster.told(&["node", "drain", "three", "--wait"]);
-    assert_eq!(said, "Node three holds nothing any more.\n");
+    assert_eq!(said, "Node three holds no replicas.\n");
     let at = cluster
         .nodes
         .iter()
@@ -72,9 +72,9 @@ async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
     let mut three = cluster.nodes.remove(at.unwrap());
     assert!(three.terminate().success());
     let said = cluster.told(&["node", "remove", "three"]);
-    assert_eq!(said, "Node three is forgotten.\n");
+    assert_eq!(said, "Node three is removed.\n");
     wait_until("all to be well", || async {
-        cluster.told(&["cluster", "status"]).contains("all is well")
+        cluster.told(&["cluster", "status"]).contains("healthy")
     })
     .await;
     let list = cluster.told(&["node", "list"]);
@@ -154,10 +154,10 @@ async fn groups_go_on_in_a_cluster_that_shrinks_to_one_node() {
     for (left, leaver) in [(3, None), (2, Some("one")), (1, Some("two"))] {
         if let Some(leaver) = leaver {
             let said = cluster.told(&["node", "drain", leaver, "--wait"]);
-            assert_eq!(said, format!("Node {leaver} holds nothing any more.\n"));
+            assert_eq!(said, format!("Node {leaver} holds no replicas.\n"));
             assert!(cluster.nodes.remove(0).terminate().success());
             let said = cluster.told(&["node", "remove", leaver]);
-            assert_eq!(said, format!("Node {leaver} is forgotten.\n"));
+            assert_eq!(said, format!("Node {leaver} is removed.\n"));
         }
         let (value, options) = (Publish::new("x"), ProduceOptions::default());
         client.publish(&topic, &value, &options).await.unwrap();
@@ -243,7 +243,7 @@ async fn an_older_copy_of_a_nodes_storage_is_refused_at_once() {
     // Nothing is wrong with the newest, nor with the cluster.
     cluster.add("three", "three").await;
     wait_until("all to be well", || async {
-        cluster.told(&["cluster", "status"]).contains("all is well")
+        cluster.told(&["cluster", "status"]).contains("healthy")
     })
     .await;
 }
@@ -424,7 +424,7 @@ async fn who_joins_where_clients_are_served_is_told_so() {
     start.args(["--join", clients, "--storage"]);
     let refused = start.arg(dir.join("other")).output().unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("clients are served there"), "{said}");
+    assert!(said.contains("that is a client port"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -442,7 +442,7 @@ async fn a_node_with_another_secret_says_so_and_ends() {
     assert_eq!(refused.status.code(), Some(1));
     let said = String::from_utf8(refused.stderr).unwrap();
     let reason = format!(
-        "{}: who listens there has another secret, or runs another version: compare the files cluster.key",
+        "{}: the node there has another secret, or runs another version: compare the files cluster.key",
         node.peers()
     );
     assert!(

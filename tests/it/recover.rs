@@ -48,7 +48,7 @@ async fn what_is_left_of_a_cluster_without_its_majority_goes_on_with_every_recor
     let (done, said) = recover(2, &[]);
     assert!(!done && said.contains("nothing was changed"), "{said}");
     let (done, said) = recover(2, &["--yes"]);
-    assert!(done && said.contains("decides alone"), "{said}");
+    assert!(done && said.contains("is the only voter"), "{said}");
     let arguments = ["--id", "three", "--cluster-secret-file", &secret];
     let three = Node::start_in(&places[2], &arguments).await;
     cluster.nodes.push(three);
@@ -92,10 +92,10 @@ async fn what_is_left_of_a_cluster_without_its_majority_goes_on_with_every_recor
     let two = Node::start_in(&places[1], &[&arguments[..], &join].concat()).await;
     cluster.nodes.push(two);
     let said = cluster.told(&["node", "replace", "two", "--wait"]);
-    assert_eq!(said, "What node two had is on node two.\n");
+    assert_eq!(said, "The replicas of node two are on node two.\n");
     cluster.in_sync("orders", 3).await;
     wait_until("all to be well", || async {
-        cluster.told(&["cluster", "status"]).contains("all is well")
+        cluster.told(&["cluster", "status"]).contains("healthy")
     })
     .await;
     let mut read = Vec::new();
@@ -174,7 +174,7 @@ async fn a_cluster_that_was_recovered_twice_is_followed_only_by_its_id() {
     let recovered_id = || {
         let (done, said) = recover(&three, &["--yes"]);
         assert!(done, "{said}");
-        said.split_once("in cluster ").unwrap().1[..36].to_owned()
+        said.split_once("of cluster ").unwrap().1[..36].to_owned()
     };
 
     let first = recovered_id();

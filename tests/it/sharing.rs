@@ -37,7 +37,7 @@ async fn a_group_reads_on_is_set_back_and_deleted_on_the_command_line() {
     assert!(
         planned
             .text()
-            .ends_with("Nothing was changed: this is what would be.")
+            .ends_with("Nothing was changed: this is a dry run.")
     );
     assert_eq!(shell.run(&read).text(), "");
     shell.run(&back).ok();
@@ -189,7 +189,7 @@ async fn the_dead_of_a_queue_are_shown_and_sent_back_on_the_command_line() {
         assert!(row.contains(" no ") && row.ends_with("no good"), "{row}");
     }
     let back = shell.run(&["queue", "redrive", "jobs"]);
-    assert_eq!(back.text(), "2 dead letters sent back");
+    assert_eq!(back.text(), "2 dead letters redriven");
     assert!(show().text().contains("yes"), "{}", show().text());
     let read = ["consume", "--queue", "--group", "jobs", "--format", "raw"];
     assert_eq!(shell.run(&read).text(), "bad 0\nbad 1");

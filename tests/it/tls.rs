@@ -133,7 +133,7 @@ async fn a_connection_beyond_the_limit_gets_a_503_over_tls() {
     let idle = [(); 96].map(|()| TcpStream::connect(&address).unwrap());
     let refused = site.curl(&url, "");
     assert_eq!(refused.status, 503);
-    assert!(refused.body.contains("as many connections"), "{refused:?}");
+    assert!(refused.body.contains("connection limit"), "{refused:?}");
     drop(idle);
     wait_until("a free connection", || {
         ready(site.curl(&url, "").status == 200)

@@ -13,69 +13,67 @@ use crate::{input, output};
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
-    /// Starts a node of its own and stops it at the end.
+    /// Start a temporary node and stop it at the end.
     #[arg(long, conflicts_with_all = ["url", "context"])]
     pub(super) spawn: bool,
-    /// Starts so many nodes, which are a cluster: topics have a copy on up to three of them, and two
-    /// must be in sync.
+    /// Start a temporary cluster of this many nodes. Topics have up to three replicas, and two must be in
+    /// sync.
     #[arg(long, requires = "spawn", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::LOCAL_NODES)))]
     pub(super) nodes: u32,
-    /// Where the node of --spawn keeps its data, and where the disk alone is measured. Default: a
-    /// temporary directory, which may well be memory and no disk.
+    /// Data directory of the --spawn node, also used for the disk baseline. Default: a temporary directory,
+    /// which may be in memory.
     #[arg(long, short, value_name = "DIR")]
     pub(super) storage: Option<PathBuf>,
-    /// Number of records, all rounds together. Those of `consume` are written once and all read in
-    /// each round.
+    /// Total records over all rounds. `consume` writes them once and reads all of them in each round.
     #[arg(long, short = 'n', conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) records: Option<u64>,
-    /// Writes for so long instead, all rounds together.
-    #[arg(long, value_name = "SPAN", value_parser = input::span)]
+    /// Write for this total duration instead of a number of records.
+    #[arg(long, value_name = "DURATION", value_parser = input::span)]
     pub(super) duration: Option<Duration>,
-    /// Takes the measurement in so many rounds. Each is its share of the records or of the time, for
-    /// the node and then for each baseline, and every other round goes in the opposite order: what
-    /// drifts meanwhile drifts for all of them.
+    /// Number of rounds. Each runs its share of the records or time on the node and on each baseline. The
+    /// order alternates, so that drift affects all of them equally.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) rounds: u32,
-    /// Not measured, at the beginning.
-    #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = input::span)]
+    /// Warm-up that is not measured.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = input::span)]
     pub(super) warmup: Duration,
-    /// Bytes of each value.
+    /// Size of each value in bytes.
     #[arg(long, value_name = "SIZE", default_value = "100", value_parser = record_size)]
     pub(super) record_size: u64,
     /// Records per request.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) batch: u32,
-    /// Connections at once.
+    /// Concurrent connections.
     #[arg(long, short, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) connections: u32,
-    /// Partitions of each topic.
+    /// Partitions per topic.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::PARTITIONS_PER_TOPIC)))]
     pub(super) partitions: u32,
-    /// Topics.
+    /// Number of topics.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) topics: u32,
-    /// How records travel.
+    /// Request format.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]
     pub(super) format: Wire,
-    /// Records per second, over all connections. End to end: 200 unless told otherwise.
+    /// Records per second over all connections. Default for end-to-end: 200.
     #[arg(long, value_parser = rate)]
     pub(super) rate: Option<f64>,
-    /// Does not wait for the disk: acks=none.
+    /// Do not wait for the disk (acks=none).
     #[arg(long)]
     pub(super) acks_none: bool,
-    /// Sends batches under zstd.
+    /// Compress batches with zstd.
     #[arg(long)]
     pub(super) compress: bool,
-    /// Speaks HTTP/2 instead of HTTP/1.1. The bare HTTP server does, too.
+    /// Use HTTP/2 instead of HTTP/1.1, also for the HTTP baseline.
     #[arg(long)]
     pub(super) http2: bool,
-    /// Each connection reads everything, instead of its share.
+    /// Read all records on each connection, instead of a share.
     #[arg(long)]
     pub(super) fan_out: bool,
-    /// Leaves out the baselines.
+    /// Skip the baselines.
     #[arg(long)]
     pub(super) no_baseline: bool,
-    /// Leaves the topics behind.
+    /// Keep the topics afterwards.
     #[arg(long)]
     pub(super) keep: bool,
 }

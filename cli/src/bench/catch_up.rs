@@ -29,14 +29,14 @@ const ALONE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct CatchUp {
-    /// Bytes that the two further nodes get each.
+    /// Bytes that each of the two new nodes replicates.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = input::size)]
     size: u64,
-    /// Records per second of the producer who goes on meanwhile: 100 B each, to other partitions of
-    /// the same nodes, acknowledged by all copies.
+    /// Records per second of a concurrent producer: 100 B each, to other partitions of the same nodes, with
+    /// acks=all.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Where the nodes keep their data. Default: a temporary directory.
+    /// Data directory of the nodes. Default: a temporary directory.
     #[arg(long, short, value_name = "DIR")]
     storage: Option<PathBuf>,
 }

@@ -29,22 +29,22 @@ use figure::{Figure, compared, figure};
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumersArgs {
-    /// Starts a node of its own and stops it at the end.
+    /// Start a temporary node and stop it at the end.
     #[arg(long, conflicts_with_all = ["url", "context"])]
     spawn: bool,
-    /// Where the node of --spawn keeps its data. Default: a temporary directory.
+    /// Data directory of the --spawn node. Default: a temporary directory.
     #[arg(long, short, value_name = "DIR")]
     storage: Option<PathBuf>,
-    /// Records that are read, of 100 bytes each.
+    /// Number of records to read, 100 bytes each.
     #[arg(long, short = 'n', default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1000..))]
     records: u64,
-    /// How long each thing is done that has no end.
-    #[arg(long, value_name = "SPAN", default_value = "3s", value_parser = crate::input::span)]
+    /// Duration of each timed measurement.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = crate::input::span)]
     duration: Duration,
-    /// Members of the group whose partitions move; half of them join later.
+    /// Members of the group in the rebalance measurement; half of them join later.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..=1000))]
     members: u32,
-    /// Partitions that move.
+    /// Partitions in the rebalance measurement.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     partitions: u32,
 }

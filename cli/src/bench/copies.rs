@@ -85,7 +85,7 @@ impl Spawned {
             tokio::time::sleep(LOOK).await;
         }
         Err(Failure::failed(format!(
-            "{topic} did not get {copies} copies in sync in time"
+            "{topic} did not get {copies} in-sync replicas in time"
         )))
     }
 

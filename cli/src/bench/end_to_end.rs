@@ -105,7 +105,7 @@ pub(crate) async fn run(
     abort.abort();
     let Ok(got) = got else {
         return Err(Failure::failed(format!(
-            "the reader did not get all of the {} acknowledged records within {} s",
+            "the reader did not receive all {} acknowledged records within {} s",
             written.records,
             READER_PATIENCE.as_secs()
         )));

@@ -29,16 +29,17 @@ const AGAIN: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Failover {
-    /// How often the leader is killed (SIGKILL). Each kill waits until all copies are in sync.
+    /// How many times to kill the leader (SIGKILL). Each kill waits until all replicas are in sync.
     #[arg(long, short = 'n', default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     kills: u32,
-    /// Nodes of the cluster.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=i64::from(limits::LOCAL_NODES)))]
     nodes: u32,
-    /// Partitions of the topic. Writes have resumed when each that the killed node led has taken one.
+    /// Partitions of the topic. Writes have resumed once each partition of the killed leader has accepted
+    /// one.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     partitions: u32,
-    /// Where they keep their data. Default: a temporary directory.
+    /// Data directory of the nodes. Default: a temporary directory.
     #[arg(long, short, value_name = "DIR")]
     storage: Option<PathBuf>,
 }
@@ -79,7 +80,7 @@ impl Failover {
             let all = producer.client.partitions(&topic).await?.partitions;
             let Some(victim) = all.first().and_then(|first| first.leader.as_ref()) else {
                 return Err(Failure::failed(format!(
-                    "{topic} has lost a leader by itself"
+                    "{topic} lost a leader that was not killed"
                 )));
             };
             let led = all.iter().filter(|at| at.leader.as_ref() == Some(victim));

@@ -18,11 +18,11 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub(super) struct GossipArgs {
-    /// Nodes that gossip.
+    /// Number of nodes.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..=1000))]
     nodes: u32,
-    /// How long it is measured, once all have heard of all.
-    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = input::span)]
+    /// Duration of the measurement, after all nodes have discovered each other.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = input::span)]
     duration: Duration,
 }
 
@@ -78,7 +78,7 @@ impl GossipArgs {
             let known = tokio::time::timeout(PATIENCE, all).await;
             if !matches!(known, Ok(Ok(_))) {
                 return Err(Failure::failed(
-                    "the nodes did not hear of one another in time",
+                    "the nodes did not discover each other in time",
                 ));
             }
         }

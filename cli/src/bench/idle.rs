@@ -19,16 +19,16 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Idle {
-    /// Nodes of the cluster.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::LOCAL_NODES)))]
     nodes: u32,
-    /// Partitions, with copies on up to three nodes. They are measured after the nodes without any.
+    /// Number of partitions, with up to three replicas each. The nodes are first measured without any.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(limits::PARTITIONS_PER_TOPIC)))]
     partitions: u32,
-    /// How long it is measured.
-    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = input::span)]
+    /// Duration of the measurement.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = input::span)]
     duration: Duration,
-    /// Where they keep their data. Default: a temporary directory.
+    /// Data directory of the nodes. Default: a temporary directory.
     #[arg(long, short, value_name = "DIR")]
     storage: Option<PathBuf>,
 }
@@ -135,7 +135,7 @@ impl Report {
         let headings = [
             "PARTITIONS>",
             "CPU>",
-            "MOST>",
+            "MAX CPU>",
             "MEMORY>",
             "SENT/S>",
             "PACKETS/S>",

@@ -19,15 +19,15 @@ use super::report::{Latencies, Rate};
 use crate::endpoint::Endpoint;
 use crate::failure::Failure;
 
-/// How records travel.
+/// Request format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Wire {
-    /// Batches in the log's own layout.
+    /// Binary batches in the log's format.
     #[default]
     Binary,
     /// One JSON document per request.
     Json,
-    /// Lines of JSON.
+    /// Newline-delimited JSON.
     Ndjson,
     /// One record per request, its value as the body.
     Publish,

@@ -46,19 +46,19 @@ use rounds::Rounds;
 use spawn::Spawned;
 
 const AFTER_HELP: &str = "\
-Closed loop by default: each connection sends when its last answer is there. With --rate the loop is
-open: requests are due at fixed times and latency counts from when they were due, so that a stall
-counts against everything that it held up.
-Every run reads everything back and compares it with what was written: a run whose answer is wrong
-ends with exit code 1, however fast it was.
-Baselines of the same run: the disk alone (append and fdatasync), and an HTTP server that does
-nothing but read and answer (or stream the same bytes). Node and baselines take turns, in --rounds
-rounds of equal length and each round in the opposite order of the one before; the ratio that is
-shown is that of the medians, then the least and the greatest of any one round. The disk alone ends
-its round after the node's requests or the node's time, whichever comes first. Needs room on the disk
-for three times the records.";
+Closed loop by default: each connection sends a request when it has the previous response. With
+--rate the loop is open: requests are due at fixed times and latency counts from the due time, so a
+stall counts against every request that it delays.
+Every run reads all records back and compares them with what was written. A mismatch exits with
+code 1.
+Each run also measures two baselines: the disk alone (append and fdatasync), and an HTTP server that
+only reads and responds (or streams the same bytes). The node and the baselines alternate in --rounds
+rounds of equal length, each in the opposite order of the previous one. The report shows the ratio of
+the medians, then the lowest and highest ratio of any round. The disk baseline ends its round after
+the node's request count or time, whichever comes first. A run needs free disk space for three times
+the records.";
 
-/// Measure a node, next to the bare disk and bare HTTP, and verify every byte.
+/// Benchmark a node against disk and HTTP baselines, and verify every byte.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct BenchArgs {
@@ -68,21 +68,21 @@ pub(crate) struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Write.
+    /// Measure writes.
     Produce(Common),
-    /// Write first, then measure reading it.
+    /// Write records, then measure reading them.
     Consume(Common),
-    /// From a write to a reader that waits for it.
+    /// Measure the latency from a write to a waiting reader.
     EndToEnd(Common),
-    /// Groups and queues: polls beside plain reads, commits, messages, moves of partitions.
+    /// Measure groups and queues: polls against plain reads, commits, messages and rebalances.
     Consumers(consumers::ConsumersArgs),
-    /// Kill leaders of a cluster of its own, and measure until the next write is acknowledged.
+    /// Kill leaders of a temporary cluster, and measure the time to the next acknowledged write.
     Failover(Failover),
-    /// Make further copies of what is there, beside a producer who goes on.
+    /// Measure how fast new replicas catch up while a producer writes.
     CatchUp(CatchUp),
-    /// What nodes cost that have nothing to do: CPU, memory, and what they say to one another.
+    /// Measure the CPU, memory and network traffic of idle nodes.
     Idle(Idle),
-    /// What gossip costs in a large cluster: nodes that do nothing else.
+    /// Measure the cost of gossip in a large cluster of gossip-only nodes.
     Gossip(GossipArgs),
 }
 
@@ -197,7 +197,7 @@ impl Bench {
         if !self.common.keep {
             for topic in &self.load.topics {
                 if let Err(error) = self.client.delete_topic(topic).await {
-                    output::remark(&format!("topic {topic} stays behind: {error}"));
+                    output::remark(&format!("cannot delete topic {topic}: {error}"));
                 }
             }
         }

@@ -207,7 +207,7 @@ async fn json(
             .map_or(from, |next| next.0);
         if next <= from {
             return Err(Failure::failed(format!(
-                "the reader stands still at offset {from} of {end}"
+                "the reader is stuck at offset {from} of {end}"
             )));
         }
         from = next;
@@ -280,7 +280,7 @@ pub(crate) fn compare(load: &Load, written: &[&Written], got: &Got) -> Verified 
                     written.records, sum.records
                 )
             } else if written.equals(sum, false) {
-                "records do not stand at the offsets that were acknowledged".to_owned()
+                "records are not at the offsets that were acknowledged".to_owned()
             } else {
                 "values differ from what was written".to_owned()
             };
@@ -369,7 +369,7 @@ mod tests {
         let swapped: &[(&str, u64)] = &[("b", 0), ("a", 1)];
         assert_eq!(
             wrong(Wire::Binary, &[((0, 0), swapped)]),
-            ["t/0: records do not stand at the offsets that were acknowledged"]
+            ["t/0: records are not at the offsets that were acknowledged"]
         );
         assert_eq!(
             wrong(Wire::Ndjson, &[((0, 0), swapped)]),

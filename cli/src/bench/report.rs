@@ -211,7 +211,7 @@ impl Verified {
         match self.wrong.is_empty() {
             true => Ok(()),
             false => Err(Failure::failed(
-                "the node did not give back what it was given",
+                "the records read differ from the records written",
             )),
         }
     }

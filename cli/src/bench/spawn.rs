@@ -69,7 +69,7 @@ impl Spawned {
         });
         match tokio::time::timeout(START_PATIENCE, greeted).await {
             Ok(Ok(Some(_))) => {}
-            Ok(_) => return Err(Failure::failed("the node ended before it was ready")),
+            Ok(_) => return Err(Failure::failed("the node exited before it was ready")),
             Err(_) => return Err(Failure::failed("the node was not ready in time")),
         }
         spawned.url = spawned.entry(&spawned.ids[0])?.url;
@@ -79,7 +79,7 @@ impl Spawned {
     /// The node of this id, as it runs now.
     pub(crate) fn entry(&self, id: &BrokerId) -> Result<Entry, Failure> {
         let entry = self.registry.find(id);
-        entry.ok_or_else(|| Failure::failed(format!("node {id} does not run")))
+        entry.ok_or_else(|| Failure::failed(format!("node {id} is not running")))
     }
 }
 

@@ -38,10 +38,10 @@ use sender::{Sender, Summary};
 use split::Split;
 
 const AFTER_HELP: &str = "\
-Lines and values arrive byte for byte: `pilgrimage consume --topic T --format raw` gives them back.
+Lines and values are stored byte for byte: `pilgrimage consume --topic T --format raw` returns them.
 Records with the same key go to the same partition, in order. Records without a key all go to one
-partition, so that their order is kept; --partition says which. Each acknowledgement is for what was
-asked for before; when something fails, the error says how many records are acknowledged.
+partition, so that their order is kept; --partition chooses it. Acknowledgements are cumulative:
+on a failure, the error says how many records are acknowledged.
 
 The formats json, json-array, ndjson and csv read UTF-8 and UTF-16 and ignore a byte order mark (BOM),
 CRLF line endings and blank lines. The format lines keeps all of these and warns about a BOM, CRLF,
@@ -60,19 +60,19 @@ pub(crate) struct ProduceArgs {
     /// Values, one record each. Without any, stdin is read.
     #[arg(value_name = "VALUE", conflicts_with_all = ["file", "format"])]
     values: Vec<String>,
-    /// Reads this file instead of stdin.
+    /// Read this file instead of stdin.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What the input is.
+    /// Input format.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]
     format: InputFormat,
     /// Key of every record.
     #[arg(long, short)]
     key: Option<String>,
-    /// Splits each line into key and value at its first occurrence.
+    /// Split each line into key and value at the first occurrence of this separator.
     #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
-    /// Takes each record's key from this CSV column, or from this member of a JSON object.
+    /// Take each record's key from this CSV column, or from this member of a JSON object.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["key", "key_separator"])]
     key_field: Option<String>,
     /// Separator of CSV fields: one character, or `tab` [default: detected].
@@ -84,27 +84,27 @@ pub(crate) struct ProduceArgs {
     /// Header of every record; may be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = input::pair)]
     headers: Vec<(String, String)>,
-    /// Puts every record into this partition; of whole records, those that name none.
+    /// Write to this partition; with --format ndjson, only records that name none.
     #[arg(long, short)]
     partition: Option<u32>,
-    /// What must hold before the node acknowledges.
+    /// Acknowledgement level.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]
     acks: AcksArg,
-    /// Most records of one request.
+    /// Maximum records per request.
     #[arg(long, value_name = "RECORDS", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=limits::BATCH_RECORDS as i64))]
     batch: u32,
-    /// Sends the records under zstd.
+    /// Compress the records with zstd.
     #[arg(long)]
     compress: bool,
     /// Stores JSON in the wire format of the subjects that the topic is bound to.
     #[arg(long, conflicts_with = "compress")]
     encode: bool,
-    /// Shows no progress.
+    /// Do not show progress.
     #[arg(long, short)]
     quiet: bool,
 }
 
-/// What the input of `produce` is.
+/// Input format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum InputFormat {
     /// Each line is one value, byte for byte.
@@ -124,12 +124,12 @@ enum InputFormat {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum AcksArg {
-    /// The topic's durability, on every in-sync replica.
+    /// Wait for every in-sync replica, at the topic's durability.
     #[default]
     All,
-    /// The same, on the leader alone.
+    /// Wait for the leader only, at the topic's durability.
     Leader,
-    /// Nothing.
+    /// Do not wait for an acknowledgement.
     None,
 }
 
@@ -229,7 +229,7 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
     let has_key = args.key.is_some() || args.key_separator.is_some() || args.key_field.is_some();
     let why = match args.format {
         Ndjson if has_key || !args.headers.is_empty() => {
-            "with --format ndjson each line brings its own key and headers"
+            "with --format ndjson each line has its own key and headers"
         }
         Csv | JsonArray if args.key_separator.is_some() => {
             "--key-separator splits lines; with this format, use --key-field"
@@ -302,7 +302,7 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
             let n = sender.summary.records;
             let rest = match is_settled {
                 true => "",
-                false => "; it is not known whether those sent last are there, too",
+                false => "; the records sent last may or may not be stored",
             };
             // Whoever hears that nothing happened, or to try again later, sends all of it once more.
             let exit = match failure.exit {

@@ -249,7 +249,7 @@ impl Sender {
         let done = match tokio::time::timeout(LONG, self.in_flight.join_next()).await {
             Ok(done) => done,
             Err(_) => {
-                output::remark("the records are not taken yet: the node is asked again and again");
+                output::remark("the records are not acknowledged yet: retrying");
                 self.in_flight.join_next().await
             }
         };

@@ -250,7 +250,7 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
         };
         let texts = seen.findings.iter().map(|finding| &finding.text);
         let said = |text: &str| texts.clone().any(|found| found.contains(text));
-        let told = said("damaged on every copy: unlucky/1 at offset 7")
+        let told = said("corrupt on every replica: unlucky/1 at offset 7")
             && (said("was fetched again") || said("were fetched again"));
         let reports = seen.nodes.iter().flat_map(|node| &node.report);
         let ranges = reports.flat_map(|report| &report.damage);
@@ -269,7 +269,7 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
         let seen = client.cluster().await;
         seen.is_ok_and(|seen| {
             let mut findings = seen.findings.iter();
-            !findings.any(|finding| finding.text.contains("damaged on every copy"))
+            !findings.any(|finding| finding.text.contains("corrupt on every replica"))
         })
     })
     .await;

@@ -104,7 +104,7 @@ async fn who_may_not_join_is_told_why_in_a_sentence() {
         &own,
     ];
     let why = refused("three", &same_name);
-    assert!(why.contains("already goes by the name one"), "{why}");
+    assert!(why.contains("already uses the name one"), "{why}");
 
     // Nor does a copy of its storage take its place.
     let (own, copy) = (dir.path().join("one"), dir.path().join("copy"));
@@ -114,7 +114,7 @@ async fn who_may_not_join_is_told_why_in_a_sentence() {
         .status();
     assert!(copied.unwrap().success());
     let why = refused("copy", &same_name);
-    assert!(why.contains("node one runs already"), "{why}");
+    assert!(why.contains("node one is already running"), "{why}");
     let nodes = first.client().cluster().await.unwrap().nodes;
     assert_eq!((nodes.len(), nodes[0].status.as_str()), (1, "active"));
     drop(first);
