@@ -178,8 +178,8 @@ pub enum ConfigError {
     },
     /// Nodes that are elsewhere could not reach this one.
     #[error(
-        "join names {0}, and nodes there could not reach this one, which listens for nodes on its own \
-         machine alone: set peer_listen to an address such as 0.0.0.0:9080"
+        "join names {0}, but nodes there cannot reach this one, whose peer address is on loopback: set \
+         peer_listen to an address such as 0.0.0.0:9080"
     )]
     OutOfReach(String),
     /// Not a URL for clients.
@@ -195,12 +195,10 @@ pub enum ConfigError {
     #[error("nodes must be between 1 and {most}, and is {0}", most = limits::LOCAL_NODES)]
     Nodes(u32),
     /// A setting of one node beside several.
-    #[error(
-        "{0} is for a single node: a cluster that nodes begins on this machine has no use for it"
-    )]
+    #[error("{0} is for a single node and cannot be used with nodes, which starts a local cluster")]
     SingleNode(&'static str),
     /// Nodes that listen on one port after the other run out of ports.
-    #[error("{nodes} nodes cannot listen on one port after the other from {first} on")]
+    #[error("{nodes} nodes do not fit on consecutive ports from {first}")]
     Ports {
         /// How many.
         nodes: u32,
@@ -224,9 +222,9 @@ pub enum ConfigError {
     LogLevel(String),
     /// Everybody could read and write.
     #[error(
-        "listening on {0} would let everybody who reaches this machine read and write without a \
-         password; listen on 127.0.0.1, or accept it by name with allow_anonymous \
-         (--allow-anonymous, PILGRIMAGE_ALLOW_ANONYMOUS=true)"
+        "listening on {0} would let anyone who reaches this machine read and write without a password; \
+         listen on 127.0.0.1, or allow it explicitly with allow_anonymous (--allow-anonymous, \
+         PILGRIMAGE_ALLOW_ANONYMOUS=true)"
     )]
     Exposed(SocketAddr),
 }

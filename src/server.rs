@@ -48,7 +48,7 @@ pub enum ServerError {
     )]
     Secret(#[from] SecretError),
     /// Several nodes were asked for.
-    #[error("a process runs one node, and not {0}: start each of Config::each_node by itself")]
+    #[error("a process runs one node, not {0}: start each of Config::each_node separately")]
     SeveralNodes(u32),
     /// A default for topics is out of its bounds.
     #[error(transparent)]
@@ -65,7 +65,7 @@ pub enum ServerError {
         cause: Fatal,
     },
     /// The node ended, but not all of it in time.
-    #[error("the node did not end cleanly: {0}")]
+    #[error("the node did not shut down cleanly: {0}")]
     Unfinished(#[from] Unfinished),
 }
 
@@ -237,7 +237,7 @@ impl Running {
         if config.allow_anonymous {
             tracing::warn!(
                 %address,
-                "anonymous access is allowed: everybody who reaches this address may read, write and delete"
+                "anonymous access is allowed: anyone who reaches this address may read, write and delete"
             );
         }
         let stop = CancellationToken::new();
@@ -434,7 +434,7 @@ pub async fn interrupted() {
         match tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
             Ok(terminate) => terminate,
             Err(error) => {
-                tracing::error!(%error, "SIGTERM cannot be listened for");
+                tracing::error!(%error, "cannot listen for SIGTERM");
                 let _ = tokio::signal::ctrl_c().await;
                 return;
             }

@@ -174,27 +174,27 @@ fn hint_for(error: &ClientError) -> Option<String> {
         ClientError::Timeout { .. } | ClientError::Transport { .. }
             if error.outcome() == Outcome::Unknown =>
         {
-            "if this was a write, it may have happened: look before you repeat it"
+            "if this was a write, it may have been applied: check before you retry"
         }
         _ => match error.code()? {
             Code::TopicNotFound => {
-                "`pilgrimage topic list` shows the topics, `pilgrimage topic create` makes one"
+                "`pilgrimage topic list` shows the topics, `pilgrimage topic create` creates one"
             }
             Code::PartitionNotFound => "`pilgrimage topic describe` shows the partitions",
             Code::TopicExists => {
                 "`pilgrimage topic describe` shows its settings, `pilgrimage topic alter` changes them"
             }
-            Code::OffsetTrimmed => "--from earliest begins at the first record that is still there",
+            Code::OffsetTrimmed => "--from earliest starts at the oldest retained record",
             Code::LogTruncated => {
-                "--partition with --from and that offset reads what stands there now"
+                "--partition with --from and that offset reads the records that are there now"
             }
-            Code::OffsetOutOfRange => "--from latest begins at the end",
+            Code::OffsetOutOfRange => "--from latest starts at the end",
             Code::InsufficientStorage => {
-                "free space on the node's disk, or trim or delete topics; reading goes on meanwhile"
+                "free space on the node's disk, or trim or delete topics; reads still work"
             }
             Code::Forbidden => "`pilgrimage whoami` shows your user and roles",
             Code::HostNotAllowed => {
-                "name the node by an address it knows, or start it with --allowed-hosts"
+                "use one of the node's own addresses, or start it with --allowed-hosts"
             }
             _ => return None,
         },

@@ -54,13 +54,13 @@ const BLOCKING_THREADS: usize = 96;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A partitioned, durable message log with an HTTP face.
+/// A partitioned, durable message log with an HTTP API.
 #[derive(Debug, Parser)]
 #[command(name = "pilgrimage", version, max_term_width = 100, after_help = EXIT_CODES, arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
     target: Target,
-    /// Form of the output.
+    /// Output format.
     #[arg(
         long,
         short,
@@ -68,7 +68,7 @@ struct Cli {
         value_enum,
         ignore_case = true,
         default_value_t,
-        value_name = "FORM"
+        value_name = "FORMAT"
     )]
     output: Output,
     #[command(subcommand)]

@@ -23,11 +23,11 @@ use crate::{input, local_cluster, output};
 pub(crate) use security::ADMIN_PASSWORD;
 
 const AFTER_HELP: &str = "\
-Each setting can also stand in a TOML file (--config) under its name with underscores, or in the
-environment as PILGRIMAGE_ and its name in capitals. The command line counts most, then the
+Each setting can also be given in a TOML file (--config) under its name with underscores, or in the
+environment as PILGRIMAGE_ and its name in capitals. The command line takes precedence, then the
 environment, then the file, then the default. The admin password has no flag: set
 PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file.
-SIGTERM and Ctrl-C end the node in order: requests finish, logs are synced. Logs go to stderr.";
+SIGTERM and Ctrl-C shut down gracefully: requests finish, logs are synced. Logs go to stderr.";
 
 /// Start a node: console, API and documentation on one port, data in one directory.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub(crate) struct StartArgs {
     /// The broker's id [default: broker1].
     #[arg(long, short, env = "PILGRIMAGE_ID", hide_env_values = true)]
     id: Option<String>,
-    /// Runs a cluster of N nodes on this machine; ids, ports and folders count up [default: 1].
+    /// Run a cluster of N nodes on this machine; ids, ports and folders count up [default: 1].
     #[arg(
         long,
         short,
@@ -45,13 +45,14 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     nodes: Option<u32>,
-    /// Partitions of topics that say nothing else [default: 1].
+    /// Default number of partitions of a topic [default: 1].
     #[arg(long, short, env = "PILGRIMAGE_PARTITIONS", hide_env_values = true)]
     partitions: Option<u32>,
-    /// Copies wanted of each partition [default: one for each node, up to 3; 3 with --join].
+    /// Default replicas per partition [default: one for each node, up to 3; 3 with --join].
     #[arg(long, short, env = "PILGRIMAGE_REPLICATION", hide_env_values = true)]
     replication: Option<u32>,
-    /// In-sync replicas without which acks=all is refused [default: a majority; 1 for 1 or 2 copies].
+    /// Minimum in-sync replicas that a write with acks=all needs [default: a majority; 1 for 1 or 2
+    /// replicas].
     #[arg(
         long,
         value_name = "N",
@@ -59,7 +60,8 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     min_insync_replicas: Option<u32>,
-    /// Joins the cluster of these nodes: HOST:PORT of their peer addresses; several by comma.
+    /// Join the cluster that these nodes belong to; give their peer addresses as HOST:PORT,
+    /// comma-separated.
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -68,10 +70,10 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     join: Option<Vec<String>>,
-    /// Begins a cluster if none of the nodes of --join has one; exactly one node says this.
+    /// Create a cluster if no node of --join has one; set this on exactly one node.
     #[arg(long, env = "PILGRIMAGE_BOOTSTRAP", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     bootstrap: Option<bool>,
-    /// Founds a cluster when N nodes, this one and those of --join, all confirm that they have none.
+    /// Create a cluster when N nodes, this one and those of --join, all confirm that they have none.
     #[arg(
         long,
         value_name = "N",
@@ -87,7 +89,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     peer_listen: Option<String>,
-    /// What the other nodes are told to reach this one by [default: the peer address].
+    /// Peer address that is advertised to the other nodes [default: the peer address].
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -95,7 +97,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     peer_advertise: Option<String>,
-    /// What clients are told to reach this node by [default: made of --listen].
+    /// URL that is advertised to clients [default: derived from --listen].
     #[arg(
         long,
         value_name = "URL",
@@ -103,7 +105,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     advertise: Option<String>,
-    /// File with the cluster's secret [default: cluster.key in the storage, made at the first start].
+    /// File with the cluster secret [default: cluster.key in the storage, created at first start].
     #[arg(
         long,
         value_name = "FILE",
@@ -111,7 +113,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     cluster_secret_file: Option<PathBuf>,
-    /// Where the node stands (rack, room, zone): copies are spread over different ones.
+    /// The node's rack or zone: replicas are spread over different ones.
     #[arg(
         long,
         value_name = "NAME",
@@ -119,16 +121,16 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     rack: Option<String>,
-    /// The longest round trip between nodes, 200ms to 800ms; the same on all [default: 200ms].
+    /// Maximum round-trip time between nodes, 200ms to 800ms; the same on all [default: 200ms].
     #[arg(
         long,
-        value_name = "SPAN",
+        value_name = "DURATION",
         env = "PILGRIMAGE_ROUND_TRIP_MS",
         hide_env_values = true,
         value_parser = input::number_of_ms
     )]
     round_trip_ms: Option<u64>,
-    /// Directory of all data; created if absent [default: ./data].
+    /// Data directory; created if absent [default: ./data].
     #[arg(
         long,
         short,
@@ -154,22 +156,22 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     config: Option<PathBuf>,
-    /// Lets everyone who reaches the node read, write and delete, without giving any credentials.
+    /// Let anyone who reaches the node read, write and delete records without any credentials.
     #[arg(long, env = "PILGRIMAGE_ALLOW_ANONYMOUS", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     allow_anonymous: Option<bool>,
     /// Whether writing to a topic that does not exist creates it [default: true].
     #[arg(long, value_name = "BOOL", env = "PILGRIMAGE_AUTO_CREATE_TOPICS", hide_env_values = true, action = ArgAction::Set)]
     auto_create_topics: Option<bool>,
-    /// Within which time every record is read again once, to see whether it is what it was [default: 7d].
+    /// Interval in which the scrubber reads every stored record and verifies its checksum [default: 7d].
     #[arg(
         long,
-        value_name = "SPAN",
+        value_name = "DURATION",
         env = "PILGRIMAGE_SCRUB_INTERVAL_MS",
         hide_env_values = true,
         value_parser = input::number_of_ms
     )]
     scrub_interval_ms: Option<u64>,
-    /// What the node reads in a second for that; 0 = nothing [default: 20MB].
+    /// Bytes per second that the scrubber reads; 0 disables it [default: 20MB].
     #[arg(
         long,
         value_name = "SIZE",
@@ -178,7 +180,7 @@ pub(crate) struct StartArgs {
         value_parser = input::size
     )]
     scrub_bytes_per_second: Option<u64>,
-    /// Host, besides loopback, that the node answers for: HOST or HOST:PORT; several by comma.
+    /// Host names besides loopback that are allowed in the Host header: HOST or HOST:PORT, comma-separated.
     #[arg(
         long,
         alias = "allowed-host",
@@ -188,7 +190,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     allowed_hosts: Option<Vec<String>>,
-    /// Origin whose web pages may call the node: https://HOST[:PORT]; several by comma.
+    /// Origins whose web pages may call the node: https://HOST[:PORT], comma-separated.
     #[arg(
         long,
         alias = "cors-origin",
@@ -198,7 +200,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     cors_origins: Option<Vec<String>>,
-    /// How log lines look: text or json [default: text].
+    /// Log format: text or json [default: text].
     #[arg(
         long,
         value_name = "FORMAT",
@@ -207,7 +209,8 @@ pub(crate) struct StartArgs {
         value_parser = |text: &str| text.to_ascii_lowercase().parse::<LogFormat>()
     )]
     log_format: Option<LogFormat>,
-    /// Which log lines are written: error, warn, info, debug, trace, or TARGET=LEVEL,... [default: info].
+    /// Minimum level of log lines to write: error, warn, info, debug, trace, or TARGET=LEVEL,... [default:
+    /// info].
     #[arg(
         long,
         value_name = "LEVEL",
@@ -215,14 +218,14 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     log_level: Option<String>,
-    /// Starts on a free loopback port, writes, reads back, reports, and ends. Without --storage in a
-    /// temporary directory.
+    /// Start on a free loopback port, write, read back, report and exit. Uses a temporary directory without
+    /// --storage.
     #[arg(long)]
     test_mode: bool,
-    /// Ends the node when its standard input ends: with the process that started it.
+    /// Stop the node when its standard input closes, that is, with its parent process.
     #[arg(long, hide = true)]
     attached: bool,
-    /// Writes reports for the supervisor instead of the greeting, until these nodes are active.
+    /// Write reports for the supervisor instead of the banner, until these nodes are active.
     #[arg(long, hide = true, value_delimiter = ',')]
     await_nodes: Option<Vec<String>>,
     #[command(flatten)]
@@ -316,7 +319,7 @@ impl From<ServerError> for Failure {
         let failure = Self::failed(message);
         match error {
             ServerError::AddressInUse(_) => {
-                failure.hint("`pilgrimage status` tells whether it is a node")
+                failure.hint("`pilgrimage status` shows whether it is a node")
             }
             // These say themselves what to do.
             ServerError::Open(OpenError::Join { .. }) => failure,
@@ -409,7 +412,7 @@ async fn run_node(
         ended = running.shutdown() => ended,
         () = hurried => {
             companions.hurry();
-            return Err(Failure::failed("interrupted again: the node ended without waiting for its requests"));
+            return Err(Failure::failed("interrupted again: the node exited without waiting for its requests"));
         }
     };
     drop(registration);

@@ -28,34 +28,34 @@ pub(crate) struct TopicArgs {
 enum Action {
     /// Create a topic. Creating it again with the same settings changes nothing.
     Create {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
         #[command(flatten)]
         settings: Settings,
     },
     /// List topics.
     List {
-        /// Only names that begin with this.
+        /// Only names with this prefix.
         #[arg(long)]
         prefix: Option<String>,
     },
     /// Show a topic's settings and partitions.
     Describe {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
     },
     /// Change settings of a topic.
     Alter {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
         #[command(flatten)]
         settings: Settings,
     },
     /// Delete a topic and all its records.
     Delete {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(long, short)]
         yes: bool,
     },
@@ -66,15 +66,15 @@ enum Action {
         /// The partition.
         #[arg(long, short)]
         partition: u32,
-        /// First offset that stays.
+        /// First offset to keep.
         #[arg(long, value_name = "OFFSET")]
         before: u64,
     },
-    /// Go on with partitions whose complete copies are all lost (data_lost), without what only those had.
+    /// Bring partitions that lost every complete replica (data_lost) back online, without the lost records.
     Recover {
         /// The topic.
         name: TopicName,
-        /// Those records are lost for good, also should a copy turn up again.
+        /// Confirm that those records are permanently lost, even if a replica comes back.
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
@@ -88,38 +88,38 @@ struct Settings {
     /// Lets the autoscaler add partitions up to this number, which moves keys to other partitions; or none.
     #[arg(long, value_name = "N")]
     max_partitions: Option<MaxPartitions>,
-    /// Copies wanted of each partition; `auto`: one for each node, up to 3.
+    /// Replicas per partition; `auto`: one for each node, up to 3.
     #[arg(long, short)]
     replication: Option<Copies>,
-    /// In-sync replicas without which writes are refused.
+    /// Minimum in-sync replicas for a write to be accepted.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::REPLICATION_FACTOR)))]
     min_insync_replicas: Option<u32>,
-    /// How long records are kept: 7d, 12h, 500ms, none.
-    #[arg(long, value_name = "SPAN", value_parser = optional(input::span_ms))]
+    /// Retention time: 7d, 12h, 500ms, none.
+    #[arg(long, value_name = "DURATION", value_parser = optional(input::span_ms))]
     retention: Option<Bound>,
-    /// Bytes of a partition that are kept: 10GiB, 500MB, none.
+    /// Retention size per partition: 10GiB, 500MB, none.
     #[arg(long, value_name = "SIZE", value_parser = optional(input::size))]
     retention_bytes: Option<Bound>,
     /// Size at which a segment is sealed.
     #[arg(long, value_name = "SIZE", value_parser = input::size)]
     segment_bytes: Option<u64>,
     /// Age at which a segment is sealed.
-    #[arg(long, value_name = "SPAN", value_parser = input::span_ms)]
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
     segment_age: Option<u64>,
-    /// How records are stored: as the producer sent them, or under zstd.
+    /// Compression of stored records: as sent by the producer, or zstd.
     #[arg(long, ignore_case = true, value_parser = ["producer", "zstd"])]
     compression: Option<String>,
-    /// Which time records carry: the producer's, or that of the append.
+    /// Record timestamp: the producer's, or the time of the append.
     #[arg(long, ignore_case = true, value_parser = ["create", "append"])]
     timestamp_type: Option<String>,
-    /// Greatest record.
+    /// Maximum record size.
     #[arg(long, value_name = "SIZE", value_parser = input::size)]
     max_record_bytes: Option<u64>,
-    /// What an acknowledgement proves: on stable storage, or in the replicas' memory.
+    /// What an acknowledgement guarantees: on stable storage, or in the replicas' memory.
     #[arg(long, ignore_case = true, value_parser = ["fsync", "replicated"])]
     durability: Option<String>,
-    /// Who leads when no complete copy is left: whom an operator names, the one that lacks least when
-    /// all are back, or whoever is there after 10 seconds.
+    /// Election when no complete replica is left: by an operator, the most complete replica once all are
+    /// back, or the most complete online replica after 10 seconds.
     #[arg(long, ignore_case = true, value_parser = ["manual", "balanced", "aggressive"])]
     unclean_election: Option<String>,
 }
@@ -233,7 +233,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             let max_partitions = settings.max_partitions;
             let (topic, verb) = match client.create_topic(&name, &settings.patch()?).await? {
                 Creation::Created(topic) => (topic, "created"),
-                Creation::Existed(topic) => (topic, "exists already, with the same settings:"),
+                Creation::Existed(topic) => (topic, "already exists with the same settings:"),
             };
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
@@ -308,7 +308,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 .await?;
             output.one(&trimmed, || {
                 format!(
-                    "{name}/{partition} now begins at offset {}",
+                    "{name}/{partition} now starts at offset {}",
                     trimmed.log_start
                 )
             })
@@ -318,7 +318,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             output.one(&recovered, || {
                 let lines = recovered.partitions.iter().map(|at| {
                     format!(
-                        "{name}/{} goes on at offset {}, led by {}",
+                        "{name}/{} continues at offset {}, led by {}",
                         at.partition, at.log_end, at.leader
                     )
                 });
@@ -344,7 +344,7 @@ fn describe(t: &Topic) -> String {
         t.min_insync_replicas
     );
     let compression = match t.compression {
-        Compression::Producer => "as the producer sends",
+        Compression::Producer => "as sent by the producer",
         Compression::Zstd => "zstd",
     };
     let durability = match t.durability {
@@ -353,12 +353,12 @@ fn describe(t: &Topic) -> String {
     };
     let unclean = match t.unclean_election {
         UncleanElection::Manual => "an operator chooses the leader",
-        UncleanElection::Balanced => "the copy that lacks least leads, when all are back",
-        UncleanElection::Aggressive => "the copy that lacks least of those there leads after 10 s",
+        UncleanElection::Balanced => "the most complete replica leads, once all are back",
+        UncleanElection::Aggressive => "the most complete online replica leads after 10 s",
     };
     let timestamp = match t.timestamp_type {
-        TimestampType::Create => "the producer's",
-        TimestampType::Append => "that of the append",
+        TimestampType::Create => "set by the producer",
+        TimestampType::Append => "time of the append",
     };
     output::fields(&[
         ("Topic", t.name.to_string()),
@@ -367,7 +367,7 @@ fn describe(t: &Topic) -> String {
         ("Partitions", t.partitions.to_string()),
         ("Replication", replication),
         (
-            "Kept",
+            "Retention",
             format!(
                 "{}, {}",
                 kept(t.retention_ms, millis),
@@ -380,9 +380,9 @@ fn describe(t: &Topic) -> String {
         ),
         ("Compression", compression.into()),
         ("Timestamps", timestamp.into()),
-        ("Max record", bytes(t.max_record_bytes.into())),
+        ("Max record size", bytes(t.max_record_bytes.into())),
         ("Durability", durability.into()),
-        ("Without a complete copy", unclean.into()),
+        ("Unclean election", unclean.into()),
     ])
 }
 
@@ -441,7 +441,7 @@ fn list_partitions(partitions: &[PartitionInfo]) -> String {
     let unclean = partitions.iter().filter(|p| !p.unclean_epochs.is_empty());
     let unclean = unclean.map(|p| {
         format!(
-            "\n\nPartition {} went on without records that only other copies had: unclean election in epoch {:?}",
+            "\n\nPartition {} may have lost records that only other replicas had: unclean election in epoch {:?}",
             p.partition, p.unclean_epochs
         )
     });

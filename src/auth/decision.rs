@@ -105,7 +105,7 @@ pub enum Denied {
         resource: Resource,
     },
     /// The topic belongs to the system.
-    #[error("topic {topic} belongs to the system and is not changed from outside")]
+    #[error("topic {topic} is internal and cannot be changed by clients")]
     InternalTopic {
         /// The topic.
         topic: TopicName,

@@ -46,21 +46,21 @@ pub enum Refusal {
     #[error("the Host header is malformed")]
     HostMalformed,
     /// The node does not answer for that host.
-    #[error("this node does not answer for host {host}; add it to the allowed hosts if it should")]
+    #[error("host {host} is not allowed on this node; add it to the allowed hosts to accept it")]
     HostNotAllowed {
         /// What the header says.
         host: String,
     },
     /// The page that sent the request is of another origin, or of none.
     #[error(
-        "requests of pages from {origin} are not allowed; add it to the allowed origins if they should be"
+        "requests from origin {origin} are not allowed; add it to the allowed origins to accept them"
     )]
     OriginNotAllowed {
         /// What the header says, cut to 253 characters.
         origin: String,
     },
     /// The browser says that a page of another site sent the request.
-    #[error("a page of another site sent this request")]
+    #[error("cross-site requests are not allowed")]
     CrossSite,
 }
 

@@ -72,7 +72,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         // streams, those of followers too, on which the permit holders may wait.
         drop(incoming);
         tokio::time::sleep(NO_ROOM).await;
-        let reason = "no room for more records";
+        let reason = "the memory budget for records is exhausted";
         return Ok(refuse(StatusCode::SERVICE_UNAVAILABLE, reason));
     }
     let bytes = collect(incoming, REQUEST_BYTES).await;

@@ -397,9 +397,7 @@ impl Broker {
             partitions
                 .map(|partition| {
                     let heard = heard.remove(&(topic.entry.id, partition));
-                    heard.unwrap_or_else(|| {
-                        unheard(topic, partition, "it has no leader that answers")
-                    })
+                    heard.unwrap_or_else(|| unheard(topic, partition, "it has no reachable leader"))
                 })
                 .collect()
         });

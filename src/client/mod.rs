@@ -519,7 +519,7 @@ async fn collect(
     let too_large = |status| ClientError::Unexpected {
         what: what.to_owned(),
         status,
-        body: format!("the answer is larger than {max} bytes"),
+        body: format!("the response is larger than {max} bytes"),
     };
     let status = response.status().as_u16();
     let told = response.content_length().unwrap_or(0);

@@ -156,7 +156,7 @@ impl Predicate for IsLargeJson {
 async fn method_not_allowed() -> ApiError {
     ApiError::new(
         Code::MethodNotAllowed,
-        "the route does not take this method; the Allow header lists those it takes",
+        "the route does not support this method; the Allow header lists those it does",
     )
 }
 
@@ -264,8 +264,7 @@ impl GateInner {
             // `?dry_run=true` must not be passed over.
             let name = query.split(['=', '&']).next().unwrap_or_default();
             return Err(ApiError::invalid(format!(
-                "the route takes no parameters in its address, and here is {:?}: what it can be told stands in \
-                 the body",
+                "the route takes no query parameters, but got {:?}: put its arguments in the body",
                 cut(name)
             )));
         }

@@ -41,16 +41,16 @@ use crate::broker::Broker;
     components(schemas(group_sse::Commit)),
     tags(
         (name = "Topics", description = "Topics and their partitions"),
-        (name = "Records", description = "Records in, records out"),
+        (name = "Records", description = "Producing and reading records"),
         (name = "Groups", description = "Consumer groups: members share the partitions of topics"),
-        (name = "Queues", description = "Topics consumed message by message: acquire, then accept or give back"),
+        (name = "Queues", description = "Topics consumed message by message: acquire, then accept, release or reject"),
         (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
-        (name = "Cluster", description = "The nodes together: who leads what, and what is moved"),
+        (name = "Cluster", description = "Nodes, partition leaders and reassignments"),
         (name = "Node", description = "The node, its health and its load"),
         (name = "Authentication", description = "Logging in and out"),
         (name = "Users and ACLs", description = "Users, API keys and access rules; for admins. A node without authentication refuses changes with 409"),
         (name = "Encryption", description = "Encryption at rest: its state, and the rotation of keys"),
-        (name = "Console routes", description = "The first release's routes, kept as they were"),
+        (name = "Console routes", description = "The first release's routes, unchanged"),
     )
 )]
 struct Document;

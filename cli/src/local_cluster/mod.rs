@@ -139,7 +139,7 @@ fn take(nodes: &[Config]) -> Result<(), Failure> {
         };
         let for_peers = |source| {
             let failure = cannot_listen(peers, source);
-            failure.hint("other nodes reach a node there; --peer-listen chooses the first's")
+            failure.hint("that is a node's peer address; --peer-listen sets the first node's")
         };
         taken.push(TcpListener::bind(peers).map_err(for_peers)?);
         UdpSocket::bind(peers).map_err(for_peers)?;

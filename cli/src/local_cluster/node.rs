@@ -129,7 +129,7 @@ impl Node {
                     let ended = self.accompany(process, again, &mut ready, &mut orders);
                     let ended = ended.await;
                     let (how, well) = ended.map_or_else(
-                        |error| (format!("is lost from sight: {error}"), false),
+                        |error| (format!("cannot be monitored: {error}"), false),
                         |status| (in_words(status), status.success()),
                     );
                     (format!("(process {pid}) {how}"), well)
@@ -138,17 +138,17 @@ impl Node {
             match *orders.borrow() {
                 Orders::Form => {
                     let what = format!("{id} {how} before the cluster was ready");
-                    return Err(Failure::failed(what).hint("its own words stand above"));
+                    return Err(Failure::failed(what).hint("see its log output above"));
                 }
                 Orders::End | Orders::EndNow if well => return Ok(()),
                 Orders::End | Orders::EndNow => {
                     return Err(Failure::failed(format!(
-                        "{id} {how} instead of ending in order"
+                        "{id} {how} instead of shutting down gracefully"
                     )));
                 }
                 Orders::Run if well => {
                     tracing::warn!(
-                        "{id} was told to stop and has ended; it comes back with the next start of the cluster"
+                        "{id} was stopped; it starts again with the next start of the cluster"
                     );
                     return Ok(());
                 }
@@ -159,7 +159,7 @@ impl Node {
             } else if ready {
                 pause = pause.min(AGAIN_READY);
             }
-            tracing::error!("{id} {how}; it is started again in {pause:?}");
+            tracing::error!("{id} {how}; restarting it in {pause:?}");
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 _ = orders.wait_for(|order| Orders::End <= *order) => return Ok(()),

@@ -93,7 +93,7 @@ fn missing_in(cluster: &ClusterStatus, ids: &[String]) -> Option<String> {
     let voters = cluster.nodes.iter().filter(|node| node.voter).count();
     match (&cluster.controller, voters < wanted) {
         (None, _) => Some("there is no controller".into()),
-        (_, true) => Some(format!("{voters} of {wanted} vote")),
+        (_, true) => Some(format!("{voters} of {wanted} voters have joined")),
         (_, false) => None,
     }
 }

@@ -103,7 +103,7 @@ impl<'de> Deserialize<'de> for WireHeaders {
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(
-                    "an object of texts or lists of texts, or a list of [name, value] pairs",
+                    "an object of strings or lists of strings, or a list of [name, value] pairs",
                 )
             }
 
@@ -137,7 +137,7 @@ fn push_header<E: de::Error>(
 ) -> Result<(), E> {
     if headers.len() == limits::HEADERS {
         return Err(E::custom(format_args!(
-            "a record may have {} headers",
+            "a record may have at most {} headers",
             limits::HEADERS
         )));
     }
@@ -170,7 +170,7 @@ impl<'de> Visitor<'de> for ValuesOf<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a text or a list of texts")
+        f.write_str("a string or a list of strings")
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<(), E> {

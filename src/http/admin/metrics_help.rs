@@ -51,13 +51,13 @@ const HELP: &[(&str, &str)] = &[
     (NODES_FENCED, "Nodes that this controller declared dead."),
     (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
     (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
-    (QUEUE_DIED, "Messages that a queue gave up on."),
+    (QUEUE_DIED, "Messages that became dead letters."),
     (QUEUE_MESSAGES, "Messages of a queue, by state."),
     (RECORDS_IN, "Records appended."),
     (RECORDS_OUT, "Records returned to readers."),
     (
         RECOVERY_TRUNCATED_BYTES,
-        "Bytes of torn writes cut off in recovery.",
+        "Bytes of torn writes truncated in recovery.",
     ),
     (
         REPAIRED_RANGES,
@@ -76,7 +76,7 @@ const HELP: &[(&str, &str)] = &[
     ),
     (
         UNCLEAN_ELECTIONS,
-        "Elections that gave up acknowledged records.",
+        "Unclean elections, which may lose acknowledged records.",
     ),
     (
         UNDER_MIN_IN_SYNC,

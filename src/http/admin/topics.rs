@@ -30,22 +30,22 @@ fn wire(topic: TopicDescription) -> v1::Topic {
     )
 }
 
-/// Which topics a list shows.
+/// Paging and filter parameters.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ListParams {
-    /// Most topics of this page, 1 to 1000; absent = 100.
+    /// Maximum topics per page, 1 to 1000; absent = 100.
     limit: Option<usize>,
-    /// `next_page_token` of the page before.
+    /// `next_page_token` of the previous page.
     page_token: Option<String>,
-    /// Only topics whose names begin with this.
+    /// Only topics whose names have this prefix.
     prefix: Option<String>,
     /// Only topics whose names contain this, in any case.
     contains: Option<String>,
 }
 
-/// Topics by name, page by page.
+/// Lists topics by name, page by page.
 #[utoipa::path(get, path = "/v1/topics", tag = "Topics", params(ListParams), responses(
     (status = 200, body = TopicList),
     (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -60,7 +60,7 @@ pub(crate) async fn list_topics(
         None => None,
         Some(token) => Some(
             TopicName::try_from(token)
-                .map_err(|_| ApiError::invalid("page_token is not one of a list of topics"))?,
+                .map_err(|_| ApiError::invalid("page_token is not from a list of topics"))?,
         ),
     };
     let prefix = params.prefix.unwrap_or_default();
@@ -93,18 +93,18 @@ pub(crate) async fn list_topics(
     }))
 }
 
-/// Makes a topic. One that exists with the same settings is left as it is (200).
+/// Creates a topic. An existing topic with the same settings is left unchanged (200).
 ///
 /// Durations and sizes may be strings with a unit (`"7d"`, `"512MiB"`). What `GET` returns is accepted.
 #[utoipa::path(put, path = "/v1/topics/{topic}", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
-    request_body(content = TopicPatch, description = "Settings that differ from the defaults; may be left out"),
+    request_body(content = TopicPatch, description = "Settings that differ from the defaults; optional"),
     responses(
-        (status = 200, description = "It exists with these settings", body = v1::Topic),
-        (status = 201, description = "It was made", body = v1::Topic),
+        (status = 200, description = "The topic exists with these settings", body = v1::Topic),
+        (status = 201, description = "The topic is created", body = v1::Topic),
         (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It exists with other settings", body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "A bound of the node is reached", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The topic exists with other settings", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "A limit of the node is reached", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_topic(
     State(app): State<Arc<App>>,
@@ -137,7 +137,7 @@ pub(crate) async fn get_topic(
     Ok(axum::Json(wire(app.broker.topic(&name).await?)))
 }
 
-/// Changes settings of a topic; what the body does not name stays.
+/// Changes settings of a topic; omitted settings keep their values.
 #[utoipa::path(patch, path = "/v1/topics/{topic}", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
     request_body(content = TopicPatch),
@@ -166,7 +166,7 @@ pub(crate) async fn patch_topic(
 #[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
     responses(
-        (status = 204, description = "It is gone"),
+        (status = 204, description = "The topic is deleted"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_topic(
@@ -177,7 +177,7 @@ pub(crate) async fn delete_topic(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The partitions of a topic: who holds them, and from where to where they go.
+/// Lists a topic's partitions with their replicas and offsets.
 #[utoipa::path(get, path = "/v1/topics/{topic}/partitions", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
     responses(
@@ -224,15 +224,15 @@ fn info(broker: &Broker, partition: PartitionStatus) -> PartitionInfo {
         state: match partition.state {
             PartitionState::Online => "online".into(),
             PartitionState::Offline(_) if record.leader.is_none() => {
-                "offline: nobody leads it".into()
+                "offline: it has no leader".into()
             }
             // The reason names files; it stands in the log.
-            PartitionState::Offline(_) => "offline: its leader does not answer".into(),
+            PartitionState::Offline(_) => "offline: its leader does not respond".into(),
         },
     }
 }
 
-/// Up to where a partition is trimmed.
+/// The offset to trim a partition to.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -251,7 +251,7 @@ pub(crate) struct TrimParams {
     responses(
         (status = 200, body = Trimmed),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 416, description = "The offset lies beyond the end", body = Problem, content_type = "application/problem+json"),
+        (status = 416, description = "The offset is beyond the end of the partition", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn trim_partition(
     State(app): State<Arc<App>>,

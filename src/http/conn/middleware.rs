@@ -93,11 +93,8 @@ pub(crate) async fn answer(
                 Ok(Err(never)) => match never {},
                 Err(_) => {
                     tracing::error!(traceparent = ?trace, "a request handler panicked");
-                    ApiError::new(
-                        Code::Internal,
-                        "the node could not do this; its log says why",
-                    )
-                    .into_response()
+                    ApiError::new(Code::Internal, "internal error; see the node's log")
+                        .into_response()
                 }
             }
         }

@@ -35,7 +35,7 @@ pub(crate) struct Room(OwnedSemaphorePermit);
 fn used_up() -> ApiError {
     ApiError::new(
         Code::Overloaded,
-        "too many bytes of other answers wait to be taken by their clients; try again shortly",
+        "too many response bytes are waiting for slow clients; try again shortly",
     )
 }
 

@@ -199,7 +199,7 @@ impl<IO> PatientIo<IO> {
         }
         let unread = self.patience.unread;
         if self.write_timer.has_passed(|| Instant::now() + unread, cx) {
-            return Poll::Ready(Err(timed_out("the peer does not take its answer")));
+            return Poll::Ready(Err(timed_out("the client is not reading its response")));
         }
         Poll::Pending
     }
@@ -216,7 +216,7 @@ impl<IO: AsyncWrite + Unpin> PatientIo<IO> {
         if self.refusal.is_empty() {
             let refused = if said.starts_with(b"HTTP/1.1 400") {
                 ApiError::invalid(
-                    "the request head is malformed; in an address, characters such as quotes and blanks are written as %22 and %20",
+                    "the request head is malformed; in a URL, encode characters such as quotes and spaces as %22 and %20",
                 )
             } else {
                 ApiError::new(Code::HeadersTooLarge, "the request head is too large")

@@ -142,7 +142,7 @@ impl RaftLog {
 
     async fn send(&self, records: Vec<(Record, Encoded)>, done: Done) -> io::Result<()> {
         let request = Request { records, done };
-        let gone = |_| io::Error::other("the Raft log's writer has ended");
+        let gone = |_| io::Error::other("the Raft log writer has stopped");
         self.queue.send(request).await.map_err(gone)
     }
 
@@ -154,7 +154,7 @@ impl RaftLog {
             .await?;
         answer
             .await
-            .unwrap_or_else(|_| Err(io::Error::other("the Raft log's writer has ended")))
+            .unwrap_or_else(|_| Err(io::Error::other("the Raft log writer has stopped")))
     }
 }
 

@@ -64,8 +64,8 @@ impl Machine {
         let applied = progress.applied.map(|id| id.index);
         tracing::error!(
             applied,
-            "this node's metadata differs from the cluster's: it gives no sign of life until it \
-             has that of another node"
+            "this node's metadata has diverged from the cluster's: it sends no heartbeats until it has \
+             installed a snapshot"
         );
         let mut others: Vec<u64> = progress.membership.nodes().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.own);
@@ -86,7 +86,7 @@ impl Machine {
                     continue;
                 };
                 tracing::error!(from = %node, index = meta.last_log_id.map(|id| id.index),
-                    "this node has another node's metadata now");
+                    "installed a metadata snapshot from another node");
                 // The newest snapshot may have been taken of the state that is in doubt.
                 self.keep(&meta, &told).await?;
                 return self.install(&meta, state).await;
@@ -107,9 +107,7 @@ impl Machine {
             match self.ask(message).await? {
                 // As with entries that are committed.
                 Err(OwnerError::Full) => {
-                    tracing::error!(
-                        "no room on disk for the metadata of another node; waiting for it"
-                    );
+                    tracing::error!("no free disk space to install a metadata snapshot; waiting");
                     self.make_room();
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -133,7 +131,7 @@ impl Machine {
             let kept = self.with_snapshots(move |snapshots| snapshots.save(&meta, &bytes));
             match kept.await {
                 Err(error) if is_full(&error) => {
-                    tracing::error!(%error, "no room on disk for a snapshot of the metadata; waiting for it");
+                    tracing::error!(%error, "no free disk space to write a metadata snapshot; waiting");
                     self.make_room();
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -195,7 +193,7 @@ impl RaftStateMachine<Types> for Machine {
             match self.ask(message).await? {
                 Ok(()) => break,
                 Err(OwnerError::Full) => {
-                    tracing::error!("no room on disk for the metadata; waiting for it");
+                    tracing::error!("no free disk space for the metadata; waiting");
                     self.make_room();
                     tokio::time::sleep(PAUSE).await;
                 }

@@ -85,7 +85,7 @@ impl RaftRpc {
 
 /// There is no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no answer from the node: {why}")]
+#[error("no response from the node: {why}")]
 pub struct Unreachable {
     /// Whether the request may have arrived. If not, nothing has happened.
     pub sent: bool,
@@ -170,7 +170,7 @@ fn encode_snapshot(vote: &Vote, snapshot: &SnapshotOf<Types, Bytes>) -> Result<B
 fn decode_snapshot(body: &Bytes) -> Result<(Vote, SnapshotOf<Types, Bytes>), HandleError> {
     let short = || HandleError::Malformed {
         rpc: RaftRpc::Snapshot,
-        why: "it is cut off".into(),
+        why: "it is truncated".into(),
     };
     let (length, rest) = body.split_first_chunk::<4>().ok_or_else(short)?;
     let length = u32::from_le_bytes(*length) as usize;

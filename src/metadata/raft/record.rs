@@ -57,7 +57,7 @@ pub(super) enum Invalid {
     #[error("nothing is written there")]
     Blank,
     /// It is cut off, or not what was written.
-    #[error("the record is torn or damaged")]
+    #[error("the record is torn or corrupt")]
     Damaged,
     /// It is whole, but not the one that comes next.
     #[error("the record does not follow the one before it")]

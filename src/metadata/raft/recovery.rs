@@ -32,7 +32,7 @@ pub(in crate::metadata) enum OpenError {
         term: u64,
     },
     /// It was changed behind our back.
-    #[error("the Raft log in {} is damaged: {why}", dir.display())]
+    #[error("the Raft log in {} is corrupt: {why}", dir.display())]
     Damaged { dir: PathBuf, why: String },
     /// It could not be read or written.
     #[error("opening the Raft log in {}", dir.display())]
@@ -158,7 +158,7 @@ pub(super) fn open(
     if index(walk.contents.purged) < index(walk.before) {
         return Err(OpenError::Damaged {
             dir: dir.into(),
-            why: "entries before those that are there are gone".into(),
+            why: "earlier entries are missing".into(),
         });
     }
     cut(disk, dir, size, &numbers, walk, mark).map_err(storage)

@@ -42,7 +42,7 @@ struct Contents<S> {
 fn invalid(why: impl std::fmt::Display) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("a metadata snapshot is damaged: {why}"),
+        format!("a metadata snapshot is corrupt: {why}"),
     )
 }
 
@@ -62,7 +62,7 @@ pub(super) fn encode(meta: &Meta, state: &Snapshot) -> io::Result<Bytes> {
 fn payload(bytes: &[u8]) -> io::Result<&[u8]> {
     let (header, payload) = bytes
         .split_at_checked(HEADER)
-        .ok_or_else(|| invalid("it is cut off"))?;
+        .ok_or_else(|| invalid("it is truncated"))?;
     if !header.starts_with(MAGIC) || !header.ends_with(&crc32c::crc32c(payload).to_le_bytes()) {
         return Err(invalid("it does not match its checksum"));
     }
@@ -151,7 +151,7 @@ impl Snapshots {
         Ok(match read {
             Ok((meta, bytes)) => Newest::Whole(meta, bytes),
             Err(error) => {
-                tracing::warn!(%error, name, "a snapshot is left aside");
+                tracing::warn!(%error, name, "ignoring a snapshot");
                 Newest::Damaged
             }
         })

@@ -244,7 +244,7 @@ impl Writer {
                         size = 0;
                         continue;
                     }
-                    tracing::error!(%error, "no room on disk for the Raft log; waiting for it");
+                    tracing::error!(%error, "no free disk space for the Raft log; waiting");
                     ballast::drop_all(disk, &self.dir);
                     std::thread::park_timeout(PAUSE);
                 }
@@ -272,7 +272,7 @@ impl Writer {
                 .remove(&path)
                 .and_then(|()| self.disk.sync_dir(&self.dir))
             {
-                tracing::warn!(%error, path = %path.display(), "a purged Raft log file was left behind");
+                tracing::warn!(%error, path = %path.display(), "cannot delete a purged Raft log file");
                 return;
             }
             self.segments.pop_front();

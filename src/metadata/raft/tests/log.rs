@@ -383,6 +383,6 @@ async fn n8_the_log_of_another_node_is_refused() {
         .unwrap();
     assert_eq!(
         error.to_string(),
-        "the Raft log in /raft is damaged: it belongs to node 7, and this is node 8"
+        "the Raft log in /raft is corrupt: it belongs to node 7, and this is node 8"
     );
 }
