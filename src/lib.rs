@@ -1,4 +1,4 @@
-//! Pilgrimage: a partitioned, replicated, durable message log.
+//! # Pilgrimage
 //!
 #![doc = include_str!("docs/crate.md")]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]

@@ -23,8 +23,10 @@ const ROWS: &[(&str, u8)] = &[
     ("coordinator_host", TOP),
     ("embedded", TOP),
     ("encryption", TOP),
+    ("history", TOP),
     ("lifecycle", TOP),
     ("peer_server", TOP),
+    ("topic_health", TOP),
 ];
 const TOP: u8 = 8;
 
