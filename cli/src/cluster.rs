@@ -124,7 +124,7 @@ pub(crate) fn copied(copy: &Copying) -> String {
 
 fn shown(cluster: &Cluster) -> String {
     let counts = &cluster.partitions;
-    let controller = cluster.controller.as_deref().unwrap_or("nobody");
+    let controller = cluster.controller.as_deref().unwrap_or("none");
     let health = match cluster.findings.first() {
         None => "healthy".to_owned(),
         Some(_) => {

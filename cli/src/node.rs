@@ -318,7 +318,7 @@ fn shown(described: &Described) -> String {
             vec![
                 format!("{}/{}", held.topic, held.partition),
                 held.copy.role.replace('_', " "),
-                held.leader.clone().unwrap_or_else(|| "nobody".into()),
+                held.leader.clone().unwrap_or_else(|| "none".into()),
                 format!("{} of {}", held.in_sync, held.replicas),
                 held.copy
                     .lag

@@ -94,7 +94,8 @@ impl Bare {
     pub(crate) async fn sink(load: &Load) -> Result<Self, Failure> {
         Self::new(
             "bare HTTP server, same load",
-            "axum; reads each body to its end, keeps nothing and sends the same answer".to_owned(),
+            "axum; reads each body to its end, keeps nothing and sends the same response"
+                .to_owned(),
             Machine::Sink(Site::Bare(baseline::sink(load).await?), load.clone()),
         )
     }

@@ -139,7 +139,7 @@ impl Report {
             self.meanwhile.row("write acknowledged, meanwhile"),
         ];
         format!(
-            "two copies of {} in {:.2} s: {:.0} MB/s in all\n\n{}\n\n{}",
+            "two replicas of {} in {:.2} s: {:.0} MB/s in all\n\n{}\n\n{}",
             output::bytes(self.copied.bytes / 2),
             self.copied.seconds,
             self.copied.mb_per_second,

@@ -133,12 +133,13 @@ impl Spawned {
         };
         let doors = self.create(&early.topics, early.partitions).await?;
         let leader = Site::There(doors.leader.url);
-        let does = "the same nodes; the others get the records as well, and nobody waits for them";
+        let does =
+            "the same nodes; followers get the records too, but the leader does not wait for them";
         bare.push(Bare::node("acks=leader", does, leader, early)?);
         let passed = named("passed-on")?;
         let doors = self.create(&passed.topics, passed.partitions).await?;
         if let Some(other) = doors.other {
-            let does = "the same nodes; asked is one that passes the requests on to the leader";
+            let does = "the same nodes; requests go to a node that forwards them to the leader";
             let other = Site::There(other.url);
             bare.push(Bare::node("through another node", does, other, passed)?);
         }

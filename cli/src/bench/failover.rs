@@ -208,7 +208,7 @@ impl Report {
     fn text(&self) -> String {
         let rows = vec![
             self.writes_resume.row("until a write is acknowledged"),
-            self.in_sync_again.row("until all copies are in sync"),
+            self.in_sync_again.row("until all replicas are in sync"),
         ];
         format!(
             "{} kills of the leader, {} nodes, {} partitions\n\n{}\n\n{} records were acknowledged, {} of them are \
