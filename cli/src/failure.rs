@@ -26,11 +26,11 @@ pub(crate) enum Exit {
 /// The table of exit codes as help shows it.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  what was asked for happened
+  0  success
   1  failed, or the outcome is not known; no such broker runs here
   2  the command line is not valid
   3  the topic, partition, record, schema, context, user, API key or ACL does not exist
-  4  the node understood and refused: nothing happened
+  4  the node refused the request: nothing was changed
   5  the node cannot be reached, is too busy or not ready: try again later";
 
 /// Why a command did not do what it was asked for.
