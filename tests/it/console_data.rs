@@ -171,7 +171,10 @@ async fn forward(node: String, request: Request) -> Response {
         .await
         .unwrap();
     let mut forwarded = Response::builder().status(response.status());
-    *forwarded.headers_mut().unwrap() = response.headers().clone();
+    let headers = forwarded.headers_mut().unwrap();
+    *headers = response.headers().clone();
+    // The body is sent on whole.
+    headers.remove("transfer-encoding");
     forwarded
         .body(response.bytes().await.unwrap().into())
         .unwrap()
