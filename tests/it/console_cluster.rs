@@ -162,10 +162,10 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     says(
         &browser,
         ".finding p",
-        "Warning: Node three has not answered for",
+        "Warning: Node three has not responded for",
     )
     .await;
-    let lost = "6 partitions have one copy less than they should.";
+    let lost = "6 partitions are missing a replica.";
     browser
         .until(&format!(
             "return [...document.querySelectorAll('.finding p')].some((one) => one.textContent.endsWith({}))",
@@ -179,7 +179,7 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     // The same words on the command line.
     let status = cluster.told(&["cluster", "status"]);
     assert!(
-        status.contains("warning: node three has not answered for"),
+        status.contains("warning: node three has not responded for"),
         "{status}"
     );
     assert!(
