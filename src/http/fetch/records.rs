@@ -36,7 +36,7 @@ use crate::http::redirect::Direct;
 use crate::http::schemas::{Binary, ValuesHeader};
 use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
 
-/// Where to begin, how much to read, how long to wait, what to let through.
+/// Start position, limits, wait time and filters of a read.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -66,7 +66,7 @@ pub(crate) struct ReadParams {
     /// Only records with this header: `NAME:VALUE`; separate several with line feeds, and all must match. A
     /// name or value therefore cannot contain a line feed.
     pub(crate) header: Option<String>,
-    /// Only JSON records that have this value there: `/POINTER:VALUE`; or several, as with `header`.
+    /// Only JSON records with this value at a pointer: `/POINTER:VALUE`; or several, as with `header`.
     pub(crate) json: Option<String>,
     /// Only records whose key, value or headers contain this text. Ignores case and JSON escapes.
     pub(crate) text: Option<String>,
@@ -214,7 +214,7 @@ pub(crate) async fn read_topic(
 
 /// Reads records of one partition.
 ///
-/// As for a topic; also as batches in the log's own layout (`application/vnd.pilgrimage.batches`).
+/// As for a topic; also as binary batches in the log's format (`application/vnd.pilgrimage.batches`).
 #[utoipa::path(get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "Records",
     params(
         ("topic" = String, Path, description = "Name of the topic"),
