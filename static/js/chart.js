@@ -55,7 +55,7 @@ export function chart({ title, series, format, floor = 1, base = 10, windowMs = 
 
   /** Times in milliseconds since 1970, then the values of each series. */
   let data = [[], ...series.map(() => [])];
-  let range = [0, 1];
+  let range = [Date.now() - SHORTEST_MS, Date.now()];
   let plot = null;
 
   function showValues() {

@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { damageCard } from "./damage.js";
 import { button, failure, h, notice, poll, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
-import { bytes, compact, count, plural, span, time } from "./format.js";
+import { byName, bytes, compact, count, plural, span, time } from "./format.js";
 import { HOUR, loadRecorder } from "./history.js";
 import { meter } from "./meter.js";
 import { movesCard } from "./moves.js";
@@ -121,7 +121,7 @@ export function node(root, signal, name) {
       ["Peer address", found.peer === "" ? "none" : found.peer],
       ["Rack", found.rack ?? "none"],
       ["Metadata", report ? `${metadataRole(found)}; entry ${count(report.metadata.applied ?? 0)} of ${count(report.metadata.last_log ?? 0)} applied in term ${count(report.metadata.term)}` : metadataRole(found)],
-      ["Gossip reaches", report ? report.hears.join(", ") : "unknown"],
+      ["Gossip reaches", report ? report.hears.toSorted(byName).join(", ") : "unknown"],
       ["Last heartbeat", found.silent_ms === null ? "unknown" : found.silent_ms < 1000 ? "just now" : `${span(found.silent_ms)} ago`],
       ["Uptime", report ? span(report.uptime_ms) : "–"],
       ["Registered", time(Date.parse(found.registered_at)).slice(0, 19)],
