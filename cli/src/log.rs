@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{self, Output, bytes};
 
-/// Look at log files on the disk: no node is needed, none is disturbed, nothing is changed.
+/// Inspect log files on disk. Read-only, and works with or without a running node.
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
     #[command(subcommand)]
@@ -22,21 +22,21 @@ pub(crate) struct LogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Check every checksum, the chain of batches and every position; needs no key. Damage ends with exit code 1.
+    /// Check every checksum, the chain of batches and every position; needs no key. Exits with code 1 on corruption.
     Verify {
-        /// A segment file, a partition's directory, or any directory above: a whole storage.
+        /// A segment file, a partition's directory, or any parent directory, such as a whole storage.
         #[arg(required = true)]
         paths: Vec<PathBuf>,
     },
-    /// Print batches and records: all that can be read. Damage ends with exit code 1.
+    /// Print all readable batches and records. Exits with code 1 on corruption.
     Dump {
-        /// A segment file, a partition's directory, or any directory above: a whole storage.
+        /// A segment file, a partition's directory, or any parent directory, such as a whole storage.
         #[arg(required = true)]
         paths: Vec<PathBuf>,
         /// Only batches, not the records in them.
         #[arg(long)]
         headers: bool,
-        /// Ends after so many batches.
+        /// Stop after this many batches.
         #[arg(long, short = 'n', value_name = "BATCHES")]
         limit: Option<u64>,
         /// Decrypts records with this master key and the data keys in the storage's metadata.db.
@@ -180,7 +180,7 @@ fn not_intact(damaged: usize) -> Result<(), Failure> {
     };
     let failure = Failure::failed(format!("{damaged} {segments} {are} not intact"));
     Err(failure
-        .hint("a torn end of the newest segment is cut at the next start; anything else is damage"))
+        .hint("a torn write at the end of the newest segment is truncated at the next start; anything else is corruption"))
 }
 
 fn table(segments: &[Segment]) -> String {
@@ -209,7 +209,7 @@ fn table(segments: &[Segment]) -> String {
         "BATCHES>",
         "RECORDS>",
         "BYTES>",
-        "UNPACKED>",
+        "UNCOMPRESSED>",
         "STATE",
     ];
     format!(

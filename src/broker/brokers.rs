@@ -235,15 +235,15 @@ impl Owner {
         self.added = match read {
             Ok(Ok(added)) => added,
             Ok(Err(error)) => {
-                tracing::error!(%error, "{ADDED} cannot be read: the brokers in it are not started");
+                tracing::error!(%error, "cannot read {ADDED}: the brokers in it are not started");
                 return;
             }
             Err(_) => return,
         };
         for (id, options) in self.added.clone() {
             match self.open(options).await {
-                Ok(()) => tracing::info!(broker = %id, "started again"),
-                Err(error) => tracing::error!(broker = %id, %error, "could not be started again"),
+                Ok(()) => tracing::info!(broker = %id, "broker restarted"),
+                Err(error) => tracing::error!(broker = %id, %error, "cannot restart the broker"),
             }
         }
     }
@@ -255,7 +255,7 @@ impl Owner {
         );
         let written = tokio::task::spawn_blocking(move || write_added(&storage, &added)).await;
         if let Ok(Err(error)) = written {
-            tracing::error!(%error, "{ADDED} cannot be written: it is not known which brokers to start again");
+            tracing::error!(%error, "cannot write {ADDED}: the list of brokers to restart is out of date");
         }
     }
 
@@ -355,9 +355,11 @@ impl Owner {
         };
         match tokio::time::timeout(TAKE_OVER, moved).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "what only the broker has is not moved"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot move the broker's only replicas to other nodes")
+            }
             Err(_) => {
-                tracing::warn!(broker = %leaving.id(), "some of what only the broker has is not moved yet")
+                tracing::warn!(broker = %leaving.id(), "some of the broker's only replicas have not moved yet")
             }
         }
     }

@@ -100,7 +100,7 @@ pub enum GossipError {
         source: io::Error,
     },
     /// The protocol did not begin.
-    #[error("gossip did not begin: {0}")]
+    #[error("gossip did not start: {0}")]
     Start(String),
     /// Gossip is for small values.
     #[error("{0} bytes are too many to gossip, at most {VALUE_BYTES} are allowed")]
@@ -216,7 +216,7 @@ async fn follow(
         tokio::select! {
             () = stop.cancelled() => break,
             outcome = ended.as_mut() => {
-                tracing::error!(?outcome, "gossip has ended by itself");
+                tracing::error!(?outcome, "gossip stopped unexpectedly");
                 publish.send_replace(Live::new());
                 return;
             }
@@ -234,7 +234,7 @@ async fn follow(
         }
     }
     if let Err(error) = handle.shutdown().await {
-        tracing::warn!(%error, "gossip did not end well");
+        tracing::warn!(%error, "gossip did not shut down cleanly");
     }
 }
 

@@ -50,28 +50,28 @@ pub(super) const WAITING: usize = 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// Nothing listens at the address: the process is not there.
-    #[error("nothing listens there")]
+    #[error("connection refused")]
     NothingListens,
     /// The address cannot be reached, or its name not be resolved.
     #[error("it cannot be reached: {0}")]
     Unreachable(io::Error),
     /// Nobody answered.
-    #[error("nobody answered in time")]
+    #[error("the connection timed out")]
     TimedOut,
     /// Somebody answered who is no node of this cluster, or the connection broke.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
     /// The handshake went well and HTTP/2 did not begin.
-    #[error("HTTP/2 did not begin: {0}")]
+    #[error("the HTTP/2 handshake failed: {0}")]
     Http(#[from] hyper::Error),
     /// Another node answered: the address now belongs to that one.
-    #[error("node {} ({}) answered instead", .0.node, .0.name)]
+    #[error("node {} ({}) responded instead", .0.node, .0.name)]
     OtherNode(Box<Hello>),
     /// A node of another cluster answered.
-    #[error("node {} of cluster {} answered", .0.name, .0.cluster.unwrap_or_default())]
+    #[error("node {} of cluster {} responded", .0.name, .0.cluster.unwrap_or_default())]
     OtherCluster(Box<Hello>),
     /// The process is ending and opens no connections.
-    #[error("the process is ending")]
+    #[error("the process is shutting down")]
     Stopping,
 }
 
@@ -224,7 +224,7 @@ impl Keeper {
                     Some(ask) => {
                         let _ = ask.send(Ok(connection.clone()));
                     }
-                    None => return "nobody needs it any more".to_owned(),
+                    None => return "the connection is no longer needed".to_owned(),
                 },
                 () = self.stop.cancelled() => return ConnectError::Stopping.to_string(),
             }

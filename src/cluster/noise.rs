@@ -48,10 +48,10 @@ pub enum HandshakeError {
     Io(#[from] io::Error),
     /// The other side holds another secret or speaks another protocol, or the bytes were changed
     /// or replayed.
-    #[error("the other side does not prove that it holds the cluster secret")]
+    #[error("the peer did not prove that it has the cluster secret")]
     Rejected,
     /// The other side speaks HTTP: clients are served there.
-    #[error("clients are served there, not other nodes")]
+    #[error("that is a client port, not a peer port")]
     Http,
     /// The other side did not answer.
     #[error("the handshake took longer than {} s", PATIENCE.as_secs())]
@@ -253,7 +253,7 @@ impl<IO> NoiseStream<IO> {
     fn break_off(&mut self, kind: io::ErrorKind) -> io::Error {
         self.broken = true;
         self.refused.frame();
-        io::Error::new(kind, "a frame is not what the peer has sealed")
+        io::Error::new(kind, "a frame from the peer failed authentication")
     }
 
     /// Seals what was gathered.
@@ -287,7 +287,7 @@ impl<IO> NoiseStream<IO> {
         // Nothing unsealed leaves, whatever went wrong.
         self.outgoing.clear();
         (self.written, self.broken) = (0, true);
-        Err(io::Error::other("a frame could not be sealed"))
+        Err(io::Error::other("a frame could not be encrypted"))
     }
 }
 

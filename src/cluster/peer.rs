@@ -91,13 +91,13 @@ pub enum PeerError {
         why: Arc<ConnectError>,
     },
     /// The node does not take requests from here; nothing looked at the request.
-    #[error("the node refuses: {0}")]
+    #[error("the node refused the request: {0}")]
     Refused(Refusal),
     /// The request is not one that HTTP can carry.
     #[error("the request cannot be sent: {0}")]
     Invalid(String),
     /// The node answered that it did not do what was asked; its own words say what it did.
-    #[error("the node answered {status}")]
+    #[error("the node returned {status}")]
     Answered {
         /// HTTP status, not a 2xx.
         status: u16,
@@ -105,10 +105,10 @@ pub enum PeerError {
         body: Bytes,
     },
     /// No answer within the deadline. The request was sent.
-    #[error("no answer from node {0} in time")]
+    #[error("no response from node {0} in time")]
     TimedOut(NodeId),
     /// The connection broke after the request was sent, or the answer was too long.
-    #[error("the answer of node {node} broke off: {why}")]
+    #[error("the response of node {node} was interrupted: {why}")]
     Broken {
         /// The node.
         node: NodeId,

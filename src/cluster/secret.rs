@@ -66,8 +66,8 @@ pub enum SecretError {
     },
     /// Others may read the file.
     #[error(
-        "the cluster secret in {} is open to other users (mode {mode:03o}); \
-         run `chmod 600` on it, or draw a new one if others may have read it", path.display()
+        "the cluster secret in {} is open to other users (mode {mode:03o}); run `chmod 600` on it, or \
+         generate a new one if others may have read it", path.display()
     )]
     Exposed {
         /// The file.

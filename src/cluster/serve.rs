@@ -150,7 +150,10 @@ async fn accept(listener: TcpListener, door: Arc<Door>, drain: Duration) {
     drop(listener);
     let ended = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(drain, ended).await.is_err() {
-        tracing::debug!(connections = connections.len(), "peer connections cut off");
+        tracing::debug!(
+            connections = connections.len(),
+            "peer connections closed forcibly"
+        );
     }
     connections.shutdown().await;
 }
@@ -178,7 +181,7 @@ impl Door {
         }
         let Ok(_counted) = self.connections.clone().try_acquire_owned() else {
             self.refused.handshake();
-            return Err(io::Error::other("more connections than nodes need"));
+            return Err(io::Error::other("too many peer connections"));
         };
         stage.store(PROVEN, Ordering::Relaxed);
         let (door, peer) = (self.clone(), hello.node);

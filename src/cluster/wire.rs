@@ -64,7 +64,7 @@ pub enum Refusal {
         cluster: Uuid,
     },
     /// The request was meant for another node than the one that got it.
-    #[error("the request is for another node; here is node {node} ({name})")]
+    #[error("the request is for another node; this is node {node} ({name})")]
     OtherNode {
         /// The receiver.
         node: NodeId,
@@ -73,7 +73,7 @@ pub enum Refusal {
     },
     /// The headers that every request carries are missing, malformed, or not those of the node
     /// that opened the connection.
-    #[error("the request does not say as it must who sends it: {header}")]
+    #[error("the request has a missing or invalid sender header: {header}")]
     Unsigned {
         /// The header at fault.
         header: String,
@@ -127,7 +127,7 @@ pub enum WireError {
     #[error("the control part has {0} bytes, at most {CONTROL_BYTES} are allowed")]
     ControlTooLarge(usize),
     /// Fewer bytes than the length in front announces.
-    #[error("the message is cut off")]
+    #[error("the message is truncated")]
     Truncated,
     /// The JSON part is not of the type expected.
     #[error("the control part is malformed: {0}")]

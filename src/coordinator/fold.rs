@@ -426,9 +426,7 @@ impl FromStr for Subject {
                 Self::Aborted(id.map_err(|_| "not a transaction")?)
             }
             _ => {
-                return Err(format!(
-                    "{kind:?} is no kind of subject that this version knows"
-                ));
+                return Err(format!("subject kind {kind:?} is unknown to this version"));
             }
         })
     }

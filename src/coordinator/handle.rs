@@ -11,16 +11,16 @@ use crate::partition::AppendError;
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum Lost {
     /// It does not lead its partition, or not yet; nothing was changed.
-    #[error("the coordinator of the group is elsewhere, or still reads its log")]
+    #[error("the group's coordinator has moved, or is still replaying its log")]
     NotHere,
     /// Too many requests wait for it; nothing was changed.
-    #[error("too many requests wait for the coordinator of the group")]
+    #[error("too many requests are waiting for the group's coordinator")]
     Overloaded,
     /// The change was refused by the log; nothing was changed.
-    #[error("what the request changed could not be kept: {0}")]
+    #[error("the change could not be committed: {0}")]
     Refused(AppendError),
     /// Whether the change was kept is not known.
-    #[error("whether what the request changed was kept is not known: {0}")]
+    #[error("the change may or may not have been committed: {0}")]
     Unknown(String),
 }
 
@@ -30,7 +30,7 @@ pub(super) type Work = Box<dyn FnOnce(Option<&mut Desk<'_>>) -> Option<Release> 
 pub(super) type Release = Box<dyn FnOnce(Result<(), Lost>) + Send>;
 
 fn ended<T>(_: oneshot::error::RecvError) -> Result<T, Lost> {
-    Err(Lost::Unknown("the coordinator ended".into()))
+    Err(Lost::Unknown("the coordinator stopped".into()))
 }
 
 /// What an answer has changed, and may have seen, on its way into the log.

@@ -157,7 +157,7 @@ impl File {
                 Message::Left(partition) => self.left(partition).await,
             };
             if let Err(error) = done {
-                tracing::warn!(path = %self.path.display(), %error, "the table of consumers is made anew");
+                tracing::warn!(path = %self.path.display(), %error, "rebuilding the table of groups and queues");
                 self.removed.fetch_add(1, Ordering::Relaxed);
                 self.renew().await;
             }

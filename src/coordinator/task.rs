@@ -215,7 +215,7 @@ fn bytes_of(builder: BatchBuilder) -> Result<Option<BytesMut>, String> {
     let len = builder.batch_len();
     let batch = builder.build(Codec::None, Producer::default());
     let batch =
-        Bytes::from(batch.ok_or_else(|| format!("{len} bytes are more than a batch takes"))?);
+        Bytes::from(batch.ok_or_else(|| format!("{len} bytes exceed the maximum batch size"))?);
     let owned = batch.try_into_mut();
     Ok(Some(
         owned.unwrap_or_else(|shared| BytesMut::from(shared.as_ref())),
@@ -307,7 +307,7 @@ impl Owner {
                     self.notes.end(&self.partition).await;
                 }
                 Err(reason) => {
-                    tracing::error!(partition = %self.partition.name(), reason, "the groups cannot be read");
+                    tracing::error!(partition = %self.partition.name(), reason, "cannot load the groups");
                     let again = Instant::now() + AGAIN;
                     while let Ok(Some(work)) =
                         tokio::time::timeout_at(again, self.requests.recv()).await
@@ -412,7 +412,7 @@ impl Owner {
                             }
                         }
                         Err(error) => {
-                            tracing::warn!(partition = %self.partition.name(), %error, "changes of groups were not kept");
+                            tracing::warn!(partition = %self.partition.name(), %error, "group changes were not committed");
                             let lost = match error {
                                 error if error.is_uncertain() => Lost::Unknown(error.to_string()),
                                 AppendError::NotLeader { .. } | AppendError::OffsetMismatch { .. } => Lost::NotHere,
@@ -482,7 +482,7 @@ impl Owner {
             return true;
         };
         metrics::counter!(crate::telemetry::COORDINATORS_ASTRAY).increment(1);
-        tracing::error!(%subject, partition = %self.partition.name(), "memory says something else than the log, which is read again");
+        tracing::error!(%subject, partition = %self.partition.name(), "coordinator state diverged from its log; replaying the log");
         debug_assert!(false, "{subject} in {}", self.partition.name());
         false
     }
@@ -540,8 +540,8 @@ impl Owner {
         let (batches, wholes) = match batches_of(&gathered, self.clock.now()) {
             Ok(built) => built,
             Err(reason) => {
-                tracing::error!(reason, partition = %self.partition.name(), "a change cannot be written down");
-                let lost = || Lost::Unknown(format!("the change cannot be written down: {reason}"));
+                tracing::error!(reason, partition = %self.partition.name(), "cannot encode a change");
+                let lost = || Lost::Unknown(format!("cannot encode the change: {reason}"));
                 let releases = gathered.releases.into_iter();
                 releases.for_each(|release| release(Err(lost())));
                 return None;

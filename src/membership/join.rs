@@ -117,14 +117,14 @@ pub(super) async fn enter(
     if options.join.is_empty() {
         return match join.follows {
             true => Err(failed(
-                "its storage follows a cluster that was recovered: say with --join where that is"
+                "its storage follows a cluster that was recovered: give its address with --join"
                     .into(),
             )),
             false => begin().await,
         };
     }
     let deadline = Instant::now() + SEARCH;
-    let mut last = String::from("none of them answered");
+    let mut last = String::from("none of them responded");
     let mut silence = Silence::default();
     let mut convinced = Instant::now() + DOUBT;
     loop {
@@ -200,17 +200,15 @@ pub(super) async fn enter(
         } else if deadline <= Instant::now() {
             return Err(failed(format!("no cluster was found at {nodes}: {last}")));
         }
-        silence
-            .told(|| tracing::warn!(reason = last, "no cluster at {nodes} yet; goes on looking"));
+        silence.told(|| tracing::warn!(reason = last, "no cluster at {nodes} yet; retrying"));
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-const NOBODY: &str = "nobody listens there; a node that others reach from elsewhere is started with --peer-listen 0.0.0.0:9080";
+const NOBODY: &str = "connection refused; to be reachable from other machines, a node needs --peer-listen 0.0.0.0:9080";
 pub(super) const STRANGER: &str =
-    "who listens there has another secret, or runs another version: compare the files cluster.key";
-const CLIENTS: &str =
-    "clients are served there; for other nodes it is another port, by default 1000 higher";
+    "the node there has another secret, or runs another version: compare the files cluster.key";
+const CLIENTS: &str = "that is a client port; the peer port is 1000 higher by default";
 /// How long nodes may seem to have another secret before that is believed.
 pub(super) const DOUBT: Duration = Duration::from_secs(3);
 
@@ -225,7 +223,7 @@ pub(super) async fn ask_to_join(
         Probe::Refused => return Err(NOBODY.into()),
         Probe::Unproven => return Err(STRANGER.into()),
         Probe::Http => return Err(CLIENTS.into()),
-        Probe::Silent => return Err("it does not answer".into()),
+        Probe::Silent => return Err("it does not respond".into()),
     };
     if found.node == join.id {
         return Ok((found.node, Joined::NoCluster));
@@ -266,7 +264,7 @@ impl Membership {
         if !local.store().is_leader() {
             let leader = *local.store().leader().borrow();
             let Some(leader) = leader else {
-                return Joined::Later("the metadata has no leader at the moment".into());
+                return Joined::Later("there is no controller at the moment".into());
             };
             return match local.peering().ask(leader, &join, &[]).await {
                 Ok((joined, _)) => joined,
@@ -286,7 +284,7 @@ impl Membership {
                 return Joined::Later(format!("the previous node {} is not fenced yet", join.name));
             }
             return Joined::Refused(format!(
-                "node {} already goes by the name {}; stop it first, or start under another id",
+                "node {} already uses the name {}; stop it first, or start under another id",
                 holder.id, join.name
             ));
         }
@@ -308,7 +306,7 @@ impl Membership {
         // Who has forgotten its vote could give it twice (PROTOCOL M3, N8).
         if join.follows && local.store().status().voters.contains(&join.id) {
             return Joined::Refused(format!(
-                "node {} votes on this cluster's metadata, and its storage has forgotten how. {KEEP_STORAGE}",
+                "node {} is a voter of this cluster, but its storage has lost its Raft state. {KEEP_STORAGE}",
                 join.name
             ));
         }

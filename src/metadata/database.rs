@@ -58,8 +58,8 @@ pub enum OpenError {
     },
     /// It is gone, and what belongs to it is there.
     #[error(
-        "{} is missing, and the Raft log of this node is there. Put it back from a backup of the whole \
-         directory, or let the node join its cluster again. {}",
+        "{} is missing, but this node's Raft log exists. Restore it from a backup of the whole directory, \
+         or let the node join its cluster again. {}",
         path.display(),
         super::KEEP_STORAGE
     )]
@@ -89,7 +89,7 @@ pub enum OpenError {
         found: i32,
     },
     /// Its contents are not what was written.
-    #[error("{} is damaged: {why}; restore it from a backup", path.display())]
+    #[error("{} is corrupt: {why}; restore it from a backup", path.display())]
     Damaged {
         /// The database.
         path: PathBuf,
@@ -170,7 +170,7 @@ pub(super) async fn open(
         found => {
             return Err(OpenError::Damaged {
                 path: path.into(),
-                why: found.unwrap_or("no answer").into(),
+                why: found.unwrap_or("no response").into(),
             });
         }
     }

@@ -51,10 +51,10 @@ pub enum ApplyError {
     #[error(transparent)]
     Rejected(#[from] Rejected),
     /// The leader's disk has no room. The state is as it was.
-    #[error("no room on disk for the metadata; delete or trim topics, or lower their retention")]
+    #[error("no free disk space for the metadata; delete or trim topics, or lower their retention")]
     NoSpace,
     /// No leader took the command in time. The state is as it was.
-    #[error("no leader of the metadata was found in time")]
+    #[error("no controller was found in time")]
     NoLeader,
     /// The command is larger than the log takes. The state is as it was.
     #[error("a command of {bytes} bytes; at most {max} are allowed")]
@@ -439,7 +439,7 @@ impl Store {
         // It reports no error that would change what is to be done. On a full disk its log waits for room.
         let ended = self.inner.raft.shutdown();
         if tokio::time::timeout(CLOSING, ended).await.is_err() {
-            tracing::error!("Raft did not end in time");
+            tracing::error!("Raft did not stop in time");
         }
         // openraft does not wait for what it has handed over to be applied. What takes longer is applied at the next start.
         let _ = tokio::time::timeout(CLOSING / 10, self.inner.applying.closed()).await;

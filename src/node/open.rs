@@ -269,7 +269,7 @@ async fn open_store(
 async fn own_secret(storage: &Path, store: &Store) -> Result<ClusterSecret, OpenError> {
     let (storage, alone) = (storage.to_owned(), store.view().borrow().nodes().len() < 2);
     let elsewhere =
-        "the secret of its cluster is not in its directory: say where with --cluster-secret-file";
+        "the cluster secret is not in the storage directory: give it with --cluster-secret-file";
     blocking(move || {
         if alone {
             return Ok(ClusterSecret::read_or_create(&storage)?);

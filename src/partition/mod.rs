@@ -43,7 +43,7 @@ pub enum AppendError {
         partition: TopicPartition,
     },
     /// Fewer replicas are in sync than the topic demands; nothing was appended.
-    #[error("{partition} has {in_sync} in-sync replicas, and {min} are demanded")]
+    #[error("{partition} has {in_sync} in-sync replicas, and {min} are required")]
     NotEnoughReplicas {
         /// The partition.
         partition: TopicPartition,
@@ -91,7 +91,7 @@ pub enum AppendError {
         reason: SequenceError,
     },
     /// The disk has no room; nothing was written.
-    #[error("no room on the disk to append to {partition}")]
+    #[error("no free disk space to append to {partition}")]
     NoSpace {
         /// The partition.
         partition: TopicPartition,
@@ -121,7 +121,7 @@ pub enum AppendError {
         reason: String,
     },
     /// The partition is closing; the records may or may not have been appended.
-    #[error("{partition} closed before it answered")]
+    #[error("{partition} closed before it responded")]
     Closed {
         /// The partition.
         partition: TopicPartition,
@@ -132,13 +132,13 @@ pub enum AppendError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum SequenceError {
     /// The producer has begun a newer epoch.
-    #[error("the producer goes on in epoch {epoch}; this one is over")]
+    #[error("the producer is fenced by its newer epoch {epoch}")]
     Fenced {
         /// That epoch.
         epoch: u16,
     },
     /// What comes before it has not arrived, and did not within a short time.
-    #[error("the batch begins at sequence {sequence}, and {expected} is due")]
+    #[error("the batch starts at sequence {sequence}, but {expected} is expected")]
     OutOfOrder {
         /// What was sent.
         sequence: u32,
@@ -146,32 +146,30 @@ pub enum SequenceError {
         expected: u32,
     },
     /// Something else was sent under this sequence number.
-    #[error("something else was sent before with sequence {sequence}")]
+    #[error("sequence {sequence} was already used for a different batch")]
     Reused {
         /// What was sent.
         sequence: u32,
     },
     /// It was appended before, too long ago to say where.
-    #[error("the batch at sequence {sequence} was appended before, too long ago to say where")]
+    #[error("the batch at sequence {sequence} is a duplicate, and its offset is no longer known")]
     TooOld {
         /// What was sent.
         sequence: u32,
     },
     /// The producer is not known here, or not any more.
     #[error(
-        "the producer is not known here, or was silent for too long; it begins with sequence 0, not {sequence}"
+        "the producer is unknown or has expired; it must start with sequence 0, not {sequence}"
     )]
     UnknownProducer {
         /// What was sent.
         sequence: u32,
     },
     /// Something else was sent under this idempotency key.
-    #[error("another request was sent before under this idempotency key")]
+    #[error("this idempotency key was already used for a different request")]
     KeyReused,
     /// Nothing stands here under this idempotency key, and nothing will: it was asked for before.
-    #[error(
-        "the topic has grown, and this request was repeated before this attempt of it came; send it again"
-    )]
+    #[error("the topic has grown, and a retry of this request arrived before it; send it again")]
     Overtaken,
 }
 

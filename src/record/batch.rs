@@ -18,7 +18,7 @@ pub enum BatchError {
     #[error("batch header: {0}")]
     Header(#[from] HeaderError),
     /// Fewer bytes than the header announces.
-    #[error("the batch is cut short: {have} of {want} bytes")]
+    #[error("the batch is truncated: {have} of {want} bytes")]
     Truncated {
         /// Bytes that are there.
         have: usize,
@@ -32,7 +32,7 @@ pub enum BatchError {
     #[error("the batch does not match its checksum")]
     Checksum,
     /// The payload does not unpack to what the header announces.
-    #[error("the batch does not unpack to the {0} bytes it announces")]
+    #[error("the batch does not decompress to its declared {0} bytes")]
     Unpack(u32),
     /// The records do not parse, or contradict the header.
     #[error("the records of the batch are malformed")]

@@ -85,7 +85,7 @@ pub struct Header {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// Fewer bytes than a header has.
-    #[error("cut short")]
+    #[error("truncated")]
     Short,
     /// Not the first bytes of a batch.
     #[error("no batch begins here")]

@@ -247,7 +247,7 @@ pub enum InvalidRecord {
     HeaderName,
     /// More headers than allowed.
     #[error(
-        "a record may have {} headers of {} bytes in all",
+        "a record may have at most {} headers of {} bytes in all",
         limits::HEADERS,
         limits::HEADER_BYTES
     )]
@@ -260,8 +260,7 @@ pub enum InvalidRecord {
     },
     /// The message would be deleted before it is due.
     #[error(
-        "{header} lies beyond the time for which the topic keeps records: raise its retention, or send the \
-         message later"
+        "{header} is beyond the topic's retention: raise its retention, or send the message later"
     )]
     DueTooLate {
         /// The header that says when.

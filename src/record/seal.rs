@@ -23,10 +23,10 @@ impl std::fmt::Debug for SealingKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// Not made by [`SealingKey::seal`].
-    #[error("the value is not a sealed value")]
+    #[error("the value is not an encrypted value")]
     NotSealed,
     /// Another key, another context, or changed bytes.
-    #[error("the value was sealed under another key or context, or has been changed")]
+    #[error("the value was encrypted with another key or context, or has been changed")]
     Rejected,
 }
 

@@ -92,7 +92,7 @@ impl Host {
             dirs.try_for_each(|dir| storage::loss_is_known(disk.as_ref(), dir))
         });
         if let Ok(Err(error)) = noted.await {
-            tracing::warn!(%error, "a copy is going to count as damaged again");
+            tracing::warn!(%error, "cannot update a replica's marker; it will be treated as corrupt again");
         }
     }
 
@@ -186,7 +186,7 @@ impl Host {
                     record.replica(node).is_none() && record.leader.is_some()
                 };
                 if record.is_some_and(is_elsewhere) {
-                    tracing::info!(path = %partition.path().display(), "a copy that is elsewhere by now goes");
+                    tracing::info!(path = %partition.path().display(), "deleting a replica that has moved to another node");
                     std::fs::remove_dir_all(partition.path())?;
                 }
             }

@@ -142,7 +142,7 @@ impl Replicas {
             .await
             .is_ok();
         if !is_flushed {
-            tracing::error!("a change of a topic did not end in time");
+            tracing::error!("a topic change did not finish in time");
         }
         let topics = self.node.topic_table().swap(Arc::default());
         let mut closing = tokio::task::JoinSet::new();

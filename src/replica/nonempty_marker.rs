@@ -84,7 +84,7 @@ async fn write(storage: PathBuf, mut changes: watch::Receiver<Arc<BTreeSet<Copy>
         let (storage, filled) = (storage.clone(), changes.borrow_and_update().clone());
         let written = move || replace_file(&storage, FILE, &serde_json::to_vec(&*filled)?);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(written).await {
-            tracing::warn!(%error, "it is not noted which copies have records");
+            tracing::warn!(%error, "cannot record which replicas have records");
         }
     }
 }

@@ -105,7 +105,7 @@ impl Reconciler {
         let (host, view, node) = (self.host.clone(), view.clone(), self.node);
         let swept = tokio::task::spawn_blocking(move || host.sweep(&view, node)).await;
         if let Ok(Err(error)) = swept {
-            tracing::warn!(%error, "copies that are elsewhere by now are still here");
+            tracing::warn!(%error, "cannot delete replicas that have moved to other nodes");
         }
     }
 
@@ -206,7 +206,7 @@ impl Reconciler {
                     && recovery.log_end == Offset::ZERO
                     && self.witness.has_seen(key.topic, partition, &place.record)
                 {
-                    tracing::error!(topic = %name, %partition, "the files of a copy that had records are gone");
+                    tracing::error!(topic = %name, %partition, "the files of a non-empty replica are missing");
                     recovery.lossy = true;
                 }
                 let may_lead =
@@ -215,7 +215,9 @@ impl Reconciler {
                     // It must not lead before the cluster knows, and is opened again then.
                     Ok((_, recovery)) if recovery.lossy && may_lead && self.resign(key, true) => {
                         self.failed.insert(key, Instant::now() + RETRY);
-                        place.failed = Some("the cluster is told that it may lack records".into());
+                        place.failed = Some(
+                            "reporting to the controller that the replica may lack records".into(),
+                        );
                     }
                     Ok((log, recovery)) => {
                         self.failed.remove(&key);
@@ -277,7 +279,7 @@ impl Reconciler {
             if let Err(error) = ended {
                 tracing::warn!(
                     error = partition::chain(&error),
-                    "a copy's files are still here"
+                    "cannot delete a replica's files"
                 );
             }
             // The owner of the topics may have ended.
@@ -483,7 +485,7 @@ impl Reconciler {
                             Ok(Err(error)) => partition::chain(&error),
                             Err(error) => partition::chain(&error),
                         };
-                        tracing::warn!(topic = %id, error, "a deleted topic's files are still here");
+                        tracing::warn!(topic = %id, error, "cannot delete the files of a deleted topic");
                         tokio::time::sleep(RETRY).await;
                     }
                 };

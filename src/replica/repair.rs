@@ -271,7 +271,7 @@ impl Ledger {
         });
         match written.await {
             Ok(Ok(())) => self.written = now,
-            Ok(Err(error)) => tracing::warn!(%error, "what is known of damage is not kept"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot store the list of corrupt ranges"),
             // The broker closes.
             Err(_) => {}
         }
@@ -360,7 +360,7 @@ impl Ledger {
                 // The log has changed meanwhile: if it is still damaged, that is found again.
                 Ok(None) => return,
                 Err(reason) => {
-                    tracing::error!(partition = %name, reason, "damaged records are not looked at");
+                    tracing::error!(partition = %name, reason, "cannot inspect corrupt records");
                     self.stuck.insert(name.clone());
                     return give_way(replicas, partition);
                 }
@@ -420,7 +420,7 @@ impl Ledger {
                     stats.repaired_ranges.fetch_add(1, Ordering::Relaxed);
                 }
                 if known.is_none_or(|known| known.state != state) {
-                    tracing::error!(partition = %name, ?offsets, ?state, "records were damaged");
+                    tracing::error!(partition = %name, ?offsets, ?state, "found corrupt records");
                 }
                 damaged.push(DamagedRange {
                     partition: name.clone(),
@@ -497,7 +497,7 @@ async fn look_and_mend(
         Ok(Some(mended)) => mended,
         Ok(None) => return Ok(Some(seen)),
         Err(reason) => {
-            tracing::error!(partition = %partition.name(), reason, "a segment is not mended");
+            tracing::error!(partition = %partition.name(), reason, "cannot repair a segment");
             (seen.lost, seen.more, seen.unwritten) = (false, false, true);
             return Ok(Some(seen));
         }

@@ -188,7 +188,7 @@ impl Scrubber {
             std::fs::rename(&new, &file)
         });
         if let Ok(Err(error)) = written.await {
-            tracing::warn!(%error, "how far records were read again is not kept");
+            tracing::warn!(%error, "cannot store the scrubber's progress");
         }
     }
 }
@@ -240,7 +240,7 @@ impl Replicas {
         *piece = PIECE.min(2 * *piece);
         for node in differ {
             tracing::error!(partition = %partition.name(), from = %at, to = %own.end, %node,
-                "a follower has other records than its leader");
+                "a follower has diverged from its leader");
             let found = Discovery::Noted {
                 partition: partition.clone(),
                 offsets: at..own.end,

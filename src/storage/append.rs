@@ -113,7 +113,7 @@ impl PartitionLog {
             Err(Failure::Refused(error)) => match self.roll_back(before) {
                 Ok(()) => Err(AppendError::NotWritten(error)),
                 Err(second) => {
-                    tracing::error!(error = %second, "cannot take back a failed append");
+                    tracing::error!(error = %second, "cannot roll back a failed append");
                     self.poisoned = true;
                     Err(AppendError::Failed(error))
                 }

@@ -27,7 +27,7 @@ pub enum StorageError {
         dir: PathBuf,
     },
     /// Bytes on disk do not match their checksum or their place.
-    #[error("{} is damaged at byte {position}", path.display())]
+    #[error("{} is corrupt at byte {position}", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
@@ -86,7 +86,7 @@ pub enum AppendError {
         source: BatchError,
     },
     /// The log holds records of a later reign. Nothing was appended.
-    #[error("epoch {given} is over: the log holds records of epoch {current}")]
+    #[error("epoch {given} is stale: the log holds records of epoch {current}")]
     StaleEpoch {
         /// The caller's epoch.
         given: LeaderEpoch,
@@ -95,7 +95,7 @@ pub enum AppendError {
     },
     /// The disk refused, and the log was cut back to where it was: nothing was appended, and
     /// the log goes on.
-    #[error("append, nothing was kept")]
+    #[error("append failed; nothing was stored")]
     NotWritten(#[source] StorageError),
     /// An earlier operation failed for good. Nothing was appended.
     #[error("the log has failed earlier and takes no more records")]
@@ -117,7 +117,7 @@ impl AppendError {
 pub enum ReplicateError {
     /// A batch is cut short or does not match its checksums: it was damaged on the way, or where
     /// it came from. Nothing was appended.
-    #[error("batch {index} is damaged")]
+    #[error("batch {index} is corrupt")]
     Damaged {
         /// Which of the batches, from 0.
         index: usize,
@@ -172,7 +172,7 @@ pub enum ReadError {
         start: Offset,
     },
     /// The bytes do not match their checksum and are not served.
-    #[error("the records at {offset} are damaged")]
+    #[error("the records at {offset} are corrupt")]
     Corrupt {
         /// The first damaged offset.
         offset: Offset,

@@ -20,7 +20,7 @@ use crate::types::{Offset, Partition, TopicId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The first 64 bytes.
-    #[error("the segment's header is damaged")]
+    #[error("the segment's header is corrupt")]
     SegmentHeader,
     /// The records between two segments are missing.
     #[error("the segment before ends at {before}, this one begins at {base}")]
@@ -34,19 +34,19 @@ pub enum Fault {
     #[error("the segment is not chained to the one before")]
     Chain,
     /// No batch header with a matching checksum.
-    #[error("no batch begins here, offset {offset} should")]
+    #[error("expected a batch at offset {offset}, found none")]
     NoBatch {
         /// The offset that was expected.
         offset: Offset,
     },
     /// A sound header in the wrong place: another log, offset, epoch or predecessor.
-    #[error("a batch of another place stands here, offset {offset} should")]
+    #[error("expected a batch at offset {offset}, found one that belongs elsewhere")]
     Place {
         /// The offset that was expected.
         offset: Offset,
     },
     /// The payload does not match its checksum, or does not unpack.
-    #[error("the payload of the batch at offset {offset} is damaged")]
+    #[error("the payload of the batch at offset {offset} is corrupt")]
     Payload {
         /// The batch's base offset.
         offset: Offset,

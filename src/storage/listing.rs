@@ -80,7 +80,7 @@ pub(super) fn open_sealed(place: &Place, base: Offset) -> Result<Segment, OpenEr
     read_readable(file.as_ref(), &mut bytes, 0);
     let header = parse_header(place, &bytes, base)?;
     if header.is_none() {
-        tracing::error!(path = %path.display(), "the segment's header is damaged");
+        tracing::error!(path = %path.display(), "the segment's header is corrupt");
     }
     Ok(Segment::sealed(
         place.files.next_id(),

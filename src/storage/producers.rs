@@ -143,7 +143,7 @@ impl PartitionLog {
             && let Err(error) = self.producers()
         {
             let dir = self.place().dir.display();
-            tracing::warn!(%dir, %error, "what is known of producers cannot be read from the log");
+            tracing::warn!(%dir, %error, "cannot rebuild the producer state from the log");
         }
     }
 
@@ -154,13 +154,13 @@ impl PartitionLog {
         }
         let (place, start) = (self.place(), self.log_end());
         let Some((_, state)) = parse(place, start, file) else {
-            tracing::warn!(dir = %place.dir.display(), "what the leader tells of producers is damaged");
+            tracing::warn!(dir = %place.dir.display(), "the producer state from the leader is corrupt");
             return;
         };
         if place.read_inherited(start).as_ref() != Some(&state)
             && let Err(error) = place.store_inherited(file)
         {
-            tracing::warn!(%error, "what is known of producers cannot be written down");
+            tracing::warn!(%error, "cannot write the producer snapshot");
         }
         self.note_known(&state);
         self.marks.begin_anew(start);
@@ -178,7 +178,7 @@ impl PartitionLog {
         (self.marks.any, self.marks.state) = (true, Some(state));
         self.begin_empty()?;
         if let Err(error) = self.place().sync_producers(base) {
-            tracing::warn!(%error, "what is known of producers cannot be written down");
+            tracing::warn!(%error, "cannot write the producer snapshot");
         }
         Ok(())
     }
@@ -231,7 +231,7 @@ impl PartitionLog {
             return;
         };
         if let Err(error) = store(self.place(), base, header.prev_crc, state) {
-            tracing::warn!(%error, "what is known of producers cannot be written down");
+            tracing::warn!(%error, "cannot write the producer snapshot");
         }
     }
 }

@@ -71,14 +71,14 @@ pub(super) fn keep_cut(
     match keep(place, file, base, range.clone(), CUT) {
         Ok(path) => {
             tracing::warn!(segment = %place.segment_path(base).display(), position = range.start,
-                bytes, quarantine = %path.display(), "a torn tail is cut off");
+                bytes, quarantine = %path.display(), "truncated a torn write");
             recovery.quarantined.push(path);
             Ok(())
         }
         // Reads must come back on a full disk too, and these bytes were never acknowledged.
         Err(error) if error.is_full() => {
             tracing::error!(segment = %place.segment_path(base).display(), position = range.start,
-                bytes, "a torn tail is cut off without a copy: the disk is full");
+                bytes, "truncated a torn write without a quarantine copy: the disk is full");
             Ok(())
         }
         Err(error) => Err(error),

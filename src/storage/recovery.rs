@@ -130,7 +130,7 @@ pub(super) fn open(
     let log_start = told.max(segments.first().map_or(log_end, |segment| segment.base));
     recovery.corrupt.retain(|range| told < range.end);
     for range in &recovery.corrupt {
-        tracing::error!(dir = %place.dir.display(), ?range, "records are damaged or missing");
+        tracing::error!(dir = %place.dir.display(), ?range, "records are corrupt or missing");
     }
     recovery.log_end = log_end;
     recovery.lossy |= segments.is_empty() && told < first && checkpoint.is_some();

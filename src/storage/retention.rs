@@ -223,7 +223,7 @@ impl PartitionLog {
             if !error.is_full() {
                 return Err(error);
             }
-            tracing::warn!(%error, "what is known of producers cannot be written down");
+            tracing::warn!(%error, "cannot write the producer snapshot");
         }
         // First the beginning, then the files: a crash in between leaves files that the next open
         // removes, never records that were answered as deleted.

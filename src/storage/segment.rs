@@ -383,7 +383,7 @@ impl Segment {
                     {
                         return Ok(entries.into());
                     }
-                    Ok(_) => tracing::debug!(path = %path.display(), "index is not whole: rebuilding"),
+                    Ok(_) => tracing::debug!(path = %path.display(), "index is incomplete: rebuilding"),
                     Err(error) => {
                         tracing::warn!(path = %path.display(), %error, "index cannot be read: rebuilding");
                     }

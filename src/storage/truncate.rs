@@ -86,7 +86,7 @@ impl PartitionLog {
         self.or_poison(|log| log.cut_files(&segments, &cut, last))?;
         if let Err(error) = self.begin_behind_gap(&producers) {
             // The next append tries again.
-            tracing::warn!(%error, "cannot begin a segment behind the cut");
+            tracing::warn!(%error, "cannot start a segment after the truncation point");
         }
         self.sync()
     }

@@ -18,10 +18,10 @@ pub(crate) const ADMIN_PASSWORD: &str = "PILGRIMAGE_ADMIN_PASSWORD";
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Security")]
 pub(super) struct SecurityArgs {
-    /// Requires credentials [default: beyond loopback, with --oidc-issuer, and with --tls-client-ca].
+    /// Require credentials [default: beyond loopback, with --oidc-issuer, and with --tls-client-ca].
     #[arg(long, env = "PILGRIMAGE_AUTH", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     auth: Option<bool>,
-    /// Accepts credentials without TLS beyond loopback, behind a proxy that terminates TLS.
+    /// Accept credentials without TLS beyond loopback, behind a proxy that terminates TLS.
     #[arg(long, env = "PILGRIMAGE_ALLOW_PLAINTEXT", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     allow_plaintext: Option<bool>,
     /// File with the first password of the user admin [default: PILGRIMAGE_ADMIN_PASSWORD, or generated].
@@ -32,7 +32,7 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     admin_password_file: Option<PathBuf>,
-    /// Replaces the password of admin with the given or a generated one, and restores its role.
+    /// Replace the password of admin with the given or a generated one, and restore its role.
     #[arg(long, env = "PILGRIMAGE_RESET_ADMIN_PASSWORD", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     reset_admin_password: Option<bool>,
     /// How long a login session lasts, 1s to 365d [default: 12h].
@@ -46,7 +46,7 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     master_key_file: Option<PathBuf>,
-    /// Serves HTTPS with this certificate chain (PEM); reloaded when the file changes.
+    /// Serve HTTPS with this certificate chain (PEM); reloaded when the file changes.
     #[arg(
         long,
         value_name = "FILE",
@@ -62,7 +62,7 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     tls_key: Option<PathBuf>,
-    /// Accepts client certificates of these CAs (PEM); the subject's common name is the user.
+    /// Accept client certificates of these CAs (PEM); the subject's common name is the user.
     #[arg(
         long,
         value_name = "FILE",
@@ -70,7 +70,7 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     tls_client_ca: Option<PathBuf>,
-    /// Accepts tokens of this OpenID Connect provider.
+    /// Accept tokens of this OpenID Connect provider.
     #[arg(
         long,
         value_name = "URL",

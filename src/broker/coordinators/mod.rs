@@ -355,7 +355,7 @@ impl Broker {
             at: self.node().now(),
         };
         if let Err(error) = self.node().store().apply(alter).await {
-            tracing::warn!(%error, "the groups' topic asks for another number of copies than it should");
+            tracing::warn!(%error, "cannot update the replication factor of the groups' topic");
         }
     }
 

@@ -56,7 +56,7 @@ pub enum ConsumeError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// The position could not be kept; the message was not handed out.
-    #[error("the position of {group:?} in {topic} could not be kept: {reason}")]
+    #[error("the position of {group:?} in {topic} could not be stored: {reason}")]
     Position {
         /// Whose position.
         group: String,
@@ -68,7 +68,7 @@ pub enum ConsumeError {
         code: Code,
     },
     /// The broker is closing.
-    #[error("the broker is closing")]
+    #[error("the broker is shutting down")]
     Closing,
 }
 

@@ -500,7 +500,7 @@ impl Task {
 
     fn failed(&mut self, log: &PartitionLog, result: Result<(), String>) {
         let Err(reason) = result else { return };
-        tracing::warn!(partition = %self.shared.name, reason, "work on the log failed");
+        tracing::warn!(partition = %self.shared.name, reason, "a log operation failed");
         if log.is_poisoned() {
             self.offline(&reason);
         }
