@@ -26,6 +26,9 @@ use crate::types::NodeId;
 const VERSION: u8 = 2;
 /// The version in which all nodes share one key. It is spoken only to nodes that speak it, during an upgrade.
 const SHARED_KEY_VERSION: u8 = 1;
+/// The top 16 bits of the sessions of processes that speak [`VERSION`]. A receiver's session, and not the last
+/// datagram from it, decides the version, so two such processes never stay on the shared key.
+const SESSION_MARK: u64 = 0x5047;
 /// Datagrams under one key; far below the 2^32 for which random nonces are safe.
 const DATAGRAMS_PER_KEY: u64 = 1 << 24;
 /// Version, kind, node, session, number, session of the receiver.
@@ -89,11 +92,6 @@ impl Head {
         Aes256Gcm::new((&*derive(shared, &info)).into())
     }
 
-    /// How its sender is addressed.
-    fn sender(self) -> Receiver {
-        (self.version, self.session)
-    }
-
     fn write(self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         let fields = [self.version, self.kind as u8]
@@ -134,9 +132,6 @@ impl Head {
         })
     }
 }
-
-/// The version that a process speaks, and its session.
-type Receiver = (u8, u64);
 
 /// Which numbers of a session have come.
 #[derive(Debug, Clone, Copy)]
@@ -184,8 +179,8 @@ pub(super) struct Sealer {
     node: NodeId,
     session: u64,
     number: u64,
-    /// The process at each address.
-    known: BTreeMap<SocketAddr, Receiver>,
+    /// The session of the process at each address.
+    known: BTreeMap<SocketAddr, u64>,
     seen: BTreeMap<NodeId, VecDeque<Seen>>,
     /// For each node in `seen`, at most one half of a message that waits for the other.
     halves: BTreeMap<NodeId, (Head, Vec<u8>)>,
@@ -197,7 +192,7 @@ impl Sealer {
         Self {
             key: key.clone(),
             node,
-            session: u64::from_be_bytes(<[u8; 8]>::generate()),
+            session: SESSION_MARK << 48 | u64::from_be_bytes(<[u8; 8]>::generate()) >> 16,
             number: 0,
             known: BTreeMap::new(),
             seen: BTreeMap::new(),
@@ -212,7 +207,7 @@ impl Sealer {
             return Some(vec![whole]);
         }
         let (first, second) = message.split_at(message.len() / 2);
-        let to = self.receiver_at(to);
+        let to = self.session_at(to);
         Some(vec![
             self.seal_as(Kind::FirstHalf, to, first)?,
             self.seal_as(Kind::SecondHalf, to, second)?,
@@ -221,19 +216,22 @@ impl Sealer {
 
     /// The datagram that carries this gossip to that address; none when it would be too long.
     pub(super) fn seal(&mut self, to: SocketAddr, gossip: &[u8]) -> Option<Vec<u8>> {
-        self.seal_as(Kind::Gossip, self.receiver_at(to), gossip)
+        self.seal_as(Kind::Gossip, self.session_at(to), gossip)
     }
 
-    fn receiver_at(&self, address: SocketAddr) -> Receiver {
-        self.known.get(&address).copied().unwrap_or((VERSION, 0))
+    fn session_at(&self, address: SocketAddr) -> u64 {
+        self.known.get(&address).copied().unwrap_or_default()
     }
 
-    fn seal_as(&mut self, kind: Kind, to: Receiver, content: &[u8]) -> Option<Vec<u8>> {
+    fn seal_as(&mut self, kind: Kind, to_session: u64, content: &[u8]) -> Option<Vec<u8>> {
         if DATAGRAM_BYTES < CONTENT_AT + content.len() + TAG_BYTES {
             return None;
         }
         self.number += 1;
-        let (version, to_session) = to;
+        let version = match to_session == 0 || to_session >> 48 == SESSION_MARK {
+            true => VERSION,
+            false => SHARED_KEY_VERSION,
+        };
         let head = Head {
             version,
             kind,
@@ -267,7 +265,7 @@ impl Sealer {
             // but the address and session to answer to.
             return match head.kind {
                 Kind::Gossip | Kind::FirstHalf | Kind::SecondHalf => self
-                    .seal_as(Kind::Session, head.sender(), &[])
+                    .seal_as(Kind::Session, head.session, &[])
                     .map_or(Opened::Nothing, Opened::Reply),
                 Kind::Session => Opened::Nothing,
             };
@@ -279,7 +277,7 @@ impl Sealer {
         if NODES <= self.known.len() && !self.known.contains_key(&from) {
             self.known.clear();
         }
-        self.known.insert(from, head.sender());
+        self.known.insert(from, head.session);
         match head.kind {
             Kind::Gossip => Opened::Gossip(content),
             Kind::Session => Opened::Nothing,
@@ -398,7 +396,8 @@ mod tests {
     #[test]
     fn a_node_that_speaks_the_first_version_is_answered_in_it() {
         let (mut old, mut new) = (sealer(1), sealer(2));
-        old.known.insert(at(2), (SHARED_KEY_VERSION, 0));
+        old.session = 77;
+        old.known.insert(at(2), 78);
         let Opened::Reply(reply) = new.open(at(1), &old.seal(at(2), b"hi").unwrap()) else {
             panic!("no reply");
         };
@@ -408,7 +407,15 @@ mod tests {
             new.open(at(1), &old.seal(at(2), b"a").unwrap()),
             gossip("a")
         );
-        assert_eq!(new.seal(at(1), b"b").unwrap()[0], SHARED_KEY_VERSION);
+        let stale = new.seal(at(1), b"b").unwrap();
+        assert_eq!(stale[0], SHARED_KEY_VERSION);
+
+        // Its upgraded successor gets that datagram, and both leave the shared key.
+        let Opened::Reply(reply) = sealer(1).open(at(2), &stale) else {
+            panic!("no reply");
+        };
+        new.open(at(1), &reply);
+        assert_eq!([reply[0], new.seal(at(1), b"c").unwrap()[0]], [VERSION; 2]);
     }
 
     #[test]
@@ -486,7 +493,7 @@ mod tests {
         let other_key = Zeroizing::new([8; 32]);
         let mut stranger = Sealer::new(&other_key, NodeId(1), Refused::default());
         stranger.session = one.session;
-        stranger.known.insert(at(2), (VERSION, two.session));
+        stranger.known.insert(at(2), two.session);
         stranger.number = 1000;
         let forged = stranger.seal(at(2), b"lies").unwrap();
         drop(&mut two, &forged);
@@ -531,7 +538,7 @@ mod tests {
         let [a, b, c] = [1, 2, 3].map(|mark| one.datagrams(at(2), &message(mark)).unwrap());
         // The next process of the same node uses the same numbers.
         let mut restarted = sealer(1);
-        restarted.known.insert(at(2), (VERSION, two.session));
+        restarted.known.insert(at(2), two.session);
         restarted.number = one.number - 2;
         let d = restarted.datagrams(at(2), &message(4)).unwrap();
         for half in [&a[1], &b[0], &d[0], &c[1]] {
