@@ -84,7 +84,12 @@ fn generate(file: &Path, append: bool, output: Output) -> Result<(), Failure> {
     let key = MasterKeys::generate();
     let written = if append {
         // Refuses to extend anything but a key file.
-        MasterKeys::read(file)?;
+        let count = MasterKeys::read(file)?.ids().len();
+        if MasterKeys::MAX_PER_FILE <= count {
+            let full = format!("{} has {count} keys already", file.display());
+            return Err(Failure::failed(full)
+                .hint("remove those that `pilgrimage keys status` does not need"));
+        }
         append_to(file, key.to_text().expose())
     } else {
         create(file, key.to_text().expose())

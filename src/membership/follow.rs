@@ -7,9 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::follow_keys;
 use super::join::{AGAIN, SEARCH};
 use crate::cluster::{ClusterSecret, Hello, Peers, Probe, SECRET_FILE_NAME};
-use crate::metadata::{FOLLOW_MARKER, FollowRequest, Survivor, SurvivorError};
+use crate::metadata::data_keys::{STATE, check_master_keys};
+use crate::metadata::{FOLLOW_MARKER, FollowRequest, MasterKeys, Survivor, SurvivorError};
 use crate::node::{OpenError, Options, blocking};
 use crate::partition;
 use crate::tasks::Tasks;
@@ -29,7 +31,10 @@ pub(super) async fn clear(storage: &Path) {
 }
 
 /// If the storage was told to follow a recovered cluster, finds that cluster and discards the old metadata.
-pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError> {
+pub(crate) async fn follow_recovered(
+    options: &Options,
+    master_keys: Option<&MasterKeys>,
+) -> Result<(), OpenError> {
     let Some(request) = requested(&options.storage).await else {
         return Ok(());
     };
@@ -38,7 +43,7 @@ pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError>
         path: path.clone(),
         reason: partition::chain(&error),
     };
-    let survivor = Survivor::open(&path).await.map_err(failed)?;
+    let mut survivor = Survivor::open(&path).await.map_err(failed)?;
     let identity = survivor.identity();
     if identity.follows() || identity.cluster_id != request.origin {
         // An earlier start has discarded the metadata, or the node itself was recovered since.
@@ -48,9 +53,21 @@ pub(crate) async fn follow_recovered(options: &Options) -> Result<(), OpenError>
         }
         return Ok(());
     }
+    let ids = master_keys.map(MasterKeys::ids).unwrap_or_default();
+    if let Err(reason) = check_master_keys(survivor.catalog(), &ids) {
+        survivor.close().await;
+        let path = options.storage.clone();
+        return Err(OpenError::Unusable { path, reason });
+    }
     if let Err(error) = find_recovered(options, identity.node(), request).await {
         survivor.close().await;
         return Err(error);
+    }
+    if survivor.catalog().get(STATE).is_some() {
+        // Closing moves the write-ahead log into the database.
+        survivor.close().await;
+        follow_keys::keep(&options.storage, request.origin).await?;
+        survivor = Survivor::open(&path).await.map_err(failed)?;
     }
     survivor.follow().await.map_err(failed)
 }

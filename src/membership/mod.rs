@@ -2,6 +2,7 @@
 
 mod addresses;
 mod follow;
+mod follow_keys;
 mod founding;
 mod identity;
 mod join;
@@ -91,6 +92,7 @@ impl Membership {
         };
         self.register(identity.disk_id, loss).await?;
         logs.loss_is_known(lossy).await;
+        follow_keys::import(&self.node).await?;
         self.node.start_encryption().await?;
         self.activate().await;
         logs.start().await;

@@ -19,6 +19,8 @@ use crate::types::{Code, TopicId};
 pub(crate) const STATE: &str = "encryption/state";
 /// Signs session tokens once encryption is on.
 pub(crate) const SESSION_KEY: &str = "encryption/session-key";
+/// Most secrets in one catalog edit.
+pub(crate) const EDIT_KEYS: usize = 500;
 /// What the names of a topic's data keys start with.
 const DATA_KEY: &str = "data-key/";
 
@@ -106,6 +108,11 @@ pub(crate) fn newest_id(catalog: &Catalog, topic: TopicId) -> Option<u32> {
     let prefix = Catalog::topic_key(topic, DATA_KEY);
     let (key, _) = catalog.under_reversed(prefix.clone()).next()?;
     key.strip_prefix(&prefix)?.parse().ok()
+}
+
+/// The entries with a topic's data keys.
+pub(crate) fn of_topic(catalog: &Catalog, topic: TopicId) -> impl Iterator<Item = (&str, &str)> {
+    catalog.under(Catalog::topic_key(topic, DATA_KEY))
 }
 
 /// Unwraps a data key.

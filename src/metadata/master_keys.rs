@@ -10,8 +10,7 @@ use zeroize::Zeroizing;
 use crate::record::seal::{SealingKey, derive, random};
 use crate::types::{Code, Secret};
 
-/// Most keys in a file.
-const MAX_KEYS: usize = 8;
+const MAX_KEYS: usize = MasterKeys::MAX_PER_FILE;
 const SALT_LEN: usize = 16;
 
 /// Why keys could not be read or changed.
@@ -76,6 +75,9 @@ impl std::fmt::Debug for MasterKeys {
 }
 
 impl MasterKeys {
+    /// Most keys in a file.
+    pub const MAX_PER_FILE: usize = 8;
+
     /// A new key from the operating system's randomness.
     pub fn generate() -> Self {
         Self::from_bytes(random())

@@ -99,6 +99,10 @@ impl Survivor {
         Ok(Self { database, dir })
     }
 
+    pub(crate) fn catalog(&self) -> &super::Catalog {
+        &self.database.state.view.catalog
+    }
+
     async fn log(&self) -> Result<(RaftLog, oneshot::Receiver<()>), SurvivorError> {
         let known = self.database.progress.as_ref();
         if known.is_none() || !self.dir.join(raft::GUARD).exists() {

@@ -10,21 +10,20 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::rpc::{Ask, ask};
-use super::{CatalogError, Node, OpenError};
+use super::{CatalogError, CatchUp, Fatal, Node, OpenError};
 use crate::auth::directory::SIGNING_KEY;
 use crate::cluster::{PeerError, body_of, decode};
-use crate::metadata::data_keys::{self, KeyState, SESSION_KEY, STATE};
+use crate::metadata::data_keys::{self, EDIT_KEYS, KeyState, SESSION_KEY, STATE};
 use crate::metadata::{Catalog, CatalogEntry, EncryptionError, MasterKeys, View};
 use crate::storage::KeySource;
 use crate::types::{BrokerId, Code, NodeId, TopicId};
 
-/// Most secrets in one catalog edit.
-const EDIT_KEYS: usize = 500;
 /// Most data keys of a topic.
 const TOPIC_KEYS: u32 = 10_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a start tries to switch encryption on while the metadata takes no changes.
 const ENABLE_TIMEOUT: Duration = Duration::from_secs(60);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// Changes of the catalog wake no watcher of the view.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,8 +90,7 @@ impl Node {
         Ok(())
     }
 
-    /// Does nothing on a node without a master key. An unreachable minority is not waited for: those nodes are
-    /// refused if they return without the key, and the quorum stays.
+    /// Does nothing on a node without a master key. Waits for offline nodes too: it cannot be undone.
     async fn enable_encryption(&self) -> Result<(), NotEnabled> {
         let Some(masters) = self.keyring.masters() else {
             return Ok(());
@@ -100,10 +98,10 @@ impl Node {
         if self.keyring.is_enabled() {
             return Ok(());
         }
-        let (mut shared, mut keyless, mut unreachable) = (masters.ids(), None, Vec::new());
+        let (mut shared, mut unconfirmed) = (masters.ids(), None);
         for (name, ids) in self.master_keys_of_nodes(false).await {
             match ids {
-                Ok(ids) if ids.is_empty() => keyless = Some(name),
+                Ok(ids) if ids.is_empty() => unconfirmed = Some(name),
                 Ok(ids) if !shared.iter().any(|id| ids.contains(id)) => {
                     let (theirs, ours) = (ids.join(", "), shared.join(", "));
                     let why = format!(
@@ -112,17 +110,10 @@ impl Node {
                     return Err(NotEnabled::Failed(EncryptionError::conflict(why)));
                 }
                 Ok(ids) => shared.retain(|id| ids.contains(id)),
-                Err(_) => unreachable.push(name),
+                Err(_) => unconfirmed = Some(name),
             }
         }
-        let (view, voters) = (self.view(), self.store.status().voters);
-        let is_voter = |name: &BrokerId| {
-            view.node_by_name(name)
-                .is_some_and(|node| voters.contains(&node.id))
-        };
-        unreachable.retain(is_voter);
-        let lacks_quorum = voters.len() <= 2 * unreachable.len();
-        if let Some(name) = keyless.or(unreachable.pop().filter(|_| lacks_quorum)) {
+        if let Some(name) = unconfirmed {
             return Err(NotEnabled::WaitsFor(name));
         }
         let state = KeyState::new(shared.pop().unwrap_or_default());
@@ -160,7 +151,8 @@ impl Node {
             }
             if let Err(reason) = self.keyring.check() {
                 tracing::error!(reason, "the node stops");
-                return self.stop_request.cancel();
+                // The released enum has no closer cause; the log line names the real one.
+                return self.fail(Fatal::Metadata);
             }
             let view = views.borrow_and_update().clone();
             let is_new = provided.as_ref().is_none_or(|old| !old.same_topics(&view));
@@ -217,7 +209,10 @@ impl Node {
         Ok((writes, added))
     }
 
-    fn key_state(&self, catalog: &Catalog) -> Result<(KeyState, Arc<MasterKeys>), EncryptionError> {
+    pub(crate) fn key_state(
+        &self,
+        catalog: &Catalog,
+    ) -> Result<(KeyState, Arc<MasterKeys>), EncryptionError> {
         let state = KeyState::of(catalog).zip(self.keyring.masters());
         state.ok_or_else(disabled)
     }
@@ -248,9 +243,27 @@ impl Node {
             let (count, is_done) = self.edit_catalog(STATE, decide).await?;
             total += count;
             if is_done {
+                self.confirm_applied().await?;
                 return Ok((newest, total));
             }
         }
+    }
+
+    /// Fails unless every node has stored all changes so far. One that has not still needs the old key to start.
+    async fn confirm_applied(&self) -> Result<(), EncryptionError> {
+        let view = self.view();
+        let others = view.nodes().filter(|other| other.id != self.id());
+        let others: Vec<_> = others.map(|at| (at.id, at.name.clone())).collect();
+        let each = others.into_iter().map(|(id, name)| async move {
+            let response = self.peering().ask(id, &CatchUp {}, &[]);
+            match tokio::time::timeout(APPLY_TIMEOUT, response).await {
+                Ok(Ok((true, _))) => Ok(()),
+                _ => Err(EncryptionError::conflict(format!(
+                    "node {name} has not confirmed the new master key: keep the old key and run it again"
+                ))),
+            }
+        });
+        join_all(each).await.into_iter().collect()
     }
 
     /// The next step towards `newest`, how many secrets it covers, and whether it is the last.

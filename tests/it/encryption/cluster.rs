@@ -4,7 +4,10 @@ use super::*;
 
 /// Stops a node and starts it again with this key file.
 async fn restart(site: &Site, nodes: &mut Vec<Node>, index: usize, key: Option<&str>) {
-    nodes.remove(index).terminate();
+    let mut old = nodes.remove(index);
+    if old.ended().is_none() {
+        old.terminate();
+    }
     let node = site.start(NAMES[index], key, nodes).await;
     nodes.insert(index, node);
 }
@@ -33,6 +36,13 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
         assert_eq!(status["enabled"], false, "{status}");
         produce(&nodes[0], "t", "old").await;
         copy_key(key);
+        if index == 2 {
+            // A node that is offline is waited for, although the others have the key and a quorum.
+            nodes[2].terminate();
+            nodes[1].kill();
+            nodes[1] = site.start("two", Some(keys[1]), &nodes[..1]).await;
+            assert_eq!(get(&nodes[1], "/v1/encryption").await["enabled"], false);
+        }
         restart(&site, &mut nodes, index, Some(key)).await;
         wait_in_sync(&nodes[index]).await;
     }
@@ -48,6 +58,12 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
         .failed(4, "node three: add master key");
     copy_key(keys[2]);
     site.run_at(&nodes[0], &rewrap).ok();
+    // From the moment it returns, a node starts with only the new key.
+    nodes.remove(2).kill();
+    let text = std::fs::read_to_string(site.path(KEY)).unwrap();
+    std::fs::write(site.path(keys[2]), text.lines().last().unwrap()).unwrap();
+    nodes.push(site.start("three", Some(keys[2]), &nodes).await);
+    wait_in_sync(&nodes[2]).await;
     site.run_at(&nodes[1], &["keys", "rotate"]).ok();
     let status = site.run_at(&nodes[2], &["keys", "status", "-o", "json"]);
     assert_eq!(status.json()["master_key"], generated.json()["master_key"]);
@@ -58,7 +74,6 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
     produce(&nodes[2], "t", "classified-second").await;
 
     // The leader fails, and returns with only the new key.
-    let text = std::fs::read_to_string(site.path(KEY)).unwrap();
     std::fs::write(site.path(KEY), text.lines().last().unwrap()).unwrap();
     let leader = partition(&nodes[0], "t").await["leader"].take();
     let leader = NAMES.iter().position(|name| leader == *name).unwrap();
@@ -86,25 +101,44 @@ async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
         Stolen::from(site.0.path()).holding("classified-"),
         Vec::<&Path>::new()
     );
+}
 
-    // One node founds the cluster again. Records are committed once a second one has followed it.
-    let recover = ["cluster", "recover", "--storage", NAMES[leader], "--yes"];
-    site.run(&recover).ok();
-    site.try_start(NAMES[leader], None, &[])
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_follows_a_recovered_cluster_brings_the_data_keys_that_it_lacks() {
+    let site = Site::new();
+    let mut nodes = site.cluster(3, Some(KEY)).await;
+    send(
+        &nodes[0],
+        "PUT",
+        "/v1/topics/t",
+        json!({"replication_factor": 3}),
+    )
+    .await;
+    produce(&nodes[0], "t", "first").await;
+    assert!(nodes.remove(2).terminate().success());
+    site.run_at(&nodes[0], &["keys", "rotate"]).ok();
+    for node in &nodes {
+        assert_eq!(get(node, "/v1/topics/t/encryption").await["data_key"], 2);
+    }
+    produce(&nodes[0], "t", "second").await;
+    nodes.clear();
+
+    site.run(&["cluster", "recover", "-s", "three", "--yes"])
+        .ok();
+    site.try_start("three", None, &[])
         .failed(1, "no master key");
-    let recovered = [site.start(NAMES[leader], Some(KEY), &[]).await];
-    let second = NAMES[(leader + 1) % 3];
-    site.run(&[
-        "cluster",
-        "recover",
-        "--storage",
-        second,
-        "--follow",
-        "--yes",
-    ])
-    .ok();
-    let node = site.start(second, Some(KEY), &recovered).await;
-    assert_eq!(values(&node, "t", "", 6).await, all);
+    let recovered = [site.start("three", Some(KEY), &[]).await];
+    site.run(&["cluster", "recover", "-s", "two", "--follow", "--yes"])
+        .ok();
+    let before = std::fs::read(site.path("two/metadata.db")).unwrap();
+    site.try_start("two", None, &recovered)
+        .failed(1, "no master key");
+    assert!(before == std::fs::read(site.path("two/metadata.db")).unwrap());
+
+    let node = site.start("two", Some(KEY), &recovered).await;
+    assert_eq!(values(&node, "t", "", 2).await, ["first", "second"]);
+    site.run_at(&node, &["keys", "rotate"]).ok();
+    assert_eq!(get(&node, "/v1/topics/t/encryption").await["data_key"], 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -142,6 +142,10 @@ async fn a_missing_or_wrong_master_key_refuses_the_start_and_changes_nothing() {
     site.run(&["keys", "generate", "other.key"]).ok();
     std::fs::write(site.path("text.key"), "a passphrase\n").unwrap();
 
+    std::fs::write(site.path("full.key"), key.repeat(8)).unwrap();
+    site.run(&["keys", "generate", "--append", "full.key"])
+        .failed(1, "8 keys already");
+
     let mut nodes = site.cluster(1, Some(KEY)).await;
     produce(&nodes[0], "t", "kept").await;
     for (key, says) in [
