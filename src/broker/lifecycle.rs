@@ -45,7 +45,7 @@ impl Broker {
     /// See [`OpenError`]; nothing is left running.
     pub async fn open_with(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
         crate::tls::install_provider();
-        follow_recovered(&options).await?;
+        follow_recovered(&options, extra.master_keys.as_ref()).await?;
         let opened = Opened::new(options, extra.master_keys.clone()).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
         if is_member {
