@@ -59,7 +59,11 @@ impl Compiled {
     }
 
     /// Why this schema cannot read data that was written with `writer`; empty if it can.
-    pub(crate) fn problems_reading(&self, writer: &Self, policy: CompatibilityPolicy) -> Vec<String> {
+    pub(crate) fn problems_reading(
+        &self,
+        writer: &Self,
+        policy: CompatibilityPolicy,
+    ) -> Vec<String> {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => reader.problems_reading(writer),
             (Self::Json(reader), Self::Json(writer)) => {
