@@ -45,10 +45,34 @@ impl Failed {
             tracing::error!(code = code.as_str(), error = %why, "console route failed");
             return Self::Said(
                 status,
-                format!("the broker could not do this: {}", code.meaning()),
+                format!("the broker could not do this: {}", released_text(code)),
             );
         }
         Self::because(why)
+    }
+}
+
+/// The text of a code in these routes' responses. They have no `code` field, so programs may match on the text.
+fn released_text(code: Code) -> &'static str {
+    match code {
+        Code::Internal => "Something broke inside the node; the request may have had its effect.",
+        Code::NoLeader => "No replica of the partition that may lead it is alive.",
+        Code::DataLost => {
+            "Every copy of the partition that surely had all of its records is lost. It stays so until an operator \
+             accepts that: `pilgrimage topic recover TOPIC --accept-data-loss`."
+        }
+        Code::ConnectionLost => {
+            "The connection to the node that leads the partition broke before it answered."
+        }
+        Code::AckTimeout => {
+            "The in-sync replicas, or the nodes that vote on the metadata, did not confirm in time; they may yet."
+        }
+        Code::NotEnoughReplicas => "Fewer in-sync replicas than the topic demands.",
+        Code::PartitionOffline => {
+            "The partition's storage has failed earlier and takes no more records."
+        }
+        Code::InsufficientStorage => "The disk has no room.",
+        _ => code.meaning(),
     }
 }
 
@@ -217,4 +241,18 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request<Body>) 
     let wanted: BrokerRef = body(request).await?;
     let (id, broker) = find(&app, &wanted.id)?;
     Ok(axum::Json(broker.takes_records(&id).await))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_the_node_keeps_its_released_text() {
+        let Failed::Said(status, text) = Failed::coded(Code::InsufficientStorage, "") else {
+            panic!("not a JSON string");
+        };
+        let expected = "the broker could not do this: The disk has no room.";
+        assert_eq!((status.as_u16(), text.as_str()), (507, expected));
+    }
 }
