@@ -12,6 +12,8 @@ import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
 const PARTITIONS_AT_ONCE = 32;
 /** Records of each partition that one step of a backward search covers: the first step, and at most. */
 const SEARCH_WINDOW = { first: 5000, max: 80_000 };
+/** Bytes of each partition that such a step covers, at the mean record size. The browser receives all its matches. */
+const SEARCH_BYTES = 8 * 1024 * 1024;
 const FILTERS = {
   key: { label: "Key equals", placeholder: "customer-7" },
   header: { label: "Header equals", placeholder: "name:value" },
@@ -150,7 +152,8 @@ export function browse(root, signal, topic, partitions) {
   /** Shows the newest `most` records among the last `window` of each range. Returns the ranges that remain. */
   async function stepBack(wanted, ends, window, most) {
     const starts = new Map();
-    for (const [p, { start, end }] of ends) if (start < end) starts.set(p, Math.max(start, end - window));
+    const fitting = (p) => (wanted.filter ? Math.ceil(SEARCH_BYTES / (wanted.ranges.get(p).recordBytes || 1)) : window);
+    for (const [p, { start, end }] of ends) if (start < end) starts.set(p, Math.max(start, end - Math.min(window, fitting(p))));
     let damaged = false;
     // One read per partition: what is appended meanwhile to one cannot push out another's.
     const windows = await Promise.all([...starts].map(async ([p, at]) => {
