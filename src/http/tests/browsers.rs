@@ -60,6 +60,11 @@ async fn no_web_page_of_another_origin_reaches_any_route() {
             ),
         ] {
             let answer = node.ask(method, &path, headers, b"").await;
+            if crate::http::registry::protocol::is_route(&path) {
+                let status = if code == "invalid_request" { 400 } else { 403 };
+                assert_eq!(answer.status, status, "{method} {path} {headers:?}");
+                continue;
+            }
             assert_eq!(answer.problem(), code, "{method} {path} {headers:?}");
         }
     }

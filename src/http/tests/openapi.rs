@@ -103,6 +103,9 @@ fn no_two_schemas_have_the_same_name() {
             paths.extend(entries.map(|entry| entry.unwrap().path()));
             continue;
         }
+        if path.extension().is_none_or(|extension| extension != "rs") {
+            continue;
+        }
         let source = std::fs::read_to_string(&path).unwrap();
         for item in source.split("\n#[derive(").skip(1) {
             let (derives, rest) = item.split_once(")]").unwrap();
