@@ -324,7 +324,7 @@ impl Batches {
         self.body = None;
         if self.read.until.is_some() && self.high_watermark <= self.next.offset {
             let why = format!(
-                "the partition ends at {}, offset {} was to be read",
+                "the partition ends at {}, before the requested offset {}",
                 self.high_watermark, self.next.offset
             );
             let what = path(&self.topic, Some(self.partition));

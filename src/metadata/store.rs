@@ -384,7 +384,7 @@ impl Store {
         sent.map_err(|_| stopped())?;
         let (progress, state) = answer.await.map_err(|_| stopped())?;
         match progress.diverged {
-            true => Err(HandleError::Stopped("its own state is in doubt".into())),
+            true => Err(HandleError::Stopped("its state may have diverged".into())),
             false => raft::encode_state(progress, &state),
         }
     }

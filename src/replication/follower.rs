@@ -29,7 +29,7 @@ pub enum Step {
 /// The leader wants committed records to be removed, though no election was unclean (T3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invariant_violation: leader epoch {leader_epoch} wants the log cut to {to}, below the \
+    "invariant_violation: leader epoch {leader_epoch} would truncate the log to {to}, below the \
      committed {high_watermark}"
 )]
 pub struct TruncationRefused {

@@ -101,7 +101,7 @@ impl GossipArgs {
 impl Report {
     fn text(&self) -> String {
         format!(
-            "{} nodes that gossip: all known to all after {:.1} s, then {}/s and {:.0} packets/s from each",
+            "{} gossiping nodes: membership converged after {:.1} s, then {}/s and {:.0} packets/s from each",
             self.nodes,
             self.all_known_seconds,
             output::bytes(self.bytes_per_second as u64),

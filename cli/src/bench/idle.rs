@@ -141,7 +141,7 @@ impl Report {
             "PACKETS/S>",
         ];
         let mut text = format!(
-            "{} idle nodes, each of them on average\n\n{}",
+            "{} idle nodes, average per node\n\n{}",
             self.nodes,
             output::table(&headings, self.costs.iter().map(row).collect())
         );

@@ -112,12 +112,8 @@ impl Broker {
                 cache.load(registry(&catalog), context, id)
             })
         });
-        let failed = |_| {
-            RegistryError::new(
-                RegistryError::STORE,
-                "the node could not do this; its log says why",
-            )
-        };
+        let failed =
+            |_| RegistryError::new(RegistryError::STORE, "internal error; see the node's log");
         done.await.map_err(failed)?
     }
 

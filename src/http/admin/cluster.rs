@@ -486,7 +486,7 @@ pub(crate) async fn recover_topic(
 ) -> Result<axum::Json<Recovered>, ApiError> {
     if !wanted.is_some_and(|wanted| wanted.accept_data_loss) {
         return Err(ApiError::invalid(
-            r#"this gives up records for good: say {"accept_data_loss": true}"#,
+            r#"recovery loses records permanently; to confirm, send {"accept_data_loss": true}"#,
         ));
     }
     let recovered = app.broker.recover_topic(&topic).await?.into_iter();

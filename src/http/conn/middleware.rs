@@ -107,7 +107,7 @@ pub(crate) async fn answer(
         };
         tracing::debug!(status = status.as_u16(), traceparent = ?trace, "request refused");
     } else {
-        tracing::trace!(status = status.as_u16(), traceparent = ?trace, "request answered");
+        tracing::trace!(status = status.as_u16(), traceparent = ?trace, "response sent");
     }
     if is_head {
         // The router has done this for its own responses, but not for those that are made here.

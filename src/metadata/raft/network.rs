@@ -219,7 +219,7 @@ pub(in crate::metadata) async fn handle(
         }
         RaftRpc::Propose | RaftRpc::ReadIndex | RaftRpc::State => Err(HandleError::Malformed {
             rpc,
-            why: "it is not one of Raft's own".into(),
+            why: "it is not a Raft request".into(),
         }),
     }
 }

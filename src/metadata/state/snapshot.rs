@@ -74,7 +74,7 @@ impl State {
         }
         for ((topic, partition), record) in contents.partitions {
             if !state.add_partition((topic, partition), record) {
-                let why = format!("partition {partition} of topic {topic} is not one of a topic's");
+                let why = format!("partition {partition} of topic {topic} is not valid");
                 return Err(InvalidSnapshot(why));
             }
         }
