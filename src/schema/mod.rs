@@ -1,4 +1,8 @@
 //! The schema registry's rules (layer 2): parsing, compatibility, versions and the wire format. No I/O.
+#![cfg_attr(
+    not(feature = "server"),
+    expect(dead_code, reason = "some queries are used only by the HTTP API")
+)]
 
 mod avro;
 mod compiled;

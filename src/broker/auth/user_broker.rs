@@ -152,7 +152,7 @@ impl UserBroker {
     /// As [`authorize`](Self::authorize), for a subject of the schema registry.
     ///
     /// # Errors
-    /// As there, and [`AuthError::Invalid`] for a name that no subject can have.
+    /// As there, and [`AuthError::Failed`] for a name that no subject can have.
     pub async fn authorize_subject(
         &self,
         operation: Operation,
