@@ -294,5 +294,6 @@ async fn json_within_strings_cannot_exceed_the_bound_on_nesting() {
         settings,
     );
     patched.await.refused(&[]);
-    api.post_as(PUBLISH, super::JSON, nested).await.ok();
+    let published = api.post_as(PUBLISH, super::JSON, nested).await;
+    published.refused(&["a key may not start with"]);
 }
