@@ -17,8 +17,8 @@ use crate::node::{Topic, TopicError};
 use crate::partition::{MaintainError, PartitionHandle, ReplicaProgress, State};
 use crate::storage::LogStats;
 use crate::types::{
-    InvalidSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp, TopicId,
-    TopicName, TopicPatch, TopicSettings,
+    CleanupPatch, CleanupSettings, InvalidSettings, LeaderEpoch, NodeId, Offset, Partition,
+    PartitionRecord, Timestamp, TopicId, TopicName, TopicPatch, TopicSettings,
 };
 
 /// A topic, its settings and its size.
@@ -219,10 +219,49 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
+        self.put_topic_with_cleanup(name, patch, &CleanupPatch::default())
+            .await
+    }
+
+    /// As [`put_topic`](Self::put_topic), with cleanup settings. The topic never exists without them.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn put_topic_with_cleanup(
+        &self,
+        name: &TopicName,
+        patch: &TopicPatch,
+        cleanup: &CleanupPatch,
+    ) -> Result<(bool, TopicDescription), TopicError> {
         if name.is_internal() {
             return Err(TopicError::Reserved(name.clone()));
         }
-        self.put_any_topic(name, patch).await
+        self.put_any_topic(name, patch, cleanup).await
+    }
+
+    /// The part of `cleanup` to propose: nothing if the topic has no cleanup settings and gets none.
+    async fn cleanup_to_propose(
+        &self,
+        name: &TopicName,
+        cleanup: &CleanupPatch,
+    ) -> Result<CleanupPatch, TopicError> {
+        if *cleanup == CleanupPatch::default() {
+            return Ok(*cleanup);
+        }
+        let is_default = CleanupSettings::default().with(cleanup)? == CleanupSettings::default();
+        let refusal = match name.is_internal() {
+            true => Err("cannot be set on an internal topic".to_owned()),
+            false => (self.node().refuse_older_nodes().await)
+                .map_err(|why| format!("cannot be set: {why}")),
+        };
+        match refusal {
+            Ok(()) => Ok(*cleanup),
+            Err(_) if is_default => Ok(CleanupPatch::default()),
+            Err(why) => {
+                let setting = "cleanup".into();
+                Err(InvalidSettings { setting, why }.into())
+            }
+        }
     }
 
     /// As [`put_topic`](Self::put_topic), for internal topics too.
@@ -230,14 +269,17 @@ impl Broker {
         &self,
         name: &TopicName,
         patch: &TopicPatch,
+        cleanup: &CleanupPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
+        let patch = &CleanupSettings::default().with(cleanup)?.restrict(patch)?;
+        let cleanup = self.cleanup_to_propose(name, cleanup).await?;
         let create = Command::CreateTopic {
             name: name.clone(),
             id: TopicId(Uuid::now_v7()),
             settings: self.defaults().of_new_topic(patch)?,
             at: self.node().now(),
         };
-        let created = match self.node().change(create).await {
+        let created = match self.node().change_with(create, cleanup).await {
             Ok(_) => true,
             Err(ApplyError::Rejected(Rejected::TopicExists {
                 same_settings: true,
@@ -256,13 +298,35 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<TopicDescription, TopicError> {
+        self.alter_topic_with_cleanup(name, patch, &CleanupPatch::default())
+            .await
+    }
+
+    /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn alter_topic_with_cleanup(
+        &self,
+        name: &TopicName,
+        patch: &TopicPatch,
+        cleanup: &CleanupPatch,
+    ) -> Result<TopicDescription, TopicError> {
+        let cleanup = self.cleanup_to_propose(name, cleanup).await?;
         let alter = Command::AlterTopic {
             name: name.clone(),
             patch: patch.clone(),
             at: self.node().now(),
         };
-        match self.node().change(alter).await {
-            Ok(_) => self.topic(name).await,
+        match self.node().change_with(alter, cleanup).await {
+            Ok(_) => {
+                if cleanup.cleanup.is_some() {
+                    // Writes check keys by the local topic table. A node that lags accepts records without
+                    // a key for a moment longer, which compaction keeps.
+                    let _ = self.node().catch_up_all().await;
+                }
+                self.topic(name).await
+            }
             Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => Err(error.into()),
             Err(ApplyError::Rejected(Rejected::FewerPartitions { current, asked })) => {
                 let why = format!("can grow, never shrink: there are {current}, not {asked}");

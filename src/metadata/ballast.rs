@@ -44,7 +44,7 @@ pub(super) fn drop_all(disk: &dyn Disk, dir: &Path) {
 /// Gives back what was put aside. Whether there is room for a command now.
 pub(super) fn drop_for(proposal: &Proposal, disk: &dyn Disk, dir: &Path) -> bool {
     let makes_room = match proposal {
-        Proposal::Command { command, .. } => match command {
+        Proposal::Command { command, .. } | Proposal::Topic { command, .. } => match command {
             Command::DeleteTopic { .. } | Command::FinishDelete { .. } => true,
             Command::AlterTopic { patch, .. } => {
                 patch.retention_ms.is_some() || patch.retention_bytes.is_some()

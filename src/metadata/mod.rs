@@ -9,6 +9,7 @@
 mod ballast;
 mod catalog;
 mod chunked;
+mod cleanup;
 mod command;
 mod comparison;
 pub(crate) mod data_keys;

@@ -238,7 +238,9 @@ impl Owner {
         for entry in entries {
             if Some(entry.log_id.index) <= applied {
                 if let EntryPayload::Normal(
-                    Proposal::Command { id, .. } | Proposal::Catalog { id, .. },
+                    Proposal::Command { id, .. }
+                    | Proposal::Topic { id, .. }
+                    | Proposal::Catalog { id, .. },
                 ) = &entry.payload
                 {
                     self.expected.remove(id);
@@ -253,6 +255,14 @@ impl Owner {
                 }
                 EntryPayload::Normal(Proposal::Command { id, command }) => {
                     let outcome = self.state.apply(command, &mut changes);
+                    outcomes.push((*id, Outcome::Command(outcome)));
+                }
+                EntryPayload::Normal(Proposal::Topic {
+                    id,
+                    command,
+                    cleanup,
+                }) => {
+                    let outcome = self.state.apply_with(command, cleanup, &mut changes);
                     outcomes.push((*id, Outcome::Command(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Catalog { id, edit }) => {

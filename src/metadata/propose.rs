@@ -18,7 +18,7 @@ use super::comparison::Checksum;
 use super::owner::{Message, Outcome};
 use super::raft::{self, HandleError, MAX_PROPOSAL, Proposal, RaftRpc};
 use super::store::{ApplyError, Closed, Inner, Store};
-use crate::types::NodeId;
+use crate::types::{CleanupPatch, NodeId};
 
 /// How long to wait for word of another leader before asking again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -57,7 +57,29 @@ impl Store {
     /// See [`ApplyError`]; only [`ApplyError::Unknown`] and [`ApplyError::Storage`] leave open
     /// what happened.
     pub async fn apply(&self, command: Command) -> Result<Applied, ApplyError> {
-        match self.submit(|id| Proposal::Command { id, command }).await? {
+        self.submit_command(|id| Proposal::Command { id, command })
+            .await
+    }
+
+    /// As [`apply`](Self::apply), for a command that creates or alters a topic together with its cleanup settings.
+    pub(crate) async fn apply_with(
+        &self,
+        command: Command,
+        cleanup: CleanupPatch,
+    ) -> Result<Applied, ApplyError> {
+        self.submit_command(|id| Proposal::Topic {
+            id,
+            command,
+            cleanup,
+        })
+        .await
+    }
+
+    async fn submit_command(
+        &self,
+        proposal: impl FnOnce(Uuid) -> Proposal,
+    ) -> Result<Applied, ApplyError> {
+        match self.submit(proposal).await? {
             Outcome::Command(outcome) => Ok(outcome?),
             Outcome::Catalog(_) => Err(stopped()),
         }

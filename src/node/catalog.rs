@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// A node of format 1 cannot read a catalog edit, and would fall out of the cluster without saying why.
-    async fn refuse_older_nodes(&self) -> Result<(), CatalogError> {
+    pub(crate) async fn refuse_older_nodes(&self) -> Result<(), CatalogError> {
         let view = self.view();
         let others = view
             .nodes()

@@ -13,7 +13,9 @@ use super::error::UnknownPartition;
 use super::rpc::{NotLeader, PartitionKey};
 use crate::metadata::{Applied, ApplyError, Command, TopicEntry};
 use crate::partition::PartitionHandle;
-use crate::types::{Partition, PartitionRecord, TopicId, TopicName, TopicPartition};
+use crate::types::{
+    CleanupPatch, CleanupSettings, Partition, PartitionRecord, TopicId, TopicName, TopicPartition,
+};
 
 /// All topics by name. A `BTreeMap` of shared entries, replaced as a whole when a topic changes.
 pub(crate) type TopicMap = BTreeMap<TopicName, Arc<Topic>>;
@@ -21,6 +23,8 @@ pub(crate) type TopicMap = BTreeMap<TopicName, Arc<Topic>>;
 /// A topic at work: its metadata, and what this node has of its partitions.
 pub(crate) struct Topic {
     pub(crate) entry: Arc<TopicEntry>,
+    /// From the same view as `entry`, which is replaced whenever these change.
+    pub(crate) cleanup: CleanupSettings,
     /// Index = partition.
     pub(crate) partitions: Vec<Place>,
     /// Changes whenever readers may see more, here or elsewhere.
@@ -83,6 +87,7 @@ impl Topic {
     pub(crate) fn with(&self, partitions: Vec<Place>) -> Self {
         Self {
             entry: self.entry.clone(),
+            cleanup: self.cleanup,
             partitions,
             progress: self.progress.clone(),
             led: self.led.clone(),
@@ -141,7 +146,20 @@ impl Node {
 
     /// Changes the metadata, and waits until this node works by it.
     pub(crate) async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
-        let applied = self.store().apply(command).await;
+        self.change_with(command, CleanupPatch::default()).await
+    }
+
+    /// As [`change`](Self::change), for a command that creates or alters a topic together with its cleanup settings.
+    pub(crate) async fn change_with(
+        &self,
+        command: Command,
+        cleanup: CleanupPatch,
+    ) -> Result<Applied, ApplyError> {
+        // Older nodes can read only the plain command.
+        let applied = match cleanup == CleanupPatch::default() {
+            true => self.store().apply(command).await,
+            false => self.store().apply_with(command, cleanup).await,
+        };
         // Who is refused is told of what others have changed, and acts on it.
         if applied
             .as_ref()

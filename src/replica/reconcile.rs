@@ -319,10 +319,12 @@ impl Reconciler {
             Some(known) if !changed => known.clone(),
             Some(known) => Arc::new(Topic {
                 entry: entry.clone(),
+                cleanup: view.cleanup_of(entry.id),
                 ..known.with(partitions)
             }),
             None => Arc::new(Topic {
                 entry: entry.clone(),
+                cleanup: view.cleanup_of(entry.id),
                 partitions,
                 progress: watch::Sender::new(0),
                 led: watch::Sender::new(0),

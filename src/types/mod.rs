@@ -2,6 +2,7 @@
 //!
 //! Imports nothing of the project; holds no behaviour beyond validation.
 
+mod cleanup;
 pub mod clock;
 mod cluster;
 pub mod code;
@@ -12,6 +13,7 @@ mod position;
 mod secret;
 mod settings;
 
+pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
 pub use clock::{Clock, SystemClock};
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
 pub(crate) use code::GoesOn;

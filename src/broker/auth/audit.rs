@@ -158,7 +158,10 @@ impl Broker {
                 retention_bytes: Some(Some(RETENTION_BYTES)),
                 ..TopicPatch::default()
             };
-            match self.put_any_topic(&name, &settings).await {
+            match self
+                .put_any_topic(&name, &settings, &crate::types::CleanupPatch::default())
+                .await
+            {
                 Ok(_) | Err(TopicError::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }

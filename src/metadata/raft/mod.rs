@@ -27,6 +27,7 @@ use uuid::Uuid;
 
 use super::catalog::CatalogEdit;
 use super::command::Command;
+use crate::types::CleanupPatch;
 
 pub(super) use guard::NAME as GUARD;
 pub(super) use log::{Opened as OpenedLog, RaftLog};
@@ -79,6 +80,13 @@ pub(super) enum Proposal {
     /// A change of the catalog, named as a command is.
     #[serde(rename = "catalog/1")]
     Catalog { id: Uuid, edit: CatalogEdit },
+    /// A command that creates or alters a topic, and the cleanup settings that change with it.
+    #[serde(rename = "topic/1")]
+    Topic {
+        id: Uuid,
+        command: Command,
+        cleanup: CleanupPatch,
+    },
     /// What a voter's state was when everything up to an entry had been applied (M4).
     #[serde(rename = "checksum/1")]
     Checksum {
@@ -97,7 +105,7 @@ pub(super) enum Proposal {
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command { id, .. } => write!(f, "command {id}"),
+            Self::Command { id, .. } | Self::Topic { id, .. } => write!(f, "command {id}"),
             Self::Catalog { id, .. } => write!(f, "catalog edit {id}"),
             Self::Checksum { index, .. } => write!(f, "checksum of {index}"),
         }

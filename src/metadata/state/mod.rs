@@ -14,7 +14,8 @@ use super::catalog::{Catalog, CatalogEdit, CatalogEntry};
 use super::command::{Applied, Command, Rejected};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry, View};
 use crate::types::{
-    BrokerId, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp, TopicId, limits,
+    BrokerId, CleanupPatch, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
+    TopicId, limits,
 };
 
 /// A row to write so that the database says what the state says. Rows are written in the order in
@@ -78,14 +79,26 @@ impl State {
         command: &Command,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
+        self.apply_with(command, &CleanupPatch::default(), changes)
+    }
+
+    /// As [`apply`](Self::apply). `cleanup` applies to the topic that the command creates or alters.
+    pub(super) fn apply_with(
+        &mut self,
+        command: &Command,
+        cleanup: &CleanupPatch,
+        changes: &mut Vec<Change>,
+    ) -> Result<Applied, Rejected> {
         let applied = match command {
             Command::CreateTopic {
                 name,
                 id,
                 settings,
                 at,
-            } => self.create_topic(name, *id, settings, *at, changes),
-            Command::AlterTopic { name, patch, at } => self.alter_topic(name, patch, *at, changes),
+            } => self.create_topic(name, *id, settings, cleanup, *at, changes),
+            Command::AlterTopic { name, patch, at } => {
+                self.alter_topic(name, patch, cleanup, *at, changes)
+            }
             Command::DeleteTopic { name, id, at } => self.delete_topic(name, *id, *at, changes),
             Command::FinishDelete { id, node } => self.finish_delete(*id, *node, changes),
             Command::SetPosition {

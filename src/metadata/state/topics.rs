@@ -6,7 +6,10 @@ use std::sync::Arc;
 use super::{Change, State};
 use crate::metadata::command::{Applied, Rejected};
 use crate::metadata::view::{DeletedTopic, TopicEntry};
-use crate::types::{NodeId, Timestamp, TopicId, TopicName, TopicPatch, TopicSettings, limits};
+use crate::types::{
+    CleanupPatch, CleanupSettings, InvalidSettings, NodeId, Timestamp, TopicId, TopicName,
+    TopicPatch, TopicSettings, limits,
+};
 
 impl State {
     pub(super) fn create_topic(
@@ -14,14 +17,17 @@ impl State {
         name: &TopicName,
         id: TopicId,
         settings: &TopicSettings,
+        cleanup: &CleanupPatch,
         at: Timestamp,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
-        let settings = settings.with(&TopicPatch::default())?;
+        let cleanup = CleanupSettings::default().with(cleanup)?;
+        let settings = settings.with(&cleanup.restrict(&TopicPatch::default())?)?;
         let topics = &self.view.topics;
         if let Some(existing) = topics.by_name.get(name) {
             return Err(Rejected::TopicExists {
-                same_settings: existing.settings.satisfies(&settings),
+                same_settings: existing.settings.satisfies(&settings)
+                    && self.view.cleanup_of(existing.id) == cleanup,
             });
         }
         if topics.by_id.contains_key(&id) || topics.deleted.contains_key(&id) {
@@ -45,6 +51,7 @@ impl State {
         });
         self.add_topic(topic.clone());
         changes.push(Change::PutTopic(topic.clone()));
+        self.put_cleanup(id, &cleanup, changes);
         self.add_partitions(id, 0, places, None, changes);
         Ok(Applied::TopicCreated(topic))
     }
@@ -53,6 +60,7 @@ impl State {
         &mut self,
         name: &TopicName,
         patch: &TopicPatch,
+        cleanup: &CleanupPatch,
         at: Timestamp,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
@@ -68,7 +76,14 @@ impl State {
         if asked < current {
             return Err(Rejected::FewerPartitions { current, asked });
         }
-        let settings = topic.settings.with(patch)?;
+        let cleanup = self.view.cleanup_of(topic.id).with(cleanup)?;
+        if current < asked && cleanup.compacts() {
+            let why =
+                "cannot grow on a compacted topic: keys would move away from their older records";
+            let (setting, why) = ("partitions".into(), why.into());
+            return Err(InvalidSettings { setting, why }.into());
+        }
+        let settings = topic.settings.with(&cleanup.restrict(patch)?)?;
         self.admit_partitions(asked - current)?;
         let places = self.places(&settings, asked - current)?;
         let min_before = topic.settings.min_insync_replicas;
@@ -84,11 +99,25 @@ impl State {
         topics.by_name.insert(name.clone(), topic.clone());
         topics.by_id.insert(topic.id, topic.clone());
         changes.push(Change::PutTopic(topic.clone()));
+        self.put_cleanup(topic.id, &cleanup, changes);
         if min_changed {
             self.min_insync_changed(&topic, min_before, changes);
         }
         self.add_partitions(topic.id, current, places, Some(at), changes);
         Ok(Applied::TopicAltered(topic))
+    }
+
+    fn put_cleanup(
+        &mut self,
+        topic: TopicId,
+        cleanup: &CleanupSettings,
+        changes: &mut Vec<Change>,
+    ) {
+        if self.view.cleanup_of(topic) != *cleanup {
+            let entry = crate::metadata::cleanup::entry(topic, cleanup);
+            self.put_entry(entry.clone());
+            changes.push(Change::Catalog(entry));
+        }
     }
 
     pub(super) fn delete_topic(

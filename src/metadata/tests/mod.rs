@@ -3,6 +3,7 @@
 
 mod apply;
 mod catalog;
+mod cleanup;
 mod cluster;
 mod disk;
 mod model;
