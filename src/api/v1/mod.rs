@@ -18,6 +18,7 @@ mod queues;
 mod records;
 mod schemas;
 pub(crate) mod size;
+mod subscriptions;
 mod topics;
 mod transactions;
 
@@ -37,6 +38,7 @@ pub use producers::*;
 pub use queues::*;
 pub use records::*;
 pub use schemas::*;
+pub use subscriptions::*;
 pub use topics::*;
 pub use transactions::*;
 

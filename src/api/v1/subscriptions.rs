@@ -1,0 +1,255 @@
+//! Push subscriptions: records that the cluster delivers to HTTP endpoints.
+
+use std::collections::BTreeMap;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+use utoipa::ToSchema;
+
+use super::{HeaderValues, QueueCounts};
+use crate::types::Secret;
+
+/// Header of a delivery: the subscription's name.
+pub const HEADER_SUBSCRIPTION: &str = "pilgrimage-subscription";
+/// Header of a delivery: the record's topic.
+pub const HEADER_TOPIC: &str = "pilgrimage-topic";
+/// Header of a delivery: the number of the attempt, from 1.
+pub const HEADER_ATTEMPT: &str = "pilgrimage-attempt";
+/// Header of a delivery: `true` if the record has no value.
+pub const HEADER_TOMBSTONE: &str = "pilgrimage-tombstone";
+/// Header of a delivery: `true` if it is a test and carries no record.
+pub const HEADER_TEST: &str = "pilgrimage-test";
+
+/// The settings of a subscription. An absent field keeps its current or default value. Durations are strings such
+/// as `500ms` or `10s`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct SubscriptionPatch {
+    /// The topics whose records are delivered; missing ones are created. Required for a new subscription.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
+    /// The endpoint, an `http` or `https` URL. Required for a new subscription. A caller who gives it becomes the
+    /// owner. To change it while extra headers are stored, give `headers` too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<Secret>,
+    /// Start position in topics that are new to the subscription: `earliest` (the default), `latest`, or
+    /// `timestamp:T`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// Which records are delivered; `{}` means all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<SubscriptionFilter>,
+    /// Maximum requests in flight, 1 to 256; by default 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    /// Maximum requests per second; 0, the default, means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<u32>,
+    /// Deliver records with the same key one at a time, in partition order. Cannot be changed later; off by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_ordered: Option<bool>,
+    /// How long the endpoint has to respond, at most 15 min; by default 30 s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// Failed deliveries after which a record becomes a dead letter, 1 to 100; by default 10.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_deliveries: Option<u32>,
+    /// Retry backoff after the first failed delivery; doubles with each further one. By default 1 s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff: Option<String>,
+    /// Maximum retry backoff, at most 12 h; by default 10 min.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_backoff: Option<String>,
+    /// Extra request headers, which replace the stored ones; `{}` removes them. They are never returned.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "secret_headers"
+    )]
+    pub headers: Option<BTreeMap<String, Secret>>,
+    /// Maximum records per request, 1 to 1,000. With 1, the default, the body is the record's value; with more it is
+    /// always a JSON batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u32>,
+}
+
+/// Serde's own message would quote a header line that was sent in place of the object.
+fn secret_headers<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<BTreeMap<String, Secret>>, D::Error> {
+    Option::deserialize(from).map_err(|_| D::Error::custom("headers must be an object of strings"))
+}
+
+/// The conditions that a record must all meet to be delivered. They are those of a read.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct SubscriptionFilter {
+    /// The record has this key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The record has these headers, each as `NAME:VALUE`.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    pub header: Vec<String>,
+    /// The value is JSON with these values, each as `/POINTER:VALUE`.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    pub json: Vec<String>,
+    /// The key, a header or the value contains this text, in any case.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+}
+
+fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    match HeaderValues::deserialize(from) {
+        Ok(HeaderValues::One(one)) => Ok(vec![one]),
+        Ok(HeaderValues::Many(many)) => Ok(many),
+        Err(_) => Err(D::Error::custom("expected a string or a list of strings")),
+    }
+}
+
+/// What a subscription is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SubscriptionState {
+    /// It delivers records as they arrive.
+    Active,
+    /// The endpoint seems to be down, and gets one request at a time until one succeeds.
+    Probing,
+    /// It delivers nothing until it is resumed.
+    Paused,
+}
+
+impl SubscriptionState {
+    /// The state as it is written in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Probing => "probing",
+            Self::Paused => "paused",
+        }
+    }
+}
+
+/// A push subscription. Durations are in milliseconds.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Subscription {
+    /// The subscription's name.
+    pub name: String,
+    /// The signing secret, `whsec_…`. Only the responses that create it or rotate it have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Secret>,
+    /// What it is doing.
+    pub state: SubscriptionState,
+    /// Why it is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_reason: Option<String>,
+    /// The topics whose records are delivered.
+    pub topics: Vec<String>,
+    /// The endpoint, without its user name, password and query.
+    pub url: String,
+    /// Which records are delivered.
+    pub filter: SubscriptionFilter,
+    /// Maximum requests in flight.
+    pub concurrency: u32,
+    /// Maximum requests per second; 0 means no limit.
+    pub rate_limit: u32,
+    /// Whether records with the same key are delivered one at a time.
+    pub key_ordered: bool,
+    /// How long the endpoint has to respond.
+    pub timeout_ms: u32,
+    /// Failed deliveries after which a record becomes a dead letter.
+    pub max_deliveries: u32,
+    /// Retry backoff after the first failed delivery.
+    pub backoff_ms: u32,
+    /// Maximum retry backoff.
+    pub max_backoff_ms: u32,
+    /// Number of extra request headers.
+    pub header_count: u32,
+    /// Maximum records per request.
+    pub batch: u32,
+    /// The topic that holds its dead letters; created with the first one.
+    pub dead_letter: String,
+    /// The user with whose permissions it reads; absent without authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// When it was created, in RFC 3339.
+    pub created_at: String,
+    /// Until when the secret before the last rotation signs too, in RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_secret_expires_at: Option<String>,
+    /// Records that are due and neither delivered nor dead; absent if the coordinator did not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog: Option<u64>,
+    /// Record counts by state; absent if the coordinator did not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts: Option<QueueCounts>,
+    /// The node that runs it; absent while none does. The fields below start over when it moves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Records that the endpoint has accepted.
+    pub delivered: u64,
+    /// Requests that have failed.
+    pub failed: u64,
+    /// Accepted records per second, over the last ten seconds.
+    pub rate: f64,
+    /// The last attempt that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<DeliveryAttempt>,
+    /// The last 20 attempts, newest first. Lists leave them out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recent_attempts: Vec<DeliveryAttempt>,
+}
+
+/// One request to an endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DeliveryAttempt {
+    /// When it was sent, in milliseconds since the epoch.
+    pub timestamp: i64,
+    /// Its `webhook-id`.
+    pub id: String,
+    /// The topic of its first record; absent for a test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// The partition of its first record; absent for a test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u32>,
+    /// The offset of its first record; absent for a test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    /// Number of records; 0 for a test.
+    pub records: u32,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// The response's status; absent if there was no response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    /// Why it failed; absent if the endpoint accepted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// How long it took.
+    pub duration_ms: u64,
+}
+
+/// The subscriptions, by name.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct SubscriptionList {
+    /// The subscriptions.
+    pub subscriptions: Vec<Subscription>,
+    /// Send this as `page_token` to get the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+/// A request for a new signing secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct RotateSecretRequest {
+    /// How long the current secret signs beside the new one, at most 30 days; by default 24 h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<String>,
+}
