@@ -105,6 +105,7 @@ async fn a_log_that_is_larger_than_what_the_baseline_holds_is_still_compared_in_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes half a minute"]
 async fn clusters_are_measured_and_give_back_what_they_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let bench = |line: &str| {

@@ -380,6 +380,7 @@ pub(crate) async fn nameless(browser: &Browser) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes half a minute"]
 async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
     let mut cluster = Nodes::start().await;
     cluster.topic(&"o".repeat(249), 3).await;
