@@ -17,7 +17,7 @@ pub enum ProduceError {
     /// No such partition.
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
-    /// A record breaks a rule, or does not match the topic's schema.
+    /// A record breaks a rule, does not match the topic's schema, or lacks the key that a compacted topic needs.
     #[error("record {index}: {source}")]
     Record {
         /// Which record of the request, from 0.
@@ -60,8 +60,10 @@ pub enum ProduceError {
     #[error("with an idempotency key the body must be one batch; send each batch with its own key")]
     KeySpansBatches,
     /// Records under an idempotency key were spread over fewer partitions than there are at their end: a repetition
-    /// would not meet them. Or the topic has got a schema, against which the first of them were not checked.
-    #[error("topic {0} has grown or got a schema while the records came in; send them once more")]
+    /// would not meet them. Or the topic has got a schema or compaction, for which the first of them were not checked.
+    #[error(
+        "topic {0} has grown, got a schema or become compacted while the records came in; send them once more"
+    )]
     Grown(TopicName),
     /// The disk is nearly full.
     #[error(

@@ -374,6 +374,11 @@ impl Broker {
         Ok(describe(&topic, partitions))
     }
 
+    /// The cleanup settings of a topic that was described; the defaults if it has been deleted since.
+    pub fn cleanup_settings(&self, topic: &TopicDescription) -> CleanupSettings {
+        self.node().view().cleanup_of(topic.id)
+    }
+
     /// Up to `limit` topics by name, those after `after` whose names begin with `prefix`, and
     /// whether there are more.
     pub async fn topics(

@@ -33,6 +33,7 @@ mod autoscaler;
 mod batch_body;
 mod brokers;
 mod cluster;
+mod compaction;
 mod encryption;
 mod error;
 mod groups;

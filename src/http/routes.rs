@@ -190,6 +190,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
     let mut document = routes(None).finish().1;
+    super::schemas::add_cleanup_settings(&mut document);
     super::schemas::remove_defaults(&mut document);
     for (path, item) in &mut document.paths.paths {
         for operation in operations(item) {

@@ -10,6 +10,8 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use crate::api::v1::{Ack, Produced, ProducedBatches, StreamAck};
 
+use crate::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
+
 /// A body of raw bytes. `Vec<u8>` would be described as a JSON array of integers.
 pub(super) struct Binary;
 
@@ -84,6 +86,23 @@ pub(super) struct ValuesHeader {
     /// `value_verbatim` where a write needs them to store the same value.
     #[param(rename = "Pilgrimage-Values", nullable = false)]
     values: Option<String>,
+}
+
+/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`. Their Rust types cannot gain fields, and
+/// generated clients depend on their names.
+pub(super) fn add_cleanup_settings(document: &mut OpenApi) {
+    let schemas = &mut document.components.get_or_insert_default().schemas;
+    schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
+    for (name, more) in [
+        ("Topic", CleanupSettings::schema()),
+        ("TopicPatch", CleanupPatch::schema()),
+    ] {
+        if let (Some(RefOr::T(Schema::Object(object))), RefOr::T(Schema::Object(more))) =
+            (schemas.get_mut(name), more)
+        {
+            object.properties.extend(more.properties);
+        }
+    }
 }
 
 /// Removes the `default` that `#[serde(default)]` on a struct gives each field. Those are empty values,

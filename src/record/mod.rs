@@ -93,6 +93,11 @@ impl Record {
         }
     }
 
+    /// A tombstone: a record without a value, which deletes its key from a compacted topic.
+    pub fn tombstone(key: impl Into<Bytes>) -> Self {
+        Self::default().with_key(key)
+    }
+
     /// A record whose value is `value` as JSON.
     ///
     /// # Errors
@@ -252,10 +257,10 @@ pub enum InvalidRecord {
         limits::HEADER_BYTES
     )]
     TooManyHeaders,
-    /// A delivery header is not valid, or the record does not match its topic's schema.
+    /// A delivery header is not valid, the record does not match its topic's schema, or it lacks a required key.
     #[error("{}", describe_due(.header))]
     Due {
-        /// The delivery header; for a schema violation, the whole message.
+        /// The delivery header; in the other cases, the whole message.
         header: String,
     },
     /// The message would be deleted before it is due.

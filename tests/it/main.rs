@@ -19,6 +19,7 @@ mod cli_exact;
 mod cli_input;
 mod cli_schemas;
 mod cluster;
+mod compaction;
 mod console;
 mod console_auth;
 mod console_autoscaler;

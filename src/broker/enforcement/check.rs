@@ -6,13 +6,14 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::binding::{binding, subject};
+use super::keys::{key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
 use crate::api::v1::Addressed;
 use crate::broker::schemas::registry;
 use crate::broker::{Broker, ProduceError};
 use crate::metadata::TopicEntry;
-use crate::node::TopicError;
+use crate::node::{Topic, TopicError};
 use crate::record::{Batch, Fingerprint, Format, InvalidRecord, Record};
 use crate::schema::wire::{self, Framed, SchemaKey};
 use crate::schema::{SubjectName, TopicSchema, Violation};
@@ -33,6 +34,8 @@ pub(crate) struct Checked {
     /// Why the records must not be appended. A retry may still find them in the log, from before the schema
     /// changed.
     pub(crate) refusal: Option<ProduceError>,
+    /// The topic did not exist at the check. Another request may create it as a compacted topic.
+    pub(in crate::broker) was_missing: bool,
 }
 
 impl Checked {
@@ -42,12 +45,13 @@ impl Checked {
             records,
             fingerprint: None,
             refusal: None,
+            was_missing: false,
         }
     }
 }
 
 /// The released enums cannot gain a variant, so the message travels in the one that has a text.
-fn refusal(index: usize, message: String) -> ProduceError {
+pub(super) fn refusal(index: usize, message: String) -> ProduceError {
     let source = InvalidRecord::Due { header: message };
     ProduceError::Record { index, source }
 }
@@ -235,6 +239,7 @@ fn assemble(mut records: Vec<Addressed>, [keys, values]: [Encoded; 2], encode: b
         records,
         fingerprint,
         refusal,
+        was_missing: false,
     }
 }
 
@@ -249,12 +254,12 @@ fn set_encoded(record: &mut Record, value: Bytes) {
 /// Checks the records of batches. The index of a record counts through all of them.
 fn check_in_batches(
     schemas: &mut Schemas,
-    topic: &TopicEntry,
+    topic: &Topic,
     batches: &[Batch],
 ) -> Result<(), ProduceError> {
-    let bound = binding(&schemas.catalog, topic.id);
+    let bound = binding(&schemas.catalog, topic.entry.id);
     let mut rules =
-        [Part::Key, Part::Value].map(|part| Rule::new(schemas, &topic.name, &bound, part));
+        [Part::Key, Part::Value].map(|part| Rule::new(schemas, &topic.entry.name, &bound, part));
     let mut count = 0;
     for (index, batch) in batches.iter().enumerate() {
         let malformed = |source| ProduceError::Batch { index, source };
@@ -262,6 +267,9 @@ fn check_in_batches(
         let unpacked = batch.unpack().map_err(malformed)?;
         for record in unpacked.records() {
             let record = record.map_err(malformed)?;
+            if record.key.is_none() && topic.cleanup.compacts() {
+                return Err(key_refusal(topic, count));
+            }
             for rule in rules.iter_mut().flatten() {
                 let parts = (record.key, record.value, record.format);
                 let checked = rule.check(schemas, parts, record.headers(), false);
@@ -274,7 +282,8 @@ fn check_in_batches(
 }
 
 impl Broker {
-    /// Checks records against the schema of their topic, if it has one. With `encode` it must have one.
+    /// Checks records against the schema of their topic, if it has one, and that they have keys if it is
+    /// compacted. With `encode` it must have a schema.
     pub(crate) async fn check_records(
         &self,
         name: &TopicName,
@@ -284,10 +293,22 @@ impl Broker {
         match self.node().known_topic(name).await? {
             Some(topic) if encode || self.has_schema(topic.entry.id) => {
                 // Boxed, so that topics without a schema have a small future.
-                Box::pin(self.check_bound(topic.entry.clone(), records, encode)).await
+                let mut checked =
+                    Box::pin(self.check_bound(topic.entry.clone(), records, encode)).await?;
+                checked.refusal = checked
+                    .refusal
+                    .or_else(|| missing_key(&topic, &checked.records));
+                Ok(checked)
             }
+            Some(topic) => Ok(Checked {
+                refusal: missing_key(&topic, &records),
+                ..Checked::exempt(records)
+            }),
             None if encode => Err(TopicError::NotFound(name.clone()).into()),
-            _ => Ok(Checked::exempt(records)),
+            None => Ok(Checked {
+                was_missing: true,
+                ..Checked::exempt(records)
+            }),
         }
     }
 
@@ -310,7 +331,7 @@ impl Broker {
     /// Why the records of a client's batches must not be appended, as in [`Checked::refusal`].
     pub(in crate::broker) async fn check_batches(
         &self,
-        topic: Arc<TopicEntry>,
+        topic: Arc<Topic>,
         batches: Vec<Batch>,
     ) -> Result<Option<ProduceError>, ProduceError> {
         let is_small = matches!(&batches[..], [batch]

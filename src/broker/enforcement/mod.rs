@@ -1,8 +1,10 @@
 //! The schemas of topics: binding a topic to subjects, checking and encoding its records, and decoding them.
+//! Also the rule that a compacted topic needs keys.
 
 mod binding;
 mod check;
 mod decode;
+mod keys;
 mod lookup;
 
 pub use binding::TopicSchemaError;
@@ -10,6 +12,7 @@ pub(crate) use check::Checked;
 pub use decode::DecodedRecord;
 #[cfg(feature = "server")]
 pub(crate) use decode::{Decoded, Decoder};
+pub(super) use keys::missing_key;
 
 use crate::schema::wire;
 

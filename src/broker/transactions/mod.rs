@@ -312,6 +312,10 @@ impl Broker {
                 .topic_for_produce(name)
                 .await
                 .map_err(GroupError::Produce)?;
+            // It may have been created since the records were checked.
+            if let Some(refusal) = super::enforcement::missing_key(&topic, records) {
+                return Err(GroupError::Produce(refusal));
+            }
             let mut marking = once.marking(records, now, Spread::of(&topic));
             if let Some(key) = &mut marking.extension.key {
                 key.hash = id.to_le_bytes();

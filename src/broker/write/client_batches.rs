@@ -1,11 +1,13 @@
 //! Appends batches that a client built.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 
 use super::batching::Spread;
 use super::{Once, Produce, owned, validate};
 use crate::broker::{Broker, ProduceError};
-use crate::node::TopicError;
+use crate::node::{Topic, TopicError};
 use crate::partition::{AppendRequest, Appended};
 use crate::record::{Batch, Codec, Fingerprint, Key, hash_key, partition_for_key};
 use crate::types::{
@@ -68,10 +70,11 @@ impl Broker {
         if limits::BATCH_BYTES < bytes || limits::UNPACKED_BYTES < unpacked {
             return Err(too_large());
         }
-        let refusal = match found.as_ref().filter(|at| self.has_schema(at.entry.id)) {
-            Some(topic) => {
-                Box::pin(self.check_batches(topic.entry.clone(), batches.clone())).await?
-            }
+        let has_rules =
+            |topic: &&Arc<Topic>| topic.cleanup.compacts() || self.has_schema(topic.entry.id);
+        let unchecked = found.is_none().then(|| batches.clone());
+        let refusal = match found.as_ref().filter(has_rules) {
+            Some(topic) => Box::pin(self.check_batches(topic.clone(), batches.clone())).await?,
             None => None,
         };
         let may_be_retry = (marked || keyless.is_some()) && acks != Acks::None;
@@ -111,6 +114,12 @@ impl Broker {
             return Err(too_large());
         }
         let topic = self.topic_for_produce(name).await?;
+        // Another request may have created it meanwhile, as a compacted topic.
+        if let Some(sent) = unchecked.filter(|_| topic.cleanup.compacts())
+            && let Some(refusal) = Box::pin(self.check_batches(topic.clone(), sent)).await?
+        {
+            return Err(refusal);
+        }
         if let (Some(name), None) = (keyless, partition)
             && let Some(appended) = self.find_batch(&topic, name, key).await?
         {

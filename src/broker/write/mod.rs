@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::enforcement::Checked;
+use super::enforcement::{Checked, missing_key};
 use super::{Broker, ProduceError};
 use crate::node::rpc::{Append, NotLeader};
 use crate::node::{RouteError, Site, Topic};
@@ -134,6 +134,7 @@ impl Broker {
             records,
             fingerprint,
             refusal,
+            was_missing,
         } = checked;
         let may_be_retry = how.once != Once::No && acks != Acks::None;
         if let Some(refusal) = refusal.as_ref().filter(|_| !may_be_retry) {
@@ -161,6 +162,9 @@ impl Broker {
             }
         }
         let topic = self.topic_for_produce(topic).await?;
+        if was_missing && let Some(refusal) = missing_key(&topic, &records) {
+            return Err(refusal);
+        }
         let now = self.node().now();
         let mark = |spread| match fingerprint {
             Some(fingerprint) => how.once.marking_by(|| fingerprint, now, spread),

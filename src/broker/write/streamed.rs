@@ -189,14 +189,14 @@ impl Broker {
     /// None if no other node is known to be right for any of them: this one leads all of the topic, or there is no
     /// such topic yet, or it has grown since the key may first have been used. Then only the last record tells
     /// whether this is a repetition, which goes where the first attempt went (PROTOCOL P6). None also if
-    /// the topic has a schema, against which a request is checked as a whole.
+    /// the topic has a schema or is compacted: then a request is checked as a whole.
     pub fn record_list(&self, name: &TopicName, once: &Once) -> Option<RecordList> {
         let topic = self.node().find_topic(name)?;
         let now = self.node().now();
         let may_have_moved =
             matches!(once, Once::Key(_)) && !Spread::earlier(&topic, known_since(now)).is_empty();
-        let has_schema = self.has_schema(topic.entry.id);
-        if name.is_internal() || may_have_moved || has_schema || self.leads_all(name) {
+        let has_rules = topic.cleanup.compacts() || self.has_schema(topic.entry.id);
+        if name.is_internal() || may_have_moved || has_rules || self.leads_all(name) {
             return None;
         }
         Some(RecordList {
@@ -388,7 +388,8 @@ impl RecordList {
         let present = self.broker.node().topic_by_id(self.topic.entry.id);
         self.topic = present.ok_or_else(|| TopicError::NotFound(name.clone()))?;
         let has_grown = self.placing.keyless.is_some() && Spread::of(&self.topic) != spread;
-        if has_grown || self.broker.has_schema(self.topic.entry.id) {
+        if has_grown || self.topic.cleanup.compacts() || self.broker.has_schema(self.topic.entry.id)
+        {
             return Err(ProduceError::Grown(name));
         }
         // As `spread_of` has it.

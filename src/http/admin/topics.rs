@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use super::cluster::copy;
 use crate::api::v1::{
-    self, PartitionInfo, PartitionList, Problem, TopicList, TopicPatch, TopicSummary, Trimmed,
+    self, CleanupSettings, PartitionInfo, PartitionList, Problem, TopicDetails, TopicList,
+    TopicPatch, TopicSummary, Trimmed,
 };
 use crate::auth::Resource;
 use crate::broker::{Broker, PartitionStatus, TopicDescription};
 use crate::http::App;
 use crate::http::auth::caller::Caller;
 use crate::http::codec::settings::Settings;
+use crate::http::codec::topic_change::TopicChange;
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, PathPartition, Topic, page_limit};
 use crate::partition::State as PartitionState;
@@ -28,6 +30,29 @@ fn wire(topic: TopicDescription) -> v1::Topic {
         topic.created_at.rfc3339(),
         &topic.settings,
     )
+}
+
+fn details(broker: &Broker, topic: TopicDescription) -> axum::Json<TopicDetails> {
+    axum::Json(TopicDetails {
+        cleanup: broker.cleanup_settings(&topic),
+        topic: wire(topic),
+    })
+}
+
+/// A [`TopicList`] with the cleanup settings, which the released type cannot hold.
+#[derive(Serialize)]
+pub(crate) struct Page {
+    topics: Vec<Listed>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_page_token: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    summary: TopicSummary,
+    #[serde(flatten)]
+    cleanup: CleanupSettings,
 }
 
 /// Paging and filter parameters.
@@ -54,7 +79,7 @@ pub(crate) async fn list_topics(
     State(app): State<Arc<App>>,
     caller: Caller,
     Params(params): Params<ListParams>,
-) -> Result<axum::Json<TopicList>, ApiError> {
+) -> Result<axum::Json<Page>, ApiError> {
     let limit = page_limit(params.limit)?;
     let after = match params.page_token.as_deref() {
         None => None,
@@ -80,14 +105,17 @@ pub(crate) async fn list_topics(
         .map(|last| last.name.to_string());
     let topics = topics
         .into_iter()
-        .map(|topic| TopicSummary {
-            records: topic.records,
-            bytes: topic.bytes,
-            unknown_partitions: topic.unknown,
-            topic: wire(topic),
+        .map(|topic| Listed {
+            cleanup: app.broker.cleanup_settings(&topic),
+            summary: TopicSummary {
+                records: topic.records,
+                bytes: topic.bytes,
+                unknown_partitions: topic.unknown,
+                topic: wire(topic),
+            },
         })
         .collect();
-    Ok(axum::Json(TopicList {
+    Ok(axum::Json(Page {
         topics,
         next_page_token,
     }))
@@ -109,18 +137,19 @@ pub(crate) async fn list_topics(
 pub(crate) async fn put_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    Settings(patch): Settings<TopicPatch>,
-) -> Result<(StatusCode, axum::Json<v1::Topic>), ApiError> {
+    Settings(change): Settings<TopicChange>,
+) -> Result<(StatusCode, axum::Json<TopicDetails>), ApiError> {
+    let change = change.unwrap_or_default();
     let (created, topic) = app
         .broker
-        .put_topic(&name, &patch.unwrap_or_default())
+        .put_topic_with_cleanup(&name, &change.settings, &change.cleanup)
         .await?;
     let status = if created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    Ok((status, axum::Json(wire(topic))))
+    Ok((status, details(&app.broker, topic)))
 }
 
 /// Describes a topic and its effective settings.
@@ -133,8 +162,8 @@ pub(crate) async fn put_topic(
 pub(crate) async fn get_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-) -> Result<axum::Json<v1::Topic>, ApiError> {
-    Ok(axum::Json(wire(app.broker.topic(&name).await?)))
+) -> Result<axum::Json<TopicDetails>, ApiError> {
+    Ok(details(&app.broker, app.broker.topic(&name).await?))
 }
 
 /// Changes settings of a topic; omitted settings keep their values.
@@ -149,17 +178,18 @@ pub(crate) async fn get_topic(
 pub(crate) async fn patch_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    Settings(patch): Settings<TopicPatch>,
-) -> Result<axum::Json<v1::Topic>, ApiError> {
-    let patch = patch.ok_or_else(|| {
+    Settings(change): Settings<TopicChange>,
+) -> Result<axum::Json<TopicDetails>, ApiError> {
+    let change = change.ok_or_else(|| {
         ApiError::new(
             Code::InvalidBody,
             "the body is empty: name the settings to change",
         )
     })?;
-    Ok(axum::Json(wire(
-        app.broker.alter_topic(&name, &patch).await?,
-    )))
+    let altered = app
+        .broker
+        .alter_topic_with_cleanup(&name, &change.settings, &change.cleanup);
+    Ok(details(&app.broker, altered.await?))
 }
 
 /// Deletes a topic and all its records.

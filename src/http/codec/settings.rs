@@ -8,7 +8,8 @@ use axum::http::Request;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::api::v1::{QueuePatch, TopicPatch};
+use super::topic_change::TopicChange;
+use crate::api::v1::QueuePatch;
 use crate::http::App;
 use crate::http::error::ApiError;
 use crate::http::extract::{cut, json_body, parse};
@@ -29,8 +30,8 @@ pub(crate) trait Patch: DeserializeOwned {
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError>;
 }
 
-impl Patch for TopicPatch {
-    const READ_ONLY: &[&str] = &["name", "id", "created_at"];
+impl Patch for TopicChange {
+    const READ_ONLY: &[&str] = &["name", "id", "created_at", "compaction"];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
         let number = |text: &str, parsed: Option<u64>, example: &str| {
@@ -49,6 +50,9 @@ impl Patch for TopicPatch {
             }
             Value::String(text) if name.ends_with("_bytes") => {
                 number(&text, parse_size(&text), "a size such as 512MiB")?
+            }
+            Value::String(text) if name == "cleanup" => {
+                text.replace(' ', "").to_ascii_lowercase().into()
             }
             Value::String(text) => text.to_ascii_lowercase().into(),
             value => value,

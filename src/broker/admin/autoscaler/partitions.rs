@@ -28,7 +28,7 @@ impl Broker {
     /// changes the partition of most keys.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for an internal topic, or a number below the topic's partitions.
+    /// [`ClusterError::Refused`] for an internal or compacted topic, or a number below the topic's partitions.
     pub async fn set_max_partitions(
         &self,
         topic: &TopicName,
@@ -38,7 +38,11 @@ impl Broker {
         if topic.is_internal() {
             return invalid(format!("topic {topic} is internal and cannot grow"));
         }
-        let entry = self.topic_to_change(topic).await?.entry.clone();
+        let found = self.topic_to_change(topic).await?;
+        if found.cleanup.compacts() && max_partitions.is_some() {
+            return invalid(format!("topic {topic} is compacted and cannot grow"));
+        }
+        let entry = found.entry.clone();
         let (least, most) = (entry.settings.partitions, limits::PARTITIONS_PER_TOPIC);
         if let Some(max) = max_partitions.filter(|max| !(least..=most).contains(max)) {
             return invalid(format!(
@@ -61,7 +65,9 @@ impl Broker {
     ) -> Vec<Growable> {
         let view = self.node().view();
         let growable = topics.filter_map(|name| {
-            let topic = view.topic(name)?;
+            let topic = view
+                .topic(name)
+                .filter(|it| !view.cleanup_of(it.id).compacts())?;
             Some(Growable {
                 max_partitions: maximum(&view.catalog, topic.id)?,
                 topic: name.clone(),

@@ -1,0 +1,60 @@
+//! Cleanup settings and key compaction.
+
+use reqwest::Method;
+use serde::Serialize;
+
+use super::{Client, ClientError};
+use crate::api::v1::TopicDetails;
+use crate::types::{CleanupPatch, TopicName, TopicPatch};
+
+#[derive(Serialize)]
+struct TopicChange<'a> {
+    #[serde(flatten)]
+    settings: &'a TopicPatch,
+    #[serde(flatten)]
+    cleanup: &'a CleanupPatch,
+}
+
+impl Client {
+    /// As [`create_topic`](Self::create_topic), with cleanup settings. The first value says whether the topic
+    /// is new.
+    ///
+    /// # Errors
+    /// `topic_exists` when one of that name has other settings; any [`ClientError`].
+    pub async fn create_topic_with_cleanup(
+        &self,
+        topic: &TopicName,
+        settings: &TopicPatch,
+        cleanup: &CleanupPatch,
+    ) -> Result<(bool, TopicDetails), ClientError> {
+        let call = self.request(Method::PUT, &format!("/v1/topics/{topic}"));
+        let call = call.with(|request| request.json(&TopicChange { settings, cleanup }));
+        let what = call.what.clone();
+        let (status, body) = call.answer().await?;
+        Ok((status == 201, super::parse(&what, status, &body)?))
+    }
+
+    /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
+    ///
+    /// # Errors
+    /// `topic_not_found`, `invalid_settings`; any [`ClientError`].
+    pub async fn alter_topic_with_cleanup(
+        &self,
+        topic: &TopicName,
+        settings: &TopicPatch,
+        cleanup: &CleanupPatch,
+    ) -> Result<TopicDetails, ClientError> {
+        let call = self.request(Method::PATCH, &format!("/v1/topics/{topic}"));
+        let call = call.with(|request| request.json(&TopicChange { settings, cleanup }));
+        call.json().await
+    }
+
+    /// As [`topic`](Self::topic), with the cleanup settings and the state of compaction.
+    ///
+    /// # Errors
+    /// `topic_not_found`; any [`ClientError`].
+    pub async fn topic_details(&self, topic: &TopicName) -> Result<TopicDetails, ClientError> {
+        let path = format!("/v1/topics/{topic}");
+        self.request(Method::GET, &path).json().await
+    }
+}
