@@ -398,18 +398,17 @@ impl Broker {
         is_listed: impl Fn(&TopicName) -> bool,
         limit: usize,
     ) -> (Vec<TopicDescription>, bool) {
-        use std::ops::Bound::{Excluded, Unbounded};
         let topics = self.node().topics();
-        let from = after.map_or(Unbounded, Excluded);
-        let mut matching = topics
-            .range::<TopicName, _>((from, Unbounded))
-            .filter(|(name, _)| is_listed(name));
-        let page: Vec<Arc<Topic>> = matching
-            .by_ref()
-            .take(limit)
-            .map(|(_, topic)| topic.clone())
-            .collect();
-        let more = matching.next().is_some();
+        let mut page: Vec<Arc<Topic>> = {
+            let rest: &mut dyn Iterator<Item = &Arc<Topic>> = match after {
+                Some(name) => &mut topics.values_after(name),
+                None => &mut topics.values(),
+            };
+            let listed = rest.filter(|topic| is_listed(&topic.entry.name));
+            listed.take(limit.saturating_add(1)).cloned().collect()
+        };
+        let more = limit < page.len();
+        page.truncate(limit);
         let statuses = self.statuses(&page).await;
         let described = page.iter().zip(&statuses);
         (

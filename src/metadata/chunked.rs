@@ -9,7 +9,7 @@ const CHUNK: usize = 128;
 
 /// Entries in the order of their keys. Invariant: no chunk is empty or longer than [`CHUNK`].
 #[derive(Debug, Clone)]
-pub(super) struct ChunkedMap<K, V> {
+pub(crate) struct ChunkedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
 }
@@ -33,12 +33,12 @@ impl<K: PartialEq, V: PartialEq> PartialEq for ChunkedMap<K, V> {
 impl<K: Eq, V: Eq> Eq for ChunkedMap<K, V> {}
 
 impl<K, V> ChunkedMap<K, V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// All keys with their values, in order.
-    pub(super) fn entries(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
+    pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
@@ -59,13 +59,13 @@ impl<K, V> ChunkedMap<K, V> {
     }
 
     /// All values, by key.
-    pub(super) fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
+    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
         self.entries().map(|(_, value)| value)
     }
 }
 
 impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let chunk = self.chunks.get(self.chunk_of(key)?)?;
         let at = chunk.binary_search_by(|(k, _)| k.cmp(key)).ok()?;
         chunk.get(at).map(|(_, value)| value)
@@ -76,7 +76,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// The values whose keys come after `key`, in order.
-    pub(super) fn values_after(&self, key: &K) -> impl DoubleEndedIterator<Item = &V> {
+    pub(crate) fn values_after(&self, key: &K) -> impl DoubleEndedIterator<Item = &V> {
         let place = self.place_of(key, |k| k <= key);
         self.entries_at(place).map(|(_, value)| value)
     }
@@ -109,7 +109,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// Puts a value; returns the one that was there.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(index) = self.chunk_of(&key) else {
             self.chunks.push(Arc::new(vec![(key, value)]));
             self.len += 1;
@@ -131,7 +131,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// Takes a value out.
-    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let index = self.chunk_of(key)?;
         let found = self.chunks[index].binary_search_by(|(k, _)| k.cmp(key));
         let at = found.ok()?;
@@ -153,6 +153,25 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
             return None;
         }
         Some(after.saturating_sub(1))
+    }
+}
+
+impl<K: Ord + Clone, V> ChunkedMap<K, Arc<V>> {
+    /// The entries for which `other` has another allocation or none. Shared chunks are skipped, so
+    /// comparing a map with a changed clone costs little.
+    pub(crate) fn not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, Arc<V>)> {
+        let is_shared = move |chunk: &Arc<Vec<(K, Arc<V>)>>| {
+            let index = chunk.first().and_then(|(key, _)| other.chunk_of(key));
+            index.is_some_and(|index| Arc::ptr_eq(chunk, &other.chunks[index]))
+        };
+        let copied = self.chunks.iter().filter(move |chunk| !is_shared(chunk));
+        copied
+            .flat_map(|chunk| chunk.iter())
+            .filter(move |(key, value)| {
+                other
+                    .get(key)
+                    .is_none_or(|theirs| !Arc::ptr_eq(value, theirs))
+            })
     }
 }
 
@@ -210,6 +229,28 @@ mod tests {
         assert_eq!(up, down);
         down.insert(0, 1);
         assert_ne!(up, down);
+    }
+
+    #[test]
+    fn not_in_finds_what_was_added_replaced_or_removed() {
+        let mut before = ChunkedMap::default();
+        for n in 0..1000 {
+            before.insert(2 * n, Arc::new(n));
+        }
+        let mut after = before.clone();
+        assert_eq!(after.not_in(&before).count(), 0);
+        // Enough to split chunks, and to empty the first one.
+        let (added, removed) = ((1001..1400).step_by(2), (0..300).step_by(2));
+        for key in added.clone().chain([1800]) {
+            after.insert(key, Arc::new(900));
+        }
+        for key in removed.clone() {
+            after.remove(&key);
+        }
+        let key = |entry: &(u32, Arc<u32>)| entry.0;
+        assert!(after.not_in(&before).map(key).eq(added.chain([1800])));
+        assert!(before.not_in(&after).map(key).eq(removed.chain([1800])));
+        assert_eq!(before.not_in(&ChunkedMap::default()).count(), 1000);
     }
 
     #[test]

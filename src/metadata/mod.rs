@@ -32,6 +32,7 @@ mod wal;
 
 pub use ballast::make_room_to_start;
 pub(crate) use catalog::{Catalog, CatalogEdit, CatalogEntry};
+pub(crate) use chunked::ChunkedMap;
 pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use data_keys::DataKeys;
 pub use database::{Identity, OpenError};

@@ -304,6 +304,19 @@ impl View {
         Arc::ptr_eq(&self.partitions, &other.partitions) || self.partitions == other.partitions
     }
 
+    /// The topics that only one of the views has, or whose entry or partition records were replaced.
+    pub(crate) fn changed_topics(&self, other: &Self) -> BTreeSet<TopicName> {
+        let mut names = BTreeSet::new();
+        for (view, other) in [(self, other), (other, self)] {
+            let entries = view.topics.by_name.not_in(&other.topics.by_name);
+            names.extend(entries.map(|(name, _)| name.clone()));
+            let records = view.partitions.not_in(&other.partitions);
+            let owners = records.filter_map(|((id, _), _)| view.topic_by_id(*id));
+            names.extend(owners.map(|entry| entry.name.clone()));
+        }
+        names
+    }
+
     /// Whether `other` has the very same nodes.
     pub fn same_nodes(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.nodes, &other.nodes) || self.nodes == other.nodes

@@ -11,14 +11,14 @@ use tokio::sync::watch;
 use super::Node;
 use super::error::UnknownPartition;
 use super::rpc::{NotLeader, PartitionKey};
-use crate::metadata::{Applied, ApplyError, Command, TopicEntry};
+use crate::metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry};
 use crate::partition::PartitionHandle;
 use crate::types::{
     CleanupPatch, CleanupSettings, Partition, PartitionRecord, TopicId, TopicName, TopicPartition,
 };
 
-/// All topics by name. A `BTreeMap` of shared entries, replaced as a whole when a topic changes.
-pub(crate) type TopicMap = BTreeMap<TopicName, Arc<Topic>>;
+/// All topics by name. A change publishes a clone that shares the unchanged entries.
+pub(crate) type TopicMap = ChunkedMap<TopicName, Arc<Topic>>;
 
 /// A topic at work: its metadata, and what this node has of its partitions.
 pub(crate) struct Topic {

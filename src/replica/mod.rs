@@ -1,6 +1,7 @@
 //! This node's replicas (layer 6): opened as the metadata says, replicated from their leaders, repaired,
 //! scrubbed and cut by retention.
 
+mod assignments;
 mod log_dirs;
 mod log_ends;
 mod nonempty_marker;

@@ -10,17 +10,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::log_dirs::{Host, log_options};
+use super::assignments::Assignments;
+use super::log_dirs::Host;
 use super::nonempty_marker::{self, Witness};
 use super::replication_stream::Following;
 use crate::cluster::Hello;
-use crate::metadata::{
-    ApplyError, Command, NodeEntry, NodeStatus, Rejected, Store, TopicEntry, View,
-};
+use crate::metadata::{ApplyError, Command, Rejected, Store, TopicEntry, View};
 use crate::node::rpc::PartitionKey;
 use crate::node::{OpenError, Place, Topic, TopicMap};
-use crate::partition::{self, Assignment, PartitionHandle};
-use crate::replication::{PartitionView, Standing};
+use crate::partition::{self, PartitionHandle};
 use crate::storage::{PartitionLog, Recovery};
 use crate::types::{Incarnation, NodeId, Offset, Partition, PartitionRecord, TopicId, TopicName};
 
@@ -28,14 +26,6 @@ use crate::types::{Incarnation, NodeId, Offset, Partition, PartitionRecord, Topi
 const OPENERS: usize = 4;
 /// How long until a log is tried again that could not be opened.
 const RETRY: Duration = Duration::from_secs(5);
-
-/// What a partition's task was told last.
-struct Told {
-    record: Arc<PartitionRecord>,
-    entry: Arc<TopicEntry>,
-    nodes: Arc<BTreeMap<NodeId, Standing>>,
-    incarnation: Incarnation,
-}
 
 /// The owner of the map of topics.
 pub(super) struct Reconciler {
@@ -45,9 +35,12 @@ pub(super) struct Reconciler {
     own: watch::Receiver<Hello>,
     topics: Arc<ArcSwap<TopicMap>>,
     settled: watch::Sender<Arc<View>>,
-    following: watch::Sender<Following>,
+    assignments: Assignments,
     witness: Witness,
-    told: BTreeMap<PartitionKey, Told>,
+    /// The view of the last pass. The next one looks only at topics that have changed since.
+    reconciled: Option<Arc<View>>,
+    /// Topics that lacked an open log in the last pass, and that the next one looks at too.
+    incomplete: BTreeSet<TopicName>,
     deleting: BTreeSet<TopicId>,
     /// Logs that could not be opened, and when they are tried again.
     failed: BTreeMap<PartitionKey, Instant>,
@@ -88,9 +81,10 @@ impl Reconciler {
             own,
             topics: shows.topics,
             settled: shows.settled,
-            following: shows.following,
+            assignments: Assignments::new(node, shows.following),
             witness,
-            told: BTreeMap::new(),
+            reconciled: None,
+            incomplete: BTreeSet::new(),
             deleting: BTreeSet::new(),
             failed: BTreeMap::new(),
             lossy: Vec::new(),
@@ -139,27 +133,40 @@ impl Reconciler {
     /// files) holds up no change of leadership.
     pub(super) async fn reconcile(&mut self, view: &Arc<View>) {
         let before = self.topics.load_full();
-        let mut topics = TopicMap::new();
+        let mut topics = TopicMap::clone(&before);
+        let mut changed = match self.reconciled.replace(view.clone()) {
+            Some(last) => view.changed_topics(&last),
+            None => {
+                let entries = view
+                    .topics()
+                    .chain(before.values().map(|topic| &topic.entry));
+                entries.map(|entry| entry.name.clone()).collect()
+            }
+        };
+        changed.append(&mut self.incomplete);
         let mut missing = Vec::new();
         let (mut gone, mut unmentioned) = (Vec::new(), Vec::new());
-        for entry in view.topics() {
-            let known = before.get(&entry.name);
-            let known = known.filter(|known| known.entry.id == entry.id);
-            let topic = self.topic(view, entry, known, &mut missing, &mut gone);
-            topics.insert(entry.name.clone(), topic);
-        }
-        for topic in before.values() {
-            let stays = topics.get(&topic.entry.name);
-            if stays.is_none_or(|stays| stays.entry.id != topic.entry.id) {
+        for name in &changed {
+            let (entry, mut known) = (view.topic(name), before.get(name));
+            let id = entry.map(|entry| entry.id);
+            if let Some(topic) = known.take_if(|topic| Some(topic.entry.id) != id) {
                 // M8: metadata that merely lacks a topic deletes nothing.
                 match view.deleted().any(|deleted| deleted.id == topic.entry.id) {
                     true => gone.extend(topic.hosted().cloned()),
                     false => unmentioned.extend(topic.hosted().cloned()),
                 }
+                topics.remove(name);
+            }
+            if let Some(entry) = entry {
+                let topic = self.topic(view, entry, known, &mut missing, &mut gone);
+                topics.insert(name.clone(), topic);
             }
         }
-        self.leaving
-            .extend(gone.iter().chain(&unmentioned).map(PartitionKey::of));
+        let left = gone.iter().chain(&unmentioned).map(PartitionKey::of);
+        let left: Vec<PartitionKey> = left.collect();
+        self.leaving.extend(&left);
+        self.incomplete
+            .extend(missing.iter().map(|(entry, ..)| entry.name.clone()));
         let now = Instant::now();
         missing.retain(|(entry, partition, _)| {
             let key = PartitionKey {
@@ -173,7 +180,7 @@ impl Reconciler {
             let record = view.partition(key.topic, key.partition);
             record.is_some_and(|record| record.replica(self.node).is_some())
         });
-        self.assign(view, &topics);
+        self.assign(view, &topics, &changed, &left);
         let is_whole = missing.is_empty();
         self.publish(view, topics.clone(), is_whole);
         // Only now: who asks for these partitions is sent to where they are.
@@ -190,7 +197,7 @@ impl Reconciler {
         }
         let opened = self.open(missing).await;
         for (name, logs) in opened {
-            let Some(topic) = topics.get_mut(&name) else {
+            let Some(topic) = topics.get(&name) else {
                 continue;
             };
             let mut partitions = topic.partitions.clone();
@@ -239,9 +246,10 @@ impl Reconciler {
                     }
                 }
             }
-            *topic = Arc::new(topic.with(partitions));
+            let topic = Arc::new(topic.with(partitions));
+            topics.insert(name, topic);
         }
-        self.assign(view, &topics);
+        self.assign(view, &topics, &changed, &[]);
         self.publish(view, topics, true);
         let is_registered = self.own.borrow().incarnation != Incarnation::default();
         if is_registered && !self.lossy.is_empty() {
@@ -256,12 +264,7 @@ impl Reconciler {
     fn publish(&self, view: &Arc<View>, topics: TopicMap, is_settled: bool) {
         let before = self.topics.swap(Arc::new(topics));
         let now = self.topics.load();
-        for topic in before.values() {
-            let stays = now.get(&topic.entry.name);
-            if stays.is_none_or(|stays| !Arc::ptr_eq(stays, topic)) {
-                topic.wake();
-            }
-        }
+        before.not_in(&now).for_each(|(_, topic)| topic.wake());
         if is_settled {
             self.settled.send_replace(view.clone());
         }
@@ -365,69 +368,16 @@ impl Reconciler {
         all
     }
 
-    /// Tells every partition's task what it is to do, if that is new.
-    fn assign(&mut self, view: &View, topics: &TopicMap) {
+    fn assign(
+        &mut self,
+        view: &View,
+        topics: &TopicMap,
+        changed: &BTreeSet<TopicName>,
+        left: &[PartitionKey],
+    ) {
         let incarnation = self.own.borrow_and_update().incarnation;
-        if incarnation == Incarnation::default() {
-            // N2: nobody leads or follows before the cluster knows this process.
-            return;
-        }
-        let nodes = Arc::new(standings(view.nodes()));
-        let mut following = Following::new();
-        let mut hosted = BTreeSet::new();
-        for topic in topics.values() {
-            for (index, place) in topic.partitions.iter().enumerate() {
-                let Some(handle) = &place.hosted else {
-                    continue;
-                };
-                let partition = Partition(index as u32);
-                let key = PartitionKey {
-                    topic: topic.entry.id,
-                    partition,
-                };
-                hosted.insert(key);
-                if let Some(leader) = place.record.leader.filter(|leader| *leader != self.node) {
-                    let partitions = following.entry(leader).or_default();
-                    partitions.insert(key, handle.clone());
-                }
-                let told = Told {
-                    record: place.record.clone(),
-                    entry: topic.entry.clone(),
-                    nodes: nodes.clone(),
-                    incarnation,
-                };
-                let before = self.told.get(&key);
-                if before.is_some_and(|before| before.is(&told)) {
-                    continue;
-                }
-                let fresh = before.is_none_or(|before| {
-                    !Arc::ptr_eq(&before.entry, &told.entry)
-                        || before.record.replicas.len() != told.record.replicas.len()
-                });
-                if fresh {
-                    handle.set_options(log_options(&topic.entry.settings, &place.record));
-                }
-                let of_replicas = place.record.replicas.iter();
-                let peers = of_replicas.filter_map(|replica| {
-                    let standing = nodes.get(&replica.node)?;
-                    Some((replica.node, *standing))
-                });
-                handle.assume(Assignment {
-                    node: self.node,
-                    incarnation,
-                    view: PartitionView {
-                        record: PartitionRecord::clone(&place.record),
-                        min_insync: (place.record)
-                            .min_insync(topic.entry.settings.min_insync_replicas),
-                        durability: topic.entry.settings.durability,
-                        peers: peers.collect(),
-                    },
-                });
-                self.told.insert(key, told);
-            }
-        }
-        self.told.retain(|key, _| hosted.contains(key));
-        self.following.send_replace(following);
+        self.assignments
+            .update(view, incarnation, topics, changed, left);
     }
 
     /// Has the cluster go on with other copies of the partition than this node's, which has lost
@@ -498,23 +448,4 @@ impl Reconciler {
             });
         }
     }
-}
-
-impl Told {
-    fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.record, &other.record)
-            && Arc::ptr_eq(&self.entry, &other.entry)
-            && self.nodes == other.nodes
-            && self.incarnation == other.incarnation
-    }
-}
-
-/// What the metadata says of every node, as leaders need it.
-fn standings<'a>(nodes: impl Iterator<Item = &'a Arc<NodeEntry>>) -> BTreeMap<NodeId, Standing> {
-    let standing = |node: &Arc<NodeEntry>| Standing {
-        incarnation: node.incarnation,
-        unfenced: node.status.is_live(),
-        may_begin: node.status == NodeStatus::Active,
-    };
-    nodes.map(|node| (node.id, standing(node))).collect()
 }

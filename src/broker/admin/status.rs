@@ -126,7 +126,7 @@ impl Broker {
     #[cfg(feature = "server")]
     pub(crate) fn local_topic_sizes(&self) -> Vec<(crate::types::TopicName, u64, u64)> {
         let topics = self.node().topics();
-        let sizes = topics.iter().filter_map(|(name, topic)| {
+        let sizes = topics.entries().filter_map(|(name, topic)| {
             let logs = topic.hosted().map(|replica| replica.reader());
             let sizes = logs.map(|log| (log.stats().bytes, log.high_watermark().0));
             let (bytes, records) = sizes.reduce(|sum, log| (sum.0 + log.0, sum.1 + log.1))?;

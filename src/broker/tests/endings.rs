@@ -81,7 +81,7 @@ async fn a_topic_that_comes_while_the_broker_closes_is_closed_with_it() {
         let broker = open(dir.path()).await;
         let name = format!("t{round}");
         let (_, ()) = tokio::join!(broker.create_topic(&name, 8), broker.close());
-        assert!(broker.node().topics().is_empty());
+        assert_eq!(broker.node().topics().len(), 0);
         assert_eq!(broker.node().tasks().running(), 0);
     }
 }

@@ -1,0 +1,143 @@
+//! Sends each local replica its role and options when the metadata changes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::log_dirs::log_options;
+use super::replication_stream::Following;
+use crate::metadata::{NodeEntry, NodeStatus, TopicEntry, View};
+use crate::node::rpc::PartitionKey;
+use crate::node::{Topic, TopicMap};
+use crate::partition::{Assignment, PartitionHandle};
+use crate::replication::{PartitionView, Standing};
+use crate::types::{Incarnation, NodeId, Partition, PartitionRecord, TopicName};
+
+/// What the partition tasks were last sent.
+pub(super) struct Assignments {
+    node: NodeId,
+    incarnation: Incarnation,
+    nodes: BTreeMap<NodeId, Standing>,
+    sent: BTreeMap<PartitionKey, Sent>,
+    following: watch::Sender<Following>,
+}
+
+struct Sent {
+    record: Arc<PartitionRecord>,
+    entry: Arc<TopicEntry>,
+}
+
+/// A partition, and its leader and local replica if this node follows it.
+type Followed = (PartitionKey, Option<(NodeId, PartitionHandle)>);
+
+impl Assignments {
+    pub(super) fn new(node: NodeId, following: watch::Sender<Following>) -> Self {
+        Self {
+            node,
+            incarnation: Incarnation::default(),
+            nodes: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            following,
+        }
+    }
+
+    /// Updates the replicas of the `changed` topics, or all replicas if the state of a node has changed.
+    /// `left` lists the partitions that this node no longer hosts.
+    pub(super) fn update(
+        &mut self,
+        view: &View,
+        incarnation: Incarnation,
+        topics: &TopicMap,
+        changed: &BTreeSet<TopicName>,
+        left: &[PartitionKey],
+    ) {
+        let mut followed = Vec::new();
+        for key in left {
+            self.sent.remove(key);
+            followed.push((*key, None));
+        }
+        let nodes = standings(view);
+        let affects_all = incarnation != self.incarnation || nodes != self.nodes;
+        (self.incarnation, self.nodes) = (incarnation, nodes);
+        let affected: Vec<&Arc<Topic>> = match affects_all {
+            // N2: no replica leads or follows before the cluster knows this process.
+            _ if incarnation == Incarnation::default() => Vec::new(),
+            true => topics.values().collect(),
+            false => changed.iter().filter_map(|name| topics.get(name)).collect(),
+        };
+        for topic in affected {
+            self.assign(topic, affects_all, &mut followed);
+        }
+        self.following
+            .send_if_modified(|following| update_following(following, followed));
+    }
+
+    /// Sends a topic's replicas what is new, or their assignment in any case with `force`.
+    fn assign(&mut self, topic: &Topic, force: bool, followed: &mut Vec<Followed>) {
+        let entry = &topic.entry;
+        for (partition, place) in (0..).map(Partition).zip(&topic.partitions) {
+            let (Some(handle), record) = (&place.hosted, &place.record) else {
+                continue;
+            };
+            let key = PartitionKey {
+                topic: entry.id,
+                partition,
+            };
+            let sent = Sent {
+                record: record.clone(),
+                entry: entry.clone(),
+            };
+            let before = self.sent.insert(key, sent);
+            let before = before.as_ref().filter(|old| Arc::ptr_eq(&old.entry, entry));
+            if !force && before.is_some_and(|old| Arc::ptr_eq(&old.record, record)) {
+                continue;
+            }
+            if before.is_none_or(|old| old.record.replicas.len() != record.replicas.len()) {
+                handle.set_options(log_options(&entry.settings, record));
+            }
+            let peers = record.replicas.iter().filter_map(|replica| {
+                let standing = self.nodes.get(&replica.node)?;
+                Some((replica.node, *standing))
+            });
+            handle.assume(Assignment {
+                node: self.node,
+                incarnation: self.incarnation,
+                view: PartitionView {
+                    record: PartitionRecord::clone(record),
+                    min_insync: record.min_insync(entry.settings.min_insync_replicas),
+                    durability: entry.settings.durability,
+                    peers: peers.collect(),
+                },
+            });
+            let leader = record.leader.filter(|leader| *leader != self.node);
+            followed.push((key, leader.map(|leader| (leader, handle.clone()))));
+        }
+    }
+}
+
+/// Lists each of these partitions under its leader only. Returns whether the replication streams are affected.
+fn update_following(following: &mut Following, followed: Vec<Followed>) -> bool {
+    let mut modified = false;
+    for (key, source) in followed {
+        for partitions in following.values_mut() {
+            modified |= partitions.remove(&key).is_some();
+        }
+        if let Some((leader, handle)) = source {
+            following.entry(leader).or_default().insert(key, handle);
+            modified = true;
+        }
+    }
+    following.retain(|_, partitions| !partitions.is_empty());
+    modified
+}
+
+/// What the metadata says of every node, as leaders need it.
+fn standings(view: &View) -> BTreeMap<NodeId, Standing> {
+    let standing = |node: &Arc<NodeEntry>| Standing {
+        incarnation: node.incarnation,
+        unfenced: node.status.is_live(),
+        may_begin: node.status == NodeStatus::Active,
+    };
+    view.nodes().map(|node| (node.id, standing(node))).collect()
+}
