@@ -70,15 +70,16 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let guarded = async move {
-            match AssertUnwindSafe(task).catch_unwind().await {
+        // An async block would store `task` twice: as a capture and as the awaited future.
+        let guarded = AssertUnwindSafe(task)
+            .catch_unwind()
+            .map(move |ended| match ended {
                 Ok(()) => Ended::Normally,
                 Err(_) => {
                     tracing::error!(task = name, "task panicked");
                     Ended::Panicked
                 }
-            }
-        };
+            });
         let handle = tokio::spawn(guarded.instrument(tracing::info_span!("task", name)));
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         // The list doubles before it is pruned, so that spawning stays cheap on average.

@@ -202,7 +202,8 @@ pub(super) enum Message {
 /// A partition that this node hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct PartitionHandle {
-    pub(super) mailbox: mpsc::UnboundedSender<Message>,
+    /// Boxed, because even an idle channel keeps blocks of 32 messages.
+    pub(super) mailbox: mpsc::UnboundedSender<Box<Message>>,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -391,13 +392,13 @@ impl PartitionHandle {
         };
         let unmasked = encrypt::early(&self.shared.reader, &mut request, bytes as usize);
         self.mailbox
-            .send(Message::Append {
+            .send(Box::new(Message::Append {
                 request,
                 unmasked,
                 acks,
                 reply,
                 room,
-            })
+            }))
             .map_err(|_| AppendError::Offline {
                 partition: self.shared.name.clone(),
                 reason: "closing".into(),
@@ -534,7 +535,7 @@ impl PartitionHandle {
 
     /// A task that has ended wants no news.
     fn tell(&self, message: Message) {
-        let _ = self.mailbox.send(message);
+        let _ = self.mailbox.send(Box::new(message));
     }
 
     async fn ask<T>(

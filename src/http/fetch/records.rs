@@ -360,7 +360,7 @@ async fn rendered(
     }
     *response.body_mut() = match first {
         Some(whole) if flow.ended => Body::from(whole),
-        first => stream(flow, first),
+        first => stream(Box::new(flow), first),
     };
     Ok(response)
 }
@@ -382,7 +382,8 @@ pub(crate) fn too_early(next: &str, high_watermark: u64) -> Response {
     response
 }
 
-fn stream(flow: Flow, first: Option<Bytes>) -> Body {
+/// `flow` is boxed because the stream's state would hold it several times.
+fn stream(flow: Box<Flow>, first: Option<Bytes>) -> Body {
     flowing(unfold((Some(flow), first), |(flow, first)| async {
         let mut flow = flow?;
         if let Some(first) = first {
@@ -426,7 +427,8 @@ impl Flow {
                 Some(room) => room,
                 none => none.insert(self.desk.take(self.scan.step_bytes()).await?),
             };
-            let step = match self.scan.step(&mut self.renderer).await {
+            // Boxed, so that a waiting reader does not carry the state of a read.
+            let step = match Box::pin(self.scan.step(&mut self.renderer)).await {
                 // What was read already is given; the next read meets the error first. Lines whose
                 // head is sent can no longer say where that begins.
                 Err(_)

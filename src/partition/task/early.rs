@@ -52,7 +52,7 @@ impl Task {
         self.hosted.tasks.spawn("early", async move {
             tokio::time::sleep_until(at).await;
             if let Some(mailbox) = mailbox.upgrade() {
-                let _ = mailbox.send(Message::GiveUpEarly);
+                let _ = mailbox.send(Box::new(Message::GiveUpEarly));
             }
         });
     }

@@ -111,7 +111,8 @@ pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> Partiti
         resign_at: None,
         ending: None,
     };
-    tasks.spawn("partition", task.run(log));
+    // Boxed, because the future stores each argument twice.
+    tasks.spawn("partition", Box::new(task).run(log));
     PartitionHandle { mailbox, shared }
 }
 
@@ -126,8 +127,8 @@ type Running = Pin<Box<dyn Future<Output = Option<Done>> + Send>>;
 struct Task {
     shared: Arc<Shared>,
     hosted: Hosted,
-    messages: mpsc::UnboundedReceiver<Message>,
-    mailbox: mpsc::WeakUnboundedSender<Message>,
+    messages: mpsc::UnboundedReceiver<Box<Message>>,
+    mailbox: mpsc::WeakUnboundedSender<Box<Message>>,
     state: watch::Sender<State>,
     seen: watch::Sender<Seen>,
     /// Zero of the monotonic clock that the replication core is given.
@@ -182,7 +183,7 @@ const COMMITS: u32 = 16;
 const RESIGN: Duration = Duration::from_secs(1);
 
 impl Task {
-    async fn run(mut self, log: PartitionLog) {
+    async fn run(mut self: Box<Self>, log: PartitionLog) {
         let mut log = Some(log);
         loop {
             if let Some(home) = log.take() {
@@ -205,7 +206,7 @@ impl Task {
                     // answer, which says "unknown", and the partition stays offline.
                     let Some(done) = done else {
                         self.offline("its writer stopped unexpectedly");
-                        return self.outlive().await;
+                        return Box::pin(self.outlive()).await;
                     };
                     log = Some(self.finished(done));
                 }
@@ -216,7 +217,7 @@ impl Task {
                     }
                 }
                 message = self.messages.recv(), if self.ending.is_none() => {
-                    self.take_all(message);
+                    self.take_all(message.map(|message| *message));
                 }
                 () = tokio::time::sleep_until(wake.unwrap_or(self.began)), if wake.is_some() => {
                     self.woken();
@@ -224,7 +225,8 @@ impl Task {
             }
         }
         if let (Some(log), Some(end)) = (log, self.ending.take()) {
-            self.end(log, end).await;
+            // Boxed like `outlive`, so that an idle partition does not carry its state.
+            Box::pin(self.end(log, end)).await;
         }
     }
 
@@ -249,7 +251,7 @@ impl Task {
         self.take(first);
         for _ in 0..DRAIN {
             match self.messages.try_recv() {
-                Ok(message) if self.ending.is_none() => self.take(message),
+                Ok(message) if self.ending.is_none() => self.take(*message),
                 _ => return,
             }
         }

@@ -24,7 +24,7 @@ impl Task {
                 Err(_) => Err("the compressor stopped unexpectedly".to_owned()),
             };
             if let Some(mailbox) = mailbox.upgrade() {
-                let _ = mailbox.send(Message::Recompressed(done));
+                let _ = mailbox.send(Box::new(Message::Recompressed(done)));
             }
         });
     }
@@ -72,7 +72,7 @@ impl Task {
         loop {
             let again = self.resign_at.unwrap_or_else(Instant::now);
             tokio::select! {
-                message = self.messages.recv() => match message {
+                message = self.messages.recv() => match message.map(|message| *message) {
                     None | Some(Message::Close { .. } | Message::Destroy { .. }) => return,
                     Some(Message::Assume(assignment)) => {
                         let goes_on = assignment.view.record.leader == Some(assignment.node);
