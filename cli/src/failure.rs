@@ -66,7 +66,7 @@ impl Failure {
         self
     }
 
-    /// The failure of a request for a user, API key or ACL. A 404 points to `pilgrimage COMMAND list`.
+    /// The failure of a request for a user, API key, ACL or subscription. A 404 points to `pilgrimage COMMAND list`.
     pub(crate) fn listed_by(error: ClientError, command: &str) -> Self {
         match error {
             // Its code is `route_not_found`, which would mislead.

@@ -34,6 +34,7 @@ mod recover;
 mod registry;
 mod schemas;
 mod start;
+mod subscriptions;
 mod target;
 mod tls;
 mod topic_growth;
@@ -86,6 +87,7 @@ enum Command {
     Produce(Box<produce::ProduceArgs>),
     Group(groups::GroupArgs),
     Queue(Box<queues::QueueArgs>),
+    Subscription(Box<subscriptions::SubscriptionArgs>),
     Schema(schemas::SchemaArgs),
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
@@ -124,6 +126,7 @@ impl Cli {
             Command::Produce(args) => produce::run(*args, &target, output).await,
             Command::Group(args) => groups::run(args, &target, output).await,
             Command::Queue(args) => queues::run(*args, &target, output).await,
+            Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
             Command::Schema(args) => schemas::run(args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
@@ -230,6 +233,8 @@ mod tests {
             "queue redrive q",
             "queue reset q --to latest",
             "queue delete q",
+            "subscription create s http://x:1 -t a -t b --key-ordered --start -1h -H @headers",
+            "subscription set s --endpoint http://x:1 --no-headers --no-filter",
             "consume --topic t --from earliest --partition 0 --limit 5 --format raw",
             "consume --topic t --from timestamp:1700000000000 --follow --format ndjson",
             "consume --topic t --filter-key k --filter-header a=b --filter-json /id=7",
@@ -317,6 +322,8 @@ mod tests {
             "consume --topic t --queue",
             "group reset g",
             "queue set",
+            "subscription create s http://x:1",
+            "subscription set s --no-filter --filter-key k",
             "consume --topic t --from newest",
             "topic create orders --partitions 0",
             "topic create orders --retention soon",

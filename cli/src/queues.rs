@@ -181,9 +181,19 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
     }
 }
 
-fn header<'a>(letter: &'a v1::Record, wanted: &str) -> &'a str {
+pub(crate) fn header<'a>(letter: &'a v1::Record, wanted: &str) -> &'a str {
     let found = letter.headers.iter().find(|(name, _)| name == wanted);
     found.map_or("", |(_, value)| value)
+}
+
+/// The topic, partition and offset that a dead letter came from.
+pub(crate) fn source_of(letter: &v1::Record) -> String {
+    format!(
+        "{}/{}:{}",
+        header(letter, "dead-letter-topic"),
+        header(letter, "dead-letter-partition"),
+        header(letter, "dead-letter-offset")
+    )
 }
 
 fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
@@ -192,15 +202,9 @@ fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
         done.any(|at| at.partition == letter.partition && Some(letter.offset) < at.offset)
     };
     let rows = letters.iter().map(|letter| {
-        let place = format!(
-            "{}/{}:{}",
-            header(letter, "dead-letter-topic"),
-            header(letter, "dead-letter-partition"),
-            header(letter, "dead-letter-offset")
-        );
         vec![
             output::time(letter.timestamp),
-            place,
+            source_of(letter),
             header(letter, "dead-letter-attempts").to_owned(),
             if is_back(letter) { "yes" } else { "no" }.to_owned(),
             crate::printer::shown(header(letter, "dead-letter-reason").as_bytes()).into_owned(),

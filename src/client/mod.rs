@@ -47,6 +47,7 @@ mod records;
 mod schemas;
 mod security;
 mod stream;
+mod subscriptions;
 mod topic_schemas;
 mod topics;
 mod worker;

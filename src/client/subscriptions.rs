@@ -1,0 +1,139 @@
+//! Push subscriptions: records that the cluster delivers to HTTP endpoints.
+
+use std::time::Duration;
+
+use reqwest::Method;
+
+use super::{Client, ClientError};
+use crate::api::v1::{
+    DeadLetters, DeliveryAttempt, RedriveRequest, Redriven, RotateSecretRequest, Subscription,
+    SubscriptionList, SubscriptionPatch,
+};
+use crate::types::GroupName;
+
+/// How long a node waits for the endpoint's response to a test delivery, at most.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+fn path(name: &GroupName, action: &str) -> String {
+    format!("/v1/subscriptions/{name}{action}")
+}
+
+impl Client {
+    /// Creates a push subscription, or changes the settings that `patch` has. Only the response that creates it has
+    /// the signing secret.
+    ///
+    /// # Errors
+    /// `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`]. If the outcome is
+    /// unknown, the subscription may exist: [`rotate_subscription_secret`](Self::rotate_subscription_secret) then
+    /// returns a secret for it.
+    pub async fn put_subscription(
+        &self,
+        name: &GroupName,
+        patch: &SubscriptionPatch,
+    ) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::PUT, &path(name, ""));
+        call.with(|request| request.json(patch)).secret_json().await
+    }
+
+    /// All subscriptions, by name, without their recent attempts.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn subscriptions(&self) -> Result<SubscriptionList, ClientError> {
+        let mut all: SubscriptionList = self.page("/v1/subscriptions", None).await?;
+        while let Some(token) = all.next_page_token {
+            let page: SubscriptionList = self.page("/v1/subscriptions", Some(token)).await?;
+            all.subscriptions.extend(page.subscriptions);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all)
+    }
+
+    /// A subscription's settings, state, backlog and recent attempts.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn subscription(&self, name: &GroupName) -> Result<Subscription, ClientError> {
+        self.request(Method::GET, &path(name, "")).json().await
+    }
+
+    /// Deletes a subscription. Its topics and dead letters are kept.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn delete_subscription(&self, name: &GroupName) -> Result<(), ClientError> {
+        let call = self.request(Method::DELETE, &path(name, ""));
+        call.answer().await.map(drop)
+    }
+
+    /// Stops a subscription's deliveries until it is resumed.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn pause_subscription(&self, name: &GroupName) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/pause"));
+        call.repeatable(true).json().await
+    }
+
+    /// Resumes a paused subscription.
+    ///
+    /// # Errors
+    /// `conflict` while its owner may not read its topics; `group_not_found`; any [`ClientError`].
+    pub async fn resume_subscription(&self, name: &GroupName) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/resume"));
+        call.repeatable(true).json().await
+    }
+
+    /// Generates a new signing secret, which only this response has. During the overlap, deliveries are signed with
+    /// the previous secret too.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn rotate_subscription_secret(
+        &self,
+        name: &GroupName,
+        request: &RotateSecretRequest,
+    ) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/rotate-secret"));
+        call.with(|call| call.json(request)).secret_json().await
+    }
+
+    /// Sends a signed test delivery. If the endpoint does not accept it, the returned attempt has an `error`.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn test_subscription(
+        &self,
+        name: &GroupName,
+    ) -> Result<DeliveryAttempt, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/test"));
+        call.waiting(TEST_TIMEOUT).json().await
+    }
+
+    /// The newest dead letters of a subscription that have not been redriven: at most `limit`, oldest first.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn subscription_dead_letters(
+        &self,
+        name: &GroupName,
+        limit: usize,
+    ) -> Result<DeadLetters, ClientError> {
+        let call = self.request(Method::GET, &path(name, "/dead-letters"));
+        let call = call.with(|request| request.query(&[("limit", limit)]));
+        call.json().await
+    }
+
+    /// Appends a subscription's dead letters to their source topics, from which it delivers them again.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`]. A retry is safe.
+    pub async fn redrive_subscription(
+        &self,
+        name: &GroupName,
+        request: &RedriveRequest,
+    ) -> Result<Redriven, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/redrive"));
+        call.with(|call| call.json(request)).json().await
+    }
+}
