@@ -41,7 +41,13 @@ export function onUnauthorized(handler) {
  */
 const denials = new WeakMap();
 
-async function request(method, path, { query, body, signal } = {}) {
+/**
+ * Sends a request; returns its response, or throws an `ApiError`.
+ * @param {string} method
+ * @param {string} path
+ * @param {{ query?: object, body?: string, signal?: AbortSignal }} [options]
+ */
+export async function request(method, path, { query, body, signal } = {}) {
   const denial = method === "GET" && denials.get(signal)?.get(path);
   if (denial) throw denial;
   const caller = user();
@@ -218,8 +224,8 @@ export async function elect(topic, partition, node, unclean) {
 const groupPath = (name) => `/v1/groups/${encodeURIComponent(name)}`;
 const queuePath = (name) => `/v1/queues/${encodeURIComponent(name)}`;
 
-/** All pages of the list of `groups` or `queues`, as one. */
-async function listed(what, signal) {
+/** All pages of the list of `groups`, `queues` or `subscriptions`, as one. */
+export async function listed(what, signal) {
   const all = { [what]: [] };
   let page_token;
   do {

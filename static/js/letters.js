@@ -22,7 +22,8 @@ const UNKNOWN = { ...NONE, unknown: true };
 /** The user may not read the dead-letter topic. */
 const DENIED = { ...UNKNOWN, denied: true };
 
-function letterOf(record, back) {
+/** A dead letter with its source and reason. `back` maps a partition to the offset up to which it was redriven. */
+export function letterOf(record, back) {
   const told = (name) => record.headers.find(([header]) => header === `dead-letter-${name}`)?.[1] ?? "";
   return {
     record,

@@ -18,6 +18,8 @@ import { queues } from "./queues.js";
 import { schemas } from "./schemas.js";
 import { isAdmin, isAnonymous, setUser, user } from "./session.js";
 import { subject } from "./subject.js";
+import { subscription } from "./subscription.js";
+import { subscriptions } from "./subscriptions.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { users } from "./users.js";
@@ -56,6 +58,8 @@ function route() {
   if (page === "groups" && names.length === 2) return { title: `Group ${name}`, page, show: (root, signal) => group(root, signal, name) };
   if (page === "queues" && name === undefined) return { title: "Queues", page, show: queues };
   if (page === "queues" && names.length === 2) return { title: `Queue ${name}`, page, show: (root, signal) => queue(root, signal, name) };
+  if (page === "subscriptions" && name === undefined) return { title: "Subscriptions", page, show: subscriptions };
+  if (page === "subscriptions" && names.length === 2) return { title: `Subscription ${name}`, page, show: (root, signal) => subscription(root, signal, name) };
   if (page === "schemas" && name === undefined) return { title: "Schemas", page, show: schemas };
   if (page === "schemas" && names.length <= 3) return { title: name, page, show: (root, signal) => subject(root, signal, name, tab ?? "latest") };
   if (page === "cluster" && name === undefined) return { title: "Cluster", page: "cluster", show: cluster };

@@ -1,0 +1,206 @@
+// One push subscription: its backlog, recent attempts, dead letters and settings.
+
+import { deletionDialog, formDialog } from "./dialog.js";
+import { single } from "./directory.js";
+import { button, failure, h, notice, setText, table, tile, toast } from "./dom.js";
+import { findingsList } from "./findings.js";
+import { amount, compact, count, plural, shortTime } from "./format.js";
+import { letterList, letterOf } from "./letters.js";
+import * as api from "./subscription_api.js";
+import { rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
+import { stateOf } from "./subscriptions.js";
+
+/**
+ * @typedef {import("./subscription_api.js").Attempt} Attempt
+ * @typedef {import("./subscription_api.js").Subscription} Subscription
+ */
+
+const LETTERS_SHOWN = 100;
+const LETTERS_REDRIVEN = 1000;
+/** Dead letters can be large, so they are read at this interval unless a record has just died. */
+const LETTERS_POLL_MS = 30_000;
+/** A letter is written a moment after its record counts as dead. */
+const LETTER_DELAY_MS = 5000;
+
+const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
+
+/** @param {Subscription} subscription */
+function findingsOf({ state, paused_reason: reason, backlog }) {
+  const found = [];
+  if (state === "paused") found.push({ severity: "warning", text: `deliveries are paused: ${reason ?? "no reason given"}` });
+  if (state === "probing") {
+    found.push({ severity: "critical", text: "the endpoint seems to be down", hint: "it gets one request at a time, and deliveries resume when it accepts one" });
+  }
+  if (backlog === undefined) found.push({ severity: "notice", text: "the backlog is unknown: the coordinator did not respond" });
+  return found;
+}
+
+function attemptsCard() {
+  const list = table("Recent attempts, newest first", [
+    { label: "Time", text: (/** @type {Attempt} */ one) => shortTime(one.timestamp) },
+    { label: "Record", align: "wrap", text: (/** @type {Attempt} */ one) => `${one.topic}/${one.partition}:${one.offset}${one.records === 1 ? "" : ` and ${count(one.records - 1)} more`}` },
+    { label: "Attempt", align: "end", text: (/** @type {Attempt} */ one) => count(one.attempt) },
+    { label: "Duration", align: "end", text: (/** @type {Attempt} */ one) => `${count(one.duration_ms)} ms` },
+    {
+      label: "Result", align: "main anywhere", text: resultOf,
+      paint: (/** @type {HTMLElement} */ cell, /** @type {Attempt} */ one) => cell.classList.toggle("failed", one.error !== undefined),
+    },
+  ], (/** @type {Attempt} */ one) => `${one.id} ${one.attempt} ${one.timestamp}`);
+  const card = h("div", { class: "card flush scroll attempts" }, list.element);
+  const none = notice("empty", "No attempts yet", "The node that runs the subscription keeps its latest attempts in memory.");
+  return {
+    element: h("section", { class: "section" }, h("h2", {}, "Recent attempts"), card, none),
+    /** @param {Attempt[]} attempts */
+    update(attempts) {
+      list.update(attempts);
+      card.hidden = attempts.length === 0;
+      none.hidden = attempts.length !== 0;
+    },
+  };
+}
+
+/**
+ * The dead letters that have not been redriven.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @param {() => void} reload Loads the page's data again.
+ */
+function lettersCard(name, signal, reload) {
+  const list = letterList();
+  const heading = h("h2", {}, "Dead letters");
+  const errors = h("div", {});
+  const element = h("section", { class: "section", hidden: true },
+    h("div", { class: "card-head wrap" }, heading, button("Redrive", { icon: "refresh", onclick: redrive })), errors, list.element);
+  let [dead, diedAt, readAt, shown] = [0, -Infinity, -Infinity, ""];
+
+  function redrive() {
+    formDialog({
+      title: `Redrive the dead letters of ${name}?`,
+      intro: `Up to ${count(LETTERS_REDRIVEN)} records are appended to their original topics again. Other subscriptions skip them, but readers, groups and queues of those topics receive them too.`,
+      content: [],
+      action: "Redrive",
+      async submit() {
+        toast(`${plural(await api.redrive(name, LETTERS_REDRIVEN), "dead letter")} redriven.`);
+        readAt = -Infinity;
+        reload();
+      },
+    });
+  }
+
+  /** @param {Subscription} subscription */
+  async function update(subscription) {
+    const now = performance.now();
+    if (subscription.counts && subscription.counts.dead !== dead) [dead, diedAt] = [subscription.counts.dead, now];
+    if (now - readAt < LETTERS_POLL_MS && diedAt + LETTER_DELAY_MS < readAt) return;
+    readAt = now;
+    try {
+      const records = await api.deadLetters(subscription, LETTERS_SHOWN, signal);
+      // A later read has started, perhaps after a redrive.
+      if (readAt !== now) return;
+      const offsets = records.map(({ partition, offset }) => `${partition}:${offset}`).join();
+      // Open lines stay open while the letters are the same.
+      if (offsets !== shown) list.update({ letters: records.map((record) => letterOf(record, new Map())) });
+      shown = offsets;
+      setText(heading, `Dead letters (${count(records.length)}${records.length === LETTERS_SHOWN ? "+" : ""})`);
+      errors.replaceChildren();
+      element.hidden = list.element.hidden = records.length === 0;
+    } catch (error) {
+      errors.replaceChildren(failure("The dead letters could not be read", error));
+      list.element.hidden = true;
+      element.hidden = dead === 0;
+    }
+  }
+  return { element, update };
+}
+
+/**
+ * Fills the page of the subscription `name`.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ * @param {string} name
+ */
+export function subscription(root, signal, name) {
+  /** @type {Subscription} */
+  let current;
+  const outcome = h("div", { class: "outcome", "aria-live": "polite" });
+  const health = findingsList({ quiet: true });
+  const [backlog, rate, failed, dead] = ["Backlog", "Records/s", "Failed requests", "Dead-lettered"].map((label) => tile(label));
+  const lastError = h("p", {});
+  const lastErrorHeading = h("h2", {});
+  const lastErrorCard = h("section", { class: "card section last-error" }, lastErrorHeading, lastError);
+  const attempts = attemptsCard();
+  const letters = lettersCard(name, signal, () => load());
+  const settings = h("div", {});
+
+  /** @type {(label: string, icon: string, work: () => Promise<unknown>) => HTMLButtonElement} A button whose failure the page shows. */
+  const action = (label, icon, work) => {
+    const control = button(label, {
+      icon,
+      async onclick() {
+        control.disabled = true;
+        outcome.replaceChildren();
+        await work().catch((error) => outcome.replaceChildren(notice("error", error.denied ? "Not allowed" : "The request failed", error.message)));
+        await load();
+        control.disabled = false;
+      },
+    });
+    return control;
+  };
+  const pause = action("Pause", "pause", () => api.pause(name));
+  const resume = action("Resume", "play", () => api.resume(name));
+  const test = action("Send test", "send", async () => {
+    const { error, status, duration_ms: ms } = await api.test(name);
+    if (error === undefined) toast(`The endpoint accepted the test delivery: status ${status} in ${count(ms)} ms.`);
+    else outcome.replaceChildren(notice("error", "The test delivery failed", error));
+  });
+  const remove = () => deletionDialog({
+    noun: "subscription",
+    name,
+    intro: "Deliveries stop, and the signing secret and the delivery state are deleted. The topics and the dead letters are kept.",
+    remove: () => api.remove(name),
+  });
+
+  function paint() {
+    pause.hidden = current.state === "paused";
+    resume.hidden = current.state !== "paused";
+    health.update(findingsOf(current));
+    const since = current.node === undefined ? "no node runs it" : `since it started on ${current.node}`;
+    backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `and ${count(current.counts.delayed)} due later` : "records to deliver");
+    rate.set(compact(current.rate), "over the last 10 s");
+    failed.set(amount(current.failed), since);
+    dead.set(current.counts ? amount(current.counts.dead) : "?", "including those redriven");
+    lastErrorCard.hidden = current.last_error === undefined;
+    if (current.last_error) {
+      setText(lastErrorHeading, `Last error, at ${shortTime(current.last_error.timestamp)}`);
+      setText(lastError, resultOf(current.last_error));
+    }
+    attempts.update(current.recent_attempts ?? []);
+    const list = settingsList(current);
+    if (list.textContent !== settings.textContent) settings.replaceChildren(list);
+  }
+
+  const load = single(root, signal, {
+    title: "Subscriptions",
+    noun: "subscription",
+    name,
+    stateOf,
+    buttons: [
+      pause, resume, test,
+      button("Rotate secret", { icon: "key", onclick: () => rotateDialog(name, load) }),
+      button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subscription", onclick: remove }),
+    ],
+    body: h("div", {},
+      outcome, health.element,
+      h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
+      lastErrorCard, letters.element, attempts.element,
+      h("section", { class: "card section" },
+        h("div", { class: "card-head" }, h("h2", {}, "Settings"), button("Change", { icon: "edit", onclick: () => settingsDialog(current, load) })),
+        settings)),
+    async load() {
+      current = await api.get(name, signal);
+      paint();
+      await letters.update(current);
+      return current;
+    },
+  });
+}

@@ -1,0 +1,60 @@
+// The routes of push subscriptions.
+
+import { json, listed, request } from "./api.js";
+import { elements, members } from "./json.js";
+import { decode } from "./record.js";
+
+/**
+ * @typedef {{ timestamp: number, id: string, topic?: string, partition?: number, offset?: number, records: number,
+ *   attempt: number, status?: number, error?: string, duration_ms: number }} Attempt
+ * @typedef {{ key?: string, header?: string[], json?: string[], text?: string }} Filter
+ * @typedef {{ name: string, secret?: string, state: string, paused_reason?: string, topics: string[], url: string, filter: Filter,
+ *   concurrency: number, rate_limit: number, key_ordered: boolean, timeout_ms: number, max_deliveries: number, backoff_ms: number,
+ *   max_backoff_ms: number, header_count: number, batch: number, dead_letter: string, owner?: string, previous_secret_expires_at?: string,
+ *   backlog?: number, counts?: { delayed: number, dead: number }, node?: string, delivered: number, failed: number, rate: number,
+ *   last_error?: Attempt, recent_attempts?: Attempt[] }} Subscription
+ */
+
+const path = (/** @type {string} */ name) => `/v1/subscriptions/${encodeURIComponent(name)}`;
+
+/** @type {(method: string, path: string, body?: unknown) => Promise<any>} */
+const send = async (method, address, body) => (await json(method, address, { body: JSON.stringify(body) })).body;
+
+/** @type {(signal: AbortSignal) => Promise<Subscription[]>} */
+export const list = async (signal) => (await listed("subscriptions", signal)).subscriptions;
+
+/** @type {(name: string, signal?: AbortSignal) => Promise<Subscription>} */
+export const get = async (name, signal) => (await json("GET", path(name), { signal })).body;
+
+/** @type {(name: string, settings: object) => Promise<Subscription>} Only the response that creates it has its secret. */
+export const put = (name, settings) => send("PUT", path(name), settings);
+
+/** @type {(name: string) => Promise<void>} */
+export const remove = (name) => send("DELETE", path(name));
+
+/** @type {(name: string) => Promise<Subscription>} */
+export const pause = (name) => send("POST", `${path(name)}/pause`);
+
+/** @type {(name: string) => Promise<Subscription>} */
+export const resume = (name) => send("POST", `${path(name)}/resume`);
+
+/** @type {(name: string) => Promise<Attempt>} */
+export const test = (name) => send("POST", `${path(name)}/test`);
+
+/** @type {(name: string, request: { overlap?: string }) => Promise<Subscription>} */
+export const rotateSecret = (name, wanted) => send("POST", `${path(name)}/rotate-secret`, wanted);
+
+/** @type {(name: string, max: number) => Promise<number>} */
+export const redrive = async (name, max) => (await send("POST", `${path(name)}/redrive`, { max })).redriven;
+
+/**
+ * The newest dead letters that have not been redriven, newest first.
+ * @param {Subscription} subscription
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ */
+export async function deadLetters({ name, dead_letter: topic }, limit, signal) {
+  // JSON.parse would round the numbers in their values.
+  const response = await request("GET", `${path(name)}/dead-letters`, { query: { limit }, signal });
+  return elements(members(await response.text()).get("records") ?? "[]").map((raw) => ({ ...decode(raw), topic })).reverse();
+}

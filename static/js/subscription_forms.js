@@ -1,0 +1,220 @@
+// A push subscription's settings as a list, and the dialogs that create one, change it and rotate its secret.
+
+import { FormError, formDialog } from "./dialog.js";
+import { copyText, button, field, h, toast } from "./dom.js";
+import { count, exactSpan, parseSpan } from "./format.js";
+import { minute, textInput } from "./security.js";
+import { facts, readCount, settingsForm } from "./settings.js";
+import * as api from "./subscription_api.js";
+
+/** @typedef {import("./subscription_api.js").Subscription} Subscription */
+
+/** @param {string} name */
+export const subscriptionHref = (name) => `#/subscriptions/${encodeURIComponent(name)}`;
+
+const readDuration = (/** @type {string} */ text) => `${parseSpan(text)}ms`;
+const NUMBER = { read: readCount, write: String, mode: "numeric" };
+const DURATION = { read: readDuration, write: exactSpan };
+
+/** @type {any[]} Fields of `settingsForm`. */
+const FIELDS = [
+  {
+    name: "topics", label: "Topics", unset: "orders, payments", hint: "Missing topics are created.",
+    read: (/** @type {string} */ text) => text.split(/[\s,]+/).filter((name) => name !== ""),
+    write: (/** @type {string[]} */ topics) => topics.join(", "),
+  },
+  { name: "concurrency", label: "Concurrency", unset: "16", hint: "Maximum requests in flight.", ...NUMBER },
+  { name: "rate_limit", label: "Rate limit", unset: "0", hint: "Requests per second; 0 sets no limit.", ...NUMBER, advanced: true },
+  { name: "batch", label: "Records per request", unset: "1", hint: "With more than 1, every body is a JSON batch.", ...NUMBER, advanced: true },
+  { name: "timeout", label: "Timeout", unset: "30 s", hint: "How long the endpoint has to respond.", ...DURATION, advanced: true },
+  { name: "max_deliveries", label: "Maximum deliveries", unset: "10", hint: "After this many failed deliveries, a record is dead-lettered.", ...NUMBER, advanced: true },
+  { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
+  { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
+];
+const CREATION_FIELDS = [
+  { name: "start", label: "Start from", unset: "The oldest record", options: { latest: "New records only" } },
+  { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (/** @type {string} */ text) => text === "true" },
+];
+
+/**
+ * A filter's conditions, each written like the query parameter of a read.
+ * @param {import("./subscription_api.js").Filter} filter
+ */
+const conditions = (filter) => Object.entries(filter).flatMap(([kind, values]) => [values].flat().map((value) => `${kind}=${value}`));
+
+/** @param {Subscription} one */
+export function settingsList(one) {
+  const overlap = one.previous_secret_expires_at;
+  return facts([
+    ["Endpoint", one.url, "url"],
+    ["Topics", one.topics.join(", "), "topics"],
+    ["Filter", conditions(one.filter).join(", ") || "None", "filter"],
+    ["Ordering", one.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
+    ["Concurrency", count(one.concurrency), "concurrency"],
+    ["Rate limit", one.rate_limit === 0 ? "None" : `${count(one.rate_limit)} requests/s`, "rate_limit"],
+    ["Records per request", count(one.batch), "batch"],
+    ["Timeout", exactSpan(one.timeout_ms), "timeout"],
+    ["Maximum deliveries", count(one.max_deliveries), "max_deliveries"],
+    ["Retry backoff", `${exactSpan(one.backoff_ms)}, doubled up to ${exactSpan(one.max_backoff_ms)}`, "backoff, max_backoff"],
+    ["Extra headers", one.header_count === 0 ? "None" : `${count(one.header_count)}, never shown`, "headers"],
+    ["Dead-letter topic", one.dead_letter, "dead_letter"],
+    ["Owner", one.owner ?? "None", "owner"],
+    ...(overlap === undefined ? [] : [["Previous secret", `Also signs until ${minute(overlap)}`, "previous_secret_expires_at"]]),
+  ]);
+}
+
+/** @param {HTMLTextAreaElement} area */
+const linesOf = (area) => area.value.split("\n").map((line) => line.trim()).filter((line) => line !== "");
+
+/** @param {HTMLTextAreaElement} area */
+function readFilter(area) {
+  /** @type {import("./subscription_api.js").Filter} */
+  const filter = {};
+  for (const line of linesOf(area)) {
+    const [, kind, value] = /^(\w+)=(.*)$/.exec(line) ?? [];
+    if (kind === "header" || kind === "json") (filter[kind] ??= []).push(value);
+    else if (kind !== "key" && kind !== "text") throw new FormError(`Filter: “${line}” does not start with key=, header=, json= or text=.`, area);
+    else if (kind in filter) throw new FormError(`Filter: there can be only one ${kind}= condition.`, area);
+    else filter[kind] = value;
+  }
+  return filter;
+}
+
+/** @param {HTMLTextAreaElement} area */
+function readHeaders(area) {
+  const headers = new Map();
+  for (const line of linesOf(area).filter((text) => text !== "(none)")) {
+    const [, name, value] = /^([^:\s]+)\s*:\s*(.*)$/.exec(line) ?? [];
+    if (name === undefined) throw new FormError("Extra headers: write each as NAME: VALUE.", area);
+    if (headers.has(name.toLowerCase())) throw new FormError(`Extra headers: ${name} is given twice.`, area);
+    headers.set(name.toLowerCase(), value);
+  }
+  return Object.fromEntries(headers);
+}
+
+/**
+ * The form for a new subscription, or for `current`. `read()` returns what was entered or changed.
+ * @param {Subscription | null} current
+ */
+function subscriptionForm(current) {
+  // The node returns the URL without its credentials and query, so it is never sent back.
+  const url = textInput("url", { inputmode: "url", placeholder: current?.url ?? "https://example.com/hooks/orders" });
+  const area = (/** @type {object} */ props) => h("textarea", { rows: 2, spellcheck: "false", autocapitalize: "off", autocomplete: "off", ...props });
+  const filter = area({ name: "filter", value: conditions(current?.filter ?? {}).join("\n"), placeholder: 'json=/city:"Bern"' });
+  const savedFilter = filter.value;
+  const headers = area({ name: "headers", placeholder: "Authorization: Bearer …" });
+  const settings = current
+    ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms }, FIELDS)
+    : settingsForm(null, [...FIELDS, ...CREATION_FIELDS]);
+  const more = settings.element.querySelector("details");
+  more.querySelector(".fields").append(
+    field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT."),
+    field("Extra headers", headers, `One per line; they are never shown again.${current?.header_count ? " Leave this empty to keep the stored ones, or enter “(none)” to remove them." : ""}`));
+  return {
+    url,
+    elements: [field("Endpoint URL", url, current ? "Leave this empty to keep it. Entering a URL makes you the owner." : "Each record is sent to it as a signed POST."), settings.element],
+    read() {
+      const patch = /** @type {Record<string, unknown>} */ (settings.read());
+      if (url.value.trim() !== "") patch.url = url.value.trim();
+      try {
+        if (filter.value !== savedFilter) patch.filter = readFilter(filter);
+        if (headers.value.trim() !== "") patch.headers = readHeaders(headers);
+      } catch (error) {
+        more.open = true;
+        throw error;
+      }
+      return patch;
+    },
+  };
+}
+
+/**
+ * Shows a new secret. It leaves the page with the dialog.
+ * @param {Subscription} subscription
+ */
+function secretDialog({ name, secret }) {
+  const copy = button("Copy", { icon: "copy", onclick: () => copyText(secret).then((done) => { if (done) copy.lastChild.textContent = "Copied"; }) });
+  formDialog({
+    title: `Signing secret of ${name}`,
+    intro: "Copy the secret now: it is shown only once. The endpoint verifies deliveries with it, using a Standard Webhooks library.",
+    content: h("div", { class: "secret" }, h("pre", { class: "code", tabindex: "0", "aria-label": "Signing secret" }, secret), copy),
+    action: "Done",
+    cancel: false,
+    async submit() {},
+  });
+  copy.focus();
+}
+
+/** @param {string} name */
+const exists = (name) => api.get(name).then(() => true, (error) => {
+  if (error.code === "group_not_found") return false;
+  throw error;
+});
+
+/** Creates a subscription, opens its page and shows its secret. */
+export function createDialog() {
+  const name = textInput("subscription", { required: true, maxlength: 128, placeholder: "billing" });
+  const form = subscriptionForm(null);
+  const dialog = formDialog({
+    title: "Create a subscription",
+    content: [field("Name", name, "Letters, digits, “.”, “_” and “-”."), ...form.elements],
+    action: "Create subscription",
+    async submit() {
+      const chosen = name.value.trim();
+      // Browsers remove "." and ".." from a path.
+      if (/^\.{0,2}$/.test(chosen)) throw new FormError("Give the subscription a name.", name);
+      const patch = form.read();
+      if (patch.url === undefined) throw new FormError("Enter the endpoint's URL.", form.url);
+      if (patch.topics === undefined) throw new FormError("Enter at least one topic.", dialog.querySelector("[name=topics]"));
+      // A PUT would change the existing one.
+      if (await exists(chosen)) throw new FormError(`Subscription ${chosen} already exists. Change its settings on its page.`, name);
+      const created = await api.put(chosen, patch);
+      dialog.close();
+      location.hash = subscriptionHref(chosen);
+      if (created.secret === undefined) toast(`Another request created ${chosen} first. Rotate its secret to get one.`);
+      else secretDialog(created);
+    },
+  });
+  name.focus();
+}
+
+/**
+ * @param {Subscription} subscription
+ * @param {() => void} done
+ */
+export function settingsDialog(subscription, done) {
+  const form = subscriptionForm(subscription);
+  formDialog({
+    title: `Settings of ${subscription.name}`,
+    content: form.elements,
+    action: "Save",
+    async submit() {
+      await api.put(subscription.name, form.read());
+      toast("Settings saved.");
+      done();
+    },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {() => void} done
+ */
+export function rotateDialog(name, done) {
+  const form = settingsForm(null, /** @type {any[]} */ ([
+    { name: "overlap", label: "Overlap", unset: "24 h", hint: "Enter 0 s if the current secret has leaked.", read: readDuration },
+  ]));
+  form.element.querySelector("details").remove();
+  const dialog = formDialog({
+    title: `Rotate the secret of ${name}?`,
+    intro: "During the overlap, deliveries are signed with both the current and the new secret. Give the endpoint the new one before it ends.",
+    content: form.element,
+    action: "Rotate secret",
+    async submit() {
+      const rotated = await api.rotateSecret(name, form.read());
+      dialog.close();
+      secretDialog(rotated);
+      done();
+    },
+  });
+}

@@ -1,0 +1,51 @@
+// The list of push subscriptions.
+
+import { directory } from "./directory.js";
+import { button, notice } from "./dom.js";
+import { compact, count } from "./format.js";
+import * as api from "./subscription_api.js";
+import { createDialog, subscriptionHref } from "./subscription_forms.js";
+
+/** @typedef {import("./subscription_api.js").Subscription} Subscription */
+
+/**
+ * A subscription's state, as a colour and as text.
+ * @param {Subscription} subscription
+ */
+export function stateOf({ state, node }) {
+  if (state === "paused") return { state: "degraded", text: "Paused" };
+  if (state === "probing") return { state: "down", text: "Endpoint failing" };
+  return node === undefined ? { state: "unknown", text: "Waiting for a node" } : { state: "ready", text: "Active" };
+}
+
+/**
+ * Fills the page with the list of subscriptions.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ */
+export function subscriptions(root, signal) {
+  /** @type {Map<string, Subscription>} */
+  let known = new Map();
+  /** @type {(of: (one: Subscription) => string) => (row: { found?: Subscription }) => string} */
+  const text = (of) => ({ found }) => (found ? of(found) : "–");
+  const create = () => button("Create subscription", { icon: "plus", kind: "primary", onclick: createDialog });
+  directory(root, signal, {
+    title: "Subscriptions",
+    noun: "subscription",
+    href: subscriptionHref,
+    async list() {
+      known = new Map((await api.list(signal)).map((one) => [one.name, one]));
+      return { names: [...known.keys()] };
+    },
+    describe: (/** @type {string} */ name) => known.get(name),
+    stateOf,
+    columns: [
+      { label: "Topics", align: "wrap", text: text((one) => one.topics.join(", ")) },
+      { label: "Endpoint", align: "wrap anywhere", text: text((one) => one.url) },
+      { label: "Backlog", align: "end", text: text((one) => (one.backlog === undefined ? "?" : count(one.backlog))) },
+      { label: "Records/s", align: "end", text: text((one) => compact(one.rate)) },
+    ],
+    actions: /** @type {any} */ ([create()]),
+    nothing: notice("empty", "No subscriptions yet", "A subscription sends each record of its topics to an HTTP endpoint as a signed POST, and retries until the endpoint accepts it.", create()),
+  });
+}
