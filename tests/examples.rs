@@ -221,6 +221,21 @@ fn messages_of_a_queue_are_accepted_given_back_or_rejected() {
 }
 
 #[test]
+fn a_receiver_verifies_pushed_records_and_gets_a_failed_one_again() {
+    proves(
+        "push_subscription",
+        &[
+            "accepted order 1",
+            "failed to process order 2",
+            "accepted order 2",
+            "accepted order 3",
+            "refused a request with an invalid signature",
+            "a test delivery signed with a new secret got status 401",
+        ],
+    );
+}
+
+#[test]
 fn what_is_read_and_what_is_made_of_it_are_one_step() {
     proves(
         "exactly_once_pipeline",

@@ -7,7 +7,8 @@ use crate::console_data::charts_have_lines;
 use crate::shell::Shell;
 use crate::webdriver::Browser;
 
-async fn fill(browser: &Browser, name: &str, text: &str) {
+/// Replaces the text of a field in the open dialog.
+pub(crate) async fn fill(browser: &Browser, name: &str, text: &str) {
     let selector = format!("dialog [name={name}]");
     let clear = format!("document.querySelector('{selector}').value = ''");
     browser.find(&selector, None).await;

@@ -1,4 +1,4 @@
-//! Confluent's registry clients work with a real node. The scripts are in tests/registry_clients.
+//! Confluent's registry clients and the standardwebhooks package work with a real node. The scripts are in tests/registry_clients.
 
 use std::path::Path;
 use std::process::Command;
@@ -54,6 +54,11 @@ async fn confluent_kafka_serializes_all_formats_with_references() {
 #[tokio::test]
 async fn confluent_kafka_logs_in_and_is_bound_by_acls() {
     run_with_acls("python").await;
+}
+
+#[tokio::test]
+async fn standardwebhooks_verifies_push_deliveries() {
+    run("webhooks", &Node::start().await, &[]);
 }
 
 #[tokio::test]

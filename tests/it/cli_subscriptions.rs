@@ -1,0 +1,204 @@
+//! `pilgrimage subscription` against a real node and a receiver on loopback.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use axum::http::{HeaderMap, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use crate::shell::{Ran, Shell};
+use crate::support::wait_until;
+
+/// The body of a receiver's refusals. It runs a script wherever it is taken for markup.
+pub(crate) const REFUSAL: &str = "<img src=x onerror=alert(1)>";
+
+/// An endpoint that responds with a chosen status, and records the requests that it accepts.
+pub(crate) struct Receiver {
+    pub(crate) url: String,
+    status: Arc<AtomicU16>,
+    accepted: watch::Receiver<Vec<(HeaderMap, String)>>,
+}
+
+impl Receiver {
+    pub(crate) async fn start() -> Self {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/hook", listener.local_addr().unwrap());
+        let status = Arc::new(AtomicU16::new(200));
+        let (record, accepted) = watch::channel(Vec::new());
+        let chosen = status.clone();
+        let receive = move |headers: HeaderMap, body: String| async move {
+            let status = StatusCode::from_u16(chosen.load(Ordering::SeqCst)).unwrap();
+            if !status.is_success() {
+                return (status, REFUSAL);
+            }
+            record.send_modify(|all| all.push((headers, body)));
+            (status, "")
+        };
+        let routes = axum::Router::new().route("/hook", axum::routing::post(receive));
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        Self {
+            url,
+            status,
+            accepted,
+        }
+    }
+
+    pub(crate) fn respond_with(&self, status: u16) {
+        self.status.store(status, Ordering::SeqCst);
+    }
+
+    /// Waits for the `number`th accepted request, counted from 1, and returns its headers and body.
+    pub(crate) async fn accepted(&self, number: usize) -> (HeaderMap, String) {
+        wait_until("a delivery", || async {
+            number <= self.accepted.borrow().len()
+        })
+        .await;
+        self.accepted.borrow()[number - 1].clone()
+    }
+}
+
+fn subscription(shell: &Shell, arguments: &str) -> Ran {
+    let line = format!("subscription {arguments}");
+    shell.run(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// The lines of the output, with single spaces between their words.
+fn lines(ran: &Ran) -> Vec<String> {
+    let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    ran.text().lines().map(words).collect()
+}
+
+fn assert_has(found: &Value, expected: &Value) {
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(&found[name], value, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn create_sends_every_option_and_set_changes_only_what_is_named() {
+    let (shell, receiver) = (Shell::start(&[]).await, Receiver::start().await);
+    let run = |arguments: &str| subscription(&shell, arguments);
+    let url = &receiver.url;
+    let headers = "\u{feff}Authorization: Bearer a:b \r\n\r\nX-Team: billing\r\n";
+    std::fs::write(shell.dir.path().join("headers"), headers).unwrap();
+    shell
+        .run(&["produce", "orders", r#"{"city":"Bern","n":0}"#])
+        .ok();
+
+    let created = run(&format!(
+        "create billing {url}?token=t -t orders -t refunds --start latest --key-ordered --concurrency 3 --rate-limit 50 \
+         --timeout 5s --max-deliveries 4 --backoff 2s --max-backoff 1m --filter-json /city=Bern -H @headers -H x-env:test"
+    ));
+    assert!(created.text().starts_with("whsec_") && created.text().lines().count() == 1);
+    assert!(created.err.contains("cannot be shown again"));
+    let mut expected = json!({
+        "secret": null, "topics": ["orders", "refunds"], "url": url, "key_ordered": true, "concurrency": 3,
+        "rate_limit": 50, "timeout_ms": 5000, "max_deliveries": 4, "backoff_ms": 2000, "max_backoff_ms": 60_000,
+        "filter": {"json": ["/city:\"Bern\""]}, "header_count": 3, "batch": 1,
+    });
+    assert_has(&run("describe billing -o json").json(), &expected);
+
+    let bern = r#"{"city":"Bern","n":2}"#;
+    shell
+        .run(&["produce", "orders", r#"{"city":"Graz","n":1}"#, bern])
+        .ok();
+    let (headers, body) = receiver.accepted(1).await;
+    assert_eq!(body, bern);
+    let extra = ["authorization", "x-team", "x-env"].map(|name| headers[name].to_str().unwrap());
+    assert_eq!(extra, ["Bearer a:b", "billing", "test"]);
+
+    run(&format!("create billing {url} -t other")).failed(4, "already exists");
+    expected["batch"] = json!(20);
+    assert_has(&run("set billing --batch 20 -o json").json(), &expected);
+    expected["filter"] = json!({"key": "k", "header": ["a:b"], "text": "x"});
+    let filtered = run("set billing --filter-key k --filter-header a=b --filter-text x -o json");
+    assert_has(&filtered.json(), &expected);
+    (expected["filter"], expected["header_count"]) = (json!({}), json!(0));
+    assert_has(
+        &run("set billing --no-filter --no-headers -o json").json(),
+        &expected,
+    );
+
+    let rotated = run("rotate-secret billing --overlap 1h");
+    assert!(rotated.text().starts_with("whsec_") && rotated.text() != created.text());
+    assert!(rotated.err.contains("also signs until"));
+
+    let malformed = run("set billing -H hunter2");
+    malformed.failed(2, "NAME: VALUE");
+    assert!(!malformed.err.contains("hunter2"));
+    run("set billing -H a:1 -H A:2").failed(2, "repeats");
+    run("set billing -H @missing").failed(2, "read missing");
+    run("set billing --concurrency 0").failed(4, "concurrency");
+    run("create other not-a-url -t orders").failed(4, "URL");
+    run(&format!("set biling --endpoint {url} -t orders")).failed(3, "subscription list");
+    assert_eq!(run("list -o ndjson").text().lines().count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_is_tested_paused_redriven_and_deleted() {
+    let (shell, receiver) = (Shell::start(&[]).await, Receiver::start().await);
+    let run = |arguments: &str| subscription(&shell, arguments);
+    let url = &receiver.url;
+    run(&format!(
+        "create billing {url} -t orders --max-deliveries 1"
+    ))
+    .ok();
+    assert!(
+        run("test billing")
+            .text()
+            .contains("accepted the test delivery: status 200")
+    );
+    assert_eq!(receiver.accepted(1).await.0["pilgrimage-test"], "true");
+
+    receiver.respond_with(500);
+    run("test billing").failed(1, "500");
+    let tested = run("test billing -o json");
+    let attempt: Value = serde_json::from_slice(&tested.out).unwrap();
+    assert_eq!((tested.code, &attempt["status"]), (Some(1), &json!(500)));
+
+    shell.run(&["produce", "orders", "first"]).ok();
+    wait_until("a dead letter", || async {
+        lines(&run("dead-letters billing")).len() == 2
+    })
+    .await;
+    let letter = &lines(&run("dead-letters billing"))[1];
+    assert!(
+        letter.contains(" orders/0:0 1 ") && letter.contains("500"),
+        "{letter}"
+    );
+    let described = lines(&run("describe billing"));
+    let last_error = described.iter().find(|line| line.starts_with("Last error"));
+    assert!(last_error.unwrap().contains("500"), "{described:?}");
+    assert!(
+        described.last().unwrap().contains(" orders/0:0 1 1 "),
+        "{described:?}"
+    );
+
+    assert_eq!(run("pause billing").text(), "subscription billing paused");
+    receiver.respond_with(200);
+    assert_eq!(run("redrive billing").text(), "1 dead letters redriven");
+    assert_eq!(run("dead-letters billing -o json").json(), json!([]));
+    let row = format!("billing paused orders 1 0.0 1 {url}");
+    assert_eq!(
+        lines(&run("list")),
+        ["NAME STATE TOPICS BACKLOG RECORDS/S DEAD ENDPOINT", &row]
+    );
+    assert_eq!(run("resume billing").text(), "subscription billing resumed");
+    assert_eq!(receiver.accepted(2).await.1, "first");
+
+    assert_eq!(run("delete billing").text(), "subscription billing deleted");
+    assert_eq!(run("list -o json").json(), json!([]));
+    for action in [
+        "describe",
+        "pause",
+        "resume",
+        "test",
+        "rotate-secret",
+        "dead-letters",
+        "redrive",
+        "delete",
+    ] {
+        run(&format!("{action} billing")).failed(3, "`pilgrimage subscription list`");
+    }
+}

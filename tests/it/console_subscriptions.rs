@@ -1,0 +1,120 @@
+//! The console's pages of push subscriptions, in Chromium.
+
+use serde_json::json;
+
+use crate::cli_subscriptions::{REFUSAL, Receiver};
+use crate::console::produce;
+use crate::console_autoscaler::fill;
+use crate::console_cluster::{says, shows};
+use crate::support::Node;
+use crate::webdriver::Browser;
+
+/// Reads the secret from its dialog and closes that, which must take the secret off the page.
+async fn take_secret(browser: &Browser) -> String {
+    let shown = "return document.querySelector('dialog .secret pre')?.textContent";
+    let secret = browser.until(shown).await.as_str().unwrap().to_owned();
+    assert!(secret.starts_with("whsec_"), "{secret}");
+    browser.click("dialog button", Some("Done")).await;
+    let gone = "return !document.documentElement.outerHTML.includes('whsec_')";
+    browser.until(gone).await;
+    secret
+}
+
+async fn shows_as_text(browser: &Browser, selector: &str) {
+    let script = format!(
+        "return document.querySelector({})?.textContent.includes({}) && !document.querySelector('main img')",
+        json!(selector),
+        json!(REFUSAL),
+    );
+    browser.until(&script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
+    let (node, receiver) = (Node::start().await, Receiver::start().await);
+    let (client, name) = (node.client(), "billing".parse().unwrap());
+    let browser = Browser::start().await;
+    let press = async |label| browser.click("main button", Some(label)).await;
+    let confirm = async |label| browser.click("dialog button", Some(label)).await;
+    browser
+        .open(&format!("{}/#/subscriptions", node.url()))
+        .await;
+
+    press("Create subscription").await;
+    fill(&browser, "subscription", "billing").await;
+    fill(&browser, "url", "not a URL").await;
+    fill(&browser, "topics", "orders").await;
+    browser.click("dialog summary", None).await;
+    fill(&browser, "max_deliveries", "1").await;
+    fill(&browser, "filter", "key=ada").await;
+    fill(&browser, "headers", "X-Token: a:b").await;
+    confirm("Create subscription").await;
+    says(&browser, "dialog .notice p", "The request failed").await;
+    fill(&browser, "url", &format!("{}?token=t", receiver.url)).await;
+    confirm("Create subscription").await;
+    let secret = take_secret(&browser).await;
+    // The check for an existing name and the invalid URL.
+    let refused = browser.troubles().await;
+    assert!(
+        refused
+            .iter()
+            .all(|one| one.contains("Failed to load resource")),
+        "{refused:?}"
+    );
+
+    press("Send test").await;
+    says(&browser, ".toast", "The endpoint accepted").await;
+    assert_eq!(receiver.accepted(1).await.0["x-token"], "a:b");
+    receiver.respond_with(500);
+    press("Send test").await;
+    shows_as_text(&browser, ".outcome").await;
+
+    produce(&node, "orders", json!([{"key": "ada", "value": REFUSAL}])).await;
+    for part in [
+        ".last-error",
+        ".attempts td.failed",
+        ".letter-reason",
+        ".letters .record-value",
+    ] {
+        shows_as_text(&browser, part).await;
+    }
+    browser.resize(320, 640).await;
+    browser
+        .until("return document.documentElement.scrollWidth <= 320")
+        .await;
+    browser.resize(1280, 900).await;
+
+    press("Pause").await;
+    shows(&browser, ".page-head .state", &["Paused"]).await;
+    receiver.respond_with(200);
+    press("Redrive").await;
+    confirm("Redrive").await;
+    shows(&browser, ".letter-reason", &[]).await;
+    shows(&browser, ".tile-value", &["1", "0", "1", "1"]).await;
+    press("Resume").await;
+    assert_eq!(receiver.accepted(2).await.1, REFUSAL);
+
+    // What the form does not show is kept.
+    press("Change").await;
+    fill(&browser, "concurrency", "2").await;
+    confirm("Save").await;
+    says(&browser, ".toast", "Settings saved").await;
+    let saved = client.subscription(&name).await.unwrap();
+    let saved = (saved.concurrency, saved.header_count, saved.filter.key);
+    assert_eq!(saved, (2, 1, Some("ada".to_owned())));
+
+    press("Rotate secret").await;
+    confirm("Rotate secret").await;
+    assert_ne!(take_secret(&browser).await, secret);
+
+    browser.click("nav a", Some("Subscriptions")).await;
+    browser.find("td", Some(&receiver.url)).await;
+    browser.click("td a", Some("billing")).await;
+    press("Delete").await;
+    fill(&browser, "confirm", "billing").await;
+    confirm("Delete subscription").await;
+    browser
+        .find(".notice-title", Some("No subscriptions yet"))
+        .await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
