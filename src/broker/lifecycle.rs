@@ -12,6 +12,7 @@ use super::auth::Auth;
 use super::coordinators::{Coordinators, stable_offset};
 use super::groups::read_budget::Reading;
 use super::history::{self, History};
+use super::queues::read_cache::ReadCache;
 use super::queues::retention_floor;
 use super::queues::waiters::Looking;
 use super::read::positions::{self, Desks};
@@ -73,6 +74,7 @@ impl Broker {
             positions,
             reading: Reading::default(),
             looking: Looking::default(),
+            queue_reads: ReadCache::default(),
             load: LoadMeter::default(),
             history: History::default(),
             autoscaler: Measurements::default(),

@@ -75,6 +75,7 @@ use self::auth::Auth;
 use self::coordinators::Coordinators;
 use self::groups::read_budget::Reading;
 use self::history::History;
+use self::queues::read_cache::ReadCache;
 use self::queues::waiters::Looking;
 use self::read::positions::Desks;
 use self::read::remote_watch::Watches;
@@ -108,6 +109,7 @@ struct Parts {
     positions: Desks,
     reading: Reading,
     looking: Looking,
+    queue_reads: ReadCache,
     load: LoadMeter,
     history: History,
     autoscaler: Measurements,

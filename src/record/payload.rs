@@ -135,6 +135,23 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Skips the records before `offset` without decoding them.
+    pub(crate) fn skip_to(mut self, offset: Offset) -> Self {
+        let wanted = offset.0.saturating_sub(self.base_offset.0);
+        let skip = |mut rest: &'a [u8]| {
+            let len = varint::take(&mut rest)?;
+            let delta = varint::take(&mut varint::take_bytes(&mut rest, len)?.get(1..)?)?;
+            (delta < wanted).then_some(rest)
+        };
+        // The iterator reports a malformed record, at which this stops.
+        while self.left != 0
+            && let Some(rest) = skip(self.rest)
+        {
+            (self.rest, self.left) = (rest, self.left - 1);
+        }
+        self
+    }
+
     fn take_record(&mut self) -> Option<RecordRef<'a>> {
         let len = varint::take(&mut self.rest)?;
         let mut body = varint::take_bytes(&mut self.rest, len)?;

@@ -342,3 +342,15 @@ proptest! {
         let _ = batch.compressed(3);
     }
 }
+
+#[test]
+fn skipping_yields_the_records_from_an_offset_on() {
+    let batch = assigned(build(&["a", "", "c"].map(Record::text), Codec::None));
+    let unpacked = batch.unpack().unwrap();
+    for from in [0, 41, 42, 43, 44, 99].map(Offset) {
+        let all = unpacked.records().map(Result::unwrap);
+        let expected: Vec<_> = all.filter(|record| from <= record.offset).collect();
+        let skipped: Result<Vec<_>, _> = unpacked.records().skip_to(from).collect();
+        assert_eq!(skipped.unwrap(), expected);
+    }
+}

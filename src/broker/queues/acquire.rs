@@ -83,10 +83,12 @@ impl Broker {
                 ends: std::mem::take(&mut ends),
             };
             let stirred = self.stirred(queue);
-            let reserved = match (self.consult(queue, reserve).await, &acquire.make) {
+            // A reservation is not stored, so it need not wait for the flush of other requests' changes.
+            // Taking its messages does wait.
+            let reserved = self.consult_ahead(queue, reserve, true).await;
+            let reserved = match (reserved.map(|(reserved, _)| reserved), &acquire.make) {
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
-                    self.configure(queue, settings.clone(), *start, true)
-                        .await?;
+                    Box::pin(self.configure(queue, settings.clone(), *start, true)).await?;
                     continue;
                 }
                 (reserved, _) => reserved?,
@@ -252,9 +254,9 @@ impl Broker {
         let small = SMALL_MESSAGE.saturating_mul(read.count as usize);
         let mut want = small.clamp(FIRST_BYTES, READ_BYTES);
         loop {
-            let fetching = self.fetch(topic, read.partition, at, want.min(max_bytes));
+            let fetching = self.fetch_for_queue(topic, read, at, want.min(max_bytes));
             want = READ_BYTES;
-            let fetched = match self.while_led(topic, read.partition, fetching).await {
+            let (mut batches, high_watermark) = match fetching.await {
                 Err(error) => match error.goes_on() {
                     // What is gone is gone.
                     Some(next) if at < next => {
@@ -270,7 +272,7 @@ impl Broker {
                 },
                 Ok(fetched) => fetched,
             };
-            end = fetched.high_watermark;
+            end = high_watermark;
             let first = at;
             let corrupt = |_| FetchError::Corrupt {
                 partition: TopicPartition {
@@ -280,17 +282,17 @@ impl Broker {
                 offset: first,
                 goes_on: None,
             };
-            let mut batches = fetched.batches;
             while !batches.is_empty() && at < until && bytes < max_bytes {
                 let batch = Batch::take(&mut batches).map_err(corrupt)?;
                 bytes += batch.bytes().len().max(batch.header.unpacked_len as usize);
                 let unpacked = batch.unpack().map_err(corrupt)?;
-                for record in unpacked.records() {
+                for record in unpacked.records().skip_to(at) {
                     let record = record.map_err(corrupt)?;
-                    if (at..until).contains(&record.offset) {
-                        messages.push(candidate(&record));
-                        records.push(record.to_stored());
+                    if until <= record.offset {
+                        break;
                     }
+                    messages.push(candidate(&record));
+                    records.push(record.to_stored());
                 }
                 at = batch.header.end_offset().min(until);
             }

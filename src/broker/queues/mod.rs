@@ -4,6 +4,7 @@ mod acquire;
 pub(super) mod backlog;
 mod dead_letter_list;
 pub(super) mod dead_letters;
+pub(super) mod read_cache;
 pub(super) mod retention_floor;
 pub(super) mod waiters;
 mod worker;

@@ -1,0 +1,163 @@
+//! Caches the batches that consumers of queues have just read.
+//!
+//! A log is read in whole batches, so without the cache, consumers that take one message at a time read and verify
+//! the same batch once for each of its messages.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::broker::{Broker, FetchError};
+use crate::node::rpc::PartitionKey;
+use crate::queue::Read;
+use crate::record::Header;
+use crate::types::{LeaderEpoch, Offset, TopicName};
+
+const MAX_ENTRIES: usize = 32;
+const MAX_ENTRY_BYTES: usize = 256 * 1024;
+/// Bounds how long a record can still be delivered after compaction has removed it.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// A partition in one leader epoch, during which its committed records are never truncated.
+type Source = (PartitionKey, LeaderEpoch);
+
+struct Entry {
+    source: Source,
+    /// The offsets that `batches` covers.
+    offsets: std::ops::Range<Offset>,
+    batches: Bytes,
+    expires: Instant,
+}
+
+/// Recent reads, oldest first.
+#[derive(Default)]
+pub(in crate::broker) struct ReadCache(Mutex<VecDeque<Entry>>);
+
+impl ReadCache {
+    fn entries(&self, now: Instant) -> MutexGuard<'_, VecDeque<Entry>> {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while entries.front().is_some_and(|entry| entry.expires <= now) {
+            entries.pop_front();
+        }
+        entries
+    }
+
+    /// Cached batches, starting with the one that contains `offset`.
+    fn get(&self, source: Source, offset: Offset, now: Instant) -> Option<Bytes> {
+        let covers = |entry: &&Entry| entry.source == source && entry.offsets.contains(&offset);
+        let batches = self.entries(now).iter().rfind(covers)?.batches.clone();
+        let mut start = 0;
+        loop {
+            let header = Header::parse(batches.get(start..)?).ok()?;
+            if offset < header.end_offset() {
+                return Some(batches.slice(start..));
+            }
+            start += header.batch_len as usize;
+        }
+    }
+
+    fn insert(
+        &self,
+        source: Source,
+        offsets: std::ops::Range<Offset>,
+        batches: &Bytes,
+        now: Instant,
+    ) {
+        if MAX_ENTRY_BYTES < batches.len() {
+            return;
+        }
+        let mut entries = self.entries(now);
+        if entries.len() == MAX_ENTRIES {
+            entries.pop_front();
+        }
+        entries.push_back(Entry {
+            source,
+            offsets,
+            batches: batches.clone(),
+            expires: now + MAX_AGE,
+        });
+    }
+}
+
+impl Broker {
+    /// The batches at `offset` of a queue's read, and the end of what readers may see. Only partitions that this
+    /// node leads are cached, because it would not notice when another leader trims its log.
+    pub(super) async fn fetch_for_queue(
+        &self,
+        topic: &TopicName,
+        read: &Read,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<(Bytes, Offset), FetchError> {
+        let key = PartitionKey {
+            topic: read.topic,
+            partition: read.partition,
+        };
+        let led = self.node().led_partition(key).ok();
+        let source = led.as_ref().map(|(_, handle)| (key, handle.role().epoch));
+        let cache = &self.parts.queue_reads;
+        if let (Some((_, handle)), Some(source)) = (&led, source)
+            && handle.reader().log_start() <= offset
+            && let Some(batches) = cache.get(source, offset, Instant::now())
+        {
+            return Ok((batches, handle.reader().last_stable_offset()));
+        }
+        let fetching = self.fetch(topic, read.partition, offset, max_bytes);
+        let fetched = Box::pin(self.while_led(topic, read.partition, fetching)).await?;
+        let next = fetched.next.offset;
+        let has_rest = read.from.0.saturating_add(read.count.into()) < next.0;
+        if let Some(source) = source.filter(|_| has_rest) {
+            cache.insert(source, offset..next, &fetched.batches, Instant::now());
+        }
+        Ok((fetched.batches, fetched.high_watermark))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{BatchBuilder, Codec, Producer, Record};
+    use crate::types::{Partition, Timestamp, TopicId};
+
+    fn source(epoch: u32) -> Source {
+        let key = PartitionKey {
+            topic: TopicId(uuid::Uuid::nil()),
+            partition: Partition(0),
+        };
+        (key, LeaderEpoch(epoch))
+    }
+
+    /// A batch with the offsets from 0 to `records`.
+    fn batch(records: usize) -> Bytes {
+        let mut builder = BatchBuilder::default();
+        (0..records).for_each(|_| builder.push(&Record::text("x"), Timestamp(0)));
+        builder
+            .build(Codec::None, Producer::default())
+            .unwrap()
+            .into()
+    }
+
+    #[test]
+    fn a_hit_starts_with_the_batch_that_contains_the_offset() {
+        let (cache, now) = (ReadCache::default(), Instant::now());
+        let both = Bytes::from([batch(2), batch(5)].concat());
+        cache.insert(source(1), Offset(1)..Offset(5), &both, now);
+        let found = [0, 1, 2, 5].map(|offset| cache.get(source(1), Offset(offset), now));
+        assert_eq!(found, [None, Some(both), Some(batch(5)), None]);
+    }
+
+    #[test]
+    fn entries_end_with_their_epoch_their_age_or_the_capacity() {
+        let (cache, now) = (ReadCache::default(), Instant::now());
+        for epoch in 0..=MAX_ENTRIES as u32 {
+            cache.insert(source(epoch), Offset(0)..Offset(2), &batch(2), now);
+        }
+        assert_eq!(cache.get(source(0), Offset(1), now), None);
+        assert_eq!(cache.get(source(99), Offset(1), now), None);
+        assert_eq!(cache.get(source(1), Offset(1), now), Some(batch(2)));
+        assert_eq!(cache.get(source(1), Offset(1), now + MAX_AGE), None);
+    }
+}
