@@ -190,7 +190,7 @@ impl Broker {
         if !self.node().options().auto_create_topics {
             return Ok(self.node().existing_topic(name).await?);
         }
-        match self.put_topic(name, &TopicPatch::default()).await {
+        match Box::pin(self.put_topic(name, &TopicPatch::default())).await {
             // Somebody else was faster, with settings of their own.
             Ok(_) | Err(TopicError::Exists(_)) => {}
             Err(error) => return Err(error.into()),

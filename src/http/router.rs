@@ -227,7 +227,7 @@ impl GateInner {
         let secured = self.broker.as_ref().filter(|broker| broker.requires_auth());
         let mut caller = None;
         if let Some(broker) = secured.filter(|_| !is_forwarded) {
-            match gate::authenticate(broker, self.access, &parts).await {
+            match Box::pin(gate::authenticate(broker, self.access, &parts)).await {
                 Ok(user) => caller = user.map(|user| (broker, user)),
                 Err(refusal) => return refusal,
             }

@@ -67,9 +67,16 @@ impl Node {
         &self,
         name: &TopicName,
     ) -> Result<Option<Arc<Topic>>, TopicError> {
-        if let Some(topic) = self.find_topic(name) {
-            return Ok(Some(topic));
+        match self.find_topic(name) {
+            Some(topic) => Ok(Some(topic)),
+            None => Box::pin(self.find_topic_after_round(name)).await,
         }
+    }
+
+    async fn find_topic_after_round(
+        &self,
+        name: &TopicName,
+    ) -> Result<Option<Arc<Topic>>, TopicError> {
         let (reply, round) = oneshot::channel();
         let asked = async { self.confirms.send(reply).await.is_ok() && round.await.is_ok() };
         let is_told = tokio::time::timeout(CATCH_UP, asked).await == Ok(true);

@@ -16,6 +16,7 @@ pub(super) fn put_record(
     record: &Record,
 ) {
     scratch.clear();
+    scratch.reserve(64);
     scratch.put_u8(record.format as u8);
     varint::put(scratch, offset_delta.into());
     varint::put_signed(scratch, timestamp_delta);

@@ -296,6 +296,21 @@ impl Broker {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendFailed> {
+        if let Ok(Some(handle)) = topic.leading(partition) {
+            return Ok(self.append_here(handle, request, acks).await?);
+        }
+        // Boxed, like the other rare branches: the future of every request is as large as its largest branch.
+        Box::pin(self.append_routed(topic, partition, request, acks)).await
+    }
+
+    /// Waits for the partition's leader, and forwards to it unless it is this node.
+    async fn append_routed(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Vec<Appended>, AppendFailed> {
         if let Site::Here(handle) = self.node().site(topic, partition).await? {
             return Ok(self.append_here(&handle, request, acks).await?);
         }
@@ -355,7 +370,7 @@ impl Broker {
             Acks::All | Acks::Leader => handle.append(request, acks).await,
         };
         if let Err(AppendError::OffsetMismatch { .. }) = &appended
-            && !matches!(self.node().confirm_end(handle).await, Ok(Ok(())))
+            && !matches!(Box::pin(self.node().confirm_end(handle)).await, Ok(Ok(())))
         {
             // R2: where a log ends that another node leads by now says nothing of the partition.
             let partition = handle.name().clone();
@@ -366,9 +381,9 @@ impl Broker {
 
     /// Refuses what no node could take. Where there are others, those say it that lead.
     fn check_space_anywhere(&self) -> Result<(), ProduceError> {
-        match self.node().store().view().borrow().nodes().len() {
-            0 | 1 => self.check_space(),
-            _ => Ok(()),
+        match self.check_space() {
+            Err(_) if 1 < self.node().view().nodes().len() => Ok(()),
+            checked => checked,
         }
     }
 

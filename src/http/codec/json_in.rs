@@ -33,7 +33,18 @@ pub(crate) type Asked = (Vec<Addressed>, Option<ProducerStamp>);
 
 /// Takes a `{"records": [...]}` body apart.
 pub(crate) fn records_of(body: &Bytes) -> Result<Asked, ApiError> {
-    let mut from = serde_json::Deserializer::from_slice(body);
+    match std::str::from_utf8(body) {
+        // Validating the whole body at once is faster than validating each of its strings.
+        Ok(text) => parse_request(body, serde_json::Deserializer::from_str(text)),
+        // This one's error says where the invalid bytes are.
+        Err(_) => parse_request(body, serde_json::Deserializer::from_slice(body)),
+    }
+}
+
+fn parse_request<'b>(
+    body: &'b Bytes,
+    mut from: serde_json::Deserializer<impl serde_json::de::Read<'b>>,
+) -> Result<Asked, ApiError> {
     let records = Request { body }
         .deserialize(&mut from)
         .map_err(|error| not_json(&error))?;

@@ -1,5 +1,6 @@
 //! Middleware that runs before every route and on every response.
 
+use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -78,7 +79,10 @@ pub(crate) async fn answer(
     app.requests.fetch_add(1, Ordering::Relaxed);
     let origin = cors_origin(app, request.headers());
     let is_head = request.method() == Method::HEAD;
-    let trace = request.headers().get("traceparent").cloned();
+    let trace = request
+        .headers()
+        .get(const { HeaderName::from_static("traceparent") })
+        .cloned();
     let is_registry = registry::protocol::is_route(request.uri().path());
     let mut response = match admit(&peer, &request) {
         Err(refused) => refused.into_response(),
@@ -129,16 +133,16 @@ pub(crate) async fn answer(
 }
 
 /// A header's values in one text; given twice they are joined, which makes them malformed.
-fn text_of(headers: &HeaderMap, name: HeaderName) -> Result<Option<String>, ApiError> {
+fn text_of(headers: &HeaderMap, name: HeaderName) -> Result<Option<Cow<'_, str>>, ApiError> {
     let mut values = headers.get_all(&name).iter();
     let Some(first) = values.next() else {
         return Ok(None);
     };
     let malformed = |_| ApiError::invalid(format!("the header {name} is not plain text"));
-    let mut text = first.to_str().map_err(malformed)?.to_owned();
+    let mut text = Cow::Borrowed(first.to_str().map_err(malformed)?);
     for value in values {
-        text.push_str(", ");
-        text.push_str(value.to_str().map_err(malformed)?);
+        text.to_mut().push_str(", ");
+        text.to_mut().push_str(value.to_str().map_err(malformed)?);
     }
     Ok(Some(text))
 }
@@ -177,7 +181,7 @@ fn admit(peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
     {
         return Ok(());
     }
-    let site = text_of(headers, HeaderName::from_static("sec-fetch-site"))?;
+    let site = text_of(headers, const { HeaderName::from_static("sec-fetch-site") })?;
     let (mode, dest) = match site {
         Some(_) => (
             text_of(headers, HeaderName::from_static("sec-fetch-mode"))?,
@@ -249,11 +253,11 @@ const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 /// Puts the headers of SECURITY S-16 on an answer; a handler's own stay.
 fn protect(headers: &mut HeaderMap) {
-    headers.reserve(8);
+    headers.reserve(5);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
     headers.insert(header::REFERRER_POLICY, NO_REFERRER);
     headers.insert(
-        HeaderName::from_static("cross-origin-resource-policy"),
+        const { HeaderName::from_static("cross-origin-resource-policy") },
         SAME_ORIGIN,
     );
     headers

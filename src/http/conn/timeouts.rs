@@ -73,6 +73,8 @@ impl Drop for Answering {
     }
 }
 
+const SMALL_RESPONSE_BYTES: usize = 1024;
+
 const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -286,6 +288,12 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
             let all = bufs.iter().map(|buf| buf.len()).sum();
             let refused = self.poll_refuse(said, cx).map_ok(|()| all);
             return self.after_write(refused, cx);
+        }
+        // `send` skips the file system layer of `writev`, which costs more than copying a small response.
+        if let [head, body] = bufs
+            && head.len() + body.len() <= SMALL_RESPONSE_BYTES
+        {
+            return self.poll_write(cx, &[&head[..], &body[..]].concat());
         }
         let result = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.after_write(result, cx)

@@ -22,7 +22,7 @@ use tower::Service;
 use crate::broker::{Once, Passed, PassedAnswer, PassedRequest};
 use crate::cluster::BodyError;
 use crate::http::App;
-use crate::http::codec::body::{is_longer, read_error};
+use crate::http::codec::body::{announced_length, is_longer, read_error};
 use crate::http::error::ApiError;
 use crate::types::{Code, Partition, TopicName};
 
@@ -68,11 +68,24 @@ pub(crate) async fn pass_on(
     unnamed: Unnamed<'_>,
     request: Request<Body>,
 ) -> Result<ControlFlow<Response<Body>, Request<Body>>, ApiError> {
-    let (parts, body) = request.into_parts();
-    if let Some(Judged { chosen }) = parts.extensions.get() {
+    if let Some(Judged { chosen }) = request.extensions().get() {
         *partition = partition.or(chosen.map(|chosen| chosen.0));
-        return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));
+        return Ok(ControlFlow::Continue(request));
     }
+    if announced_length(request.headers()).is_some_and(|length| length <= HELD as u64) {
+        return Ok(ControlFlow::Continue(request));
+    }
+    Box::pin(pass_on_if_long(app, topic, partition, unnamed, request)).await
+}
+
+async fn pass_on_if_long(
+    app: &App,
+    topic: &TopicName,
+    partition: &mut Option<u32>,
+    unnamed: Unnamed<'_>,
+    request: Request<Body>,
+) -> Result<ControlFlow<Response<Body>, Request<Body>>, ApiError> {
+    let (parts, body) = request.into_parts();
     let (longer, body) = is_longer(&parts.headers, body, HELD, &app.admission).await?;
     if !longer {
         return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));

@@ -62,6 +62,19 @@ fn number<T: std::str::FromStr>(headers: &HeaderMap, name: &str) -> Result<Optio
 
 /// What the headers say, and `stamp` if the body says it.
 pub(crate) fn once(headers: &HeaderMap, stamp: Option<ProducerStamp>) -> Result<Once, ApiError> {
+    // One pass over the names costs less than four lookups.
+    let is_relevant = |name: &HeaderName| {
+        matches!(
+            name.as_str(),
+            HEADER_IDEMPOTENCY_KEY
+                | HEADER_PRODUCER_ID
+                | HEADER_PRODUCER_EPOCH
+                | HEADER_PRODUCER_SEQUENCE
+        )
+    };
+    if stamp.is_none() && !headers.keys().any(is_relevant) {
+        return Ok(Once::No);
+    }
     let key = text(headers, HEADER_IDEMPOTENCY_KEY)?;
     let id = number(headers, HEADER_PRODUCER_ID)?;
     let epoch = number(headers, HEADER_PRODUCER_EPOCH)?;

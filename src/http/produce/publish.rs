@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{self, HeaderMap, HeaderValue};
+use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
@@ -90,11 +90,16 @@ pub(crate) fn acknowledge<T: serde::Serialize>(ack: Ack, body: &T) -> Response {
     let mut response = Response::new(Body::from(serde_json::to_vec(body).unwrap_or_default()));
     *response.status_mut() = status;
     let headers = response.headers_mut();
+    // The router and the middleware add theirs.
+    headers.reserve(12);
     headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
-    headers.insert(HEADER_DURABILITY, HeaderValue::from_static(value));
+    headers.insert(
+        const { HeaderName::from_static(HEADER_DURABILITY) },
+        HeaderValue::from_static(value),
+    );
     response
 }
 
@@ -225,7 +230,9 @@ fn key(request: &Request<Body>, params: &PublishParams) -> Result<Option<Bytes>,
     if params.key.is_some() {
         return Ok(query::bytes(request.uri(), "key"));
     }
-    let header = request.headers().get(HEADER);
+    let header = request
+        .headers()
+        .get(const { HeaderName::from_static(HEADER) });
     header
         .map(|key| cloudevents::attribute_in(HEADER, key))
         .transpose()
@@ -247,7 +254,8 @@ fn timestamp(params: &PublishParams) -> Result<Option<Timestamp>, ApiError> {
 
 /// The record whose value is the body, with its content type.
 fn record(headers: &HeaderMap, kind: Option<&str>, body: Bytes) -> Result<Record, ApiError> {
-    let (format, keep_type) = kind_of(kind, headers.contains_key("ce-specversion"), &body);
+    let is_event = headers.contains_key(const { HeaderName::from_static("ce-specversion") });
+    let (format, keep_type) = kind_of(kind, is_event, &body);
     let mut content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let mut value = body.clone();
     if format == Format::Json {
@@ -258,11 +266,10 @@ fn record(headers: &HeaderMap, kind: Option<&str>, body: Bytes) -> Result<Record
             content_type = kind.map(str::as_bytes);
         }
     }
-    let mut kept = Vec::new();
-    if keep_type && let Some(kind) = content_type {
-        kept.push(("content-type".to_owned(), Bytes::copy_from_slice(kind)));
-    }
-
+    let kept = match content_type.filter(|_| keep_type) {
+        Some(kind) => vec![("content-type".to_owned(), Bytes::copy_from_slice(kind))],
+        None => Vec::new(),
+    };
     Ok(Record {
         value: Some(value),
         format,

@@ -137,7 +137,7 @@ pub(crate) async fn produce(
                     ));
                 }
             };
-            ndjson::produce(app, topic, params, key, headers, body).await
+            Box::pin(ndjson::produce(app, topic, params, key, headers, body)).await
         }
         Some(CLOUDEVENT) => {
             let (bytes, _share) = whole(&app, headers, body).await?;
@@ -148,7 +148,9 @@ pub(crate) async fn produce(
         Some(CLOUDEVENT_BATCH) => {
             produce_list(&app, &topic, &params, Form::Events, headers, body).await
         }
-        Some(BATCHES) => produce_batches(&app, &topic, &params, named, headers, body).await,
+        Some(BATCHES) => {
+            Box::pin(produce_batches(&app, &topic, &params, named, headers, body)).await
+        }
         other => Err(not_taken(other, "application/json")),
     }
 }
@@ -190,8 +192,9 @@ async fn produce_list(
         && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
     {
         let partition = params.partition.map(Partition);
-        let (stamp, _share) = read_into(&mut list, app, form, partition, (headers, body)).await?;
-        let produced = list.finish(&params.how(once(headers, stamp)?)).await?;
+        let (stamp, _share) =
+            Box::pin(read_into(&mut list, app, form, partition, (headers, body))).await?;
+        let produced = Box::pin(list.finish(&params.how(once(headers, stamp)?))).await?;
         return answer(app, topic, params, &produced);
     }
     let (bytes, _share) = whole(app, headers, body).await?;
