@@ -24,6 +24,9 @@ pub mod consumers {}
 #[doc = include_str!("queues.md")]
 pub mod queues {}
 
+#[doc = include_str!("push.md")]
+pub mod push {}
+
 #[doc = include_str!("transactions.md")]
 pub mod transactions {}
 

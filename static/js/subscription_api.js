@@ -21,7 +21,7 @@ const path = (/** @type {string} */ name) => `/v1/subscriptions/${encodeURICompo
 const send = async (method, address, body) => (await json(method, address, { body: JSON.stringify(body) })).body;
 
 /** @type {(signal: AbortSignal) => Promise<Subscription[]>} */
-export const list = async (signal) => (await listed("subscriptions", signal)).subscriptions;
+export const list = async (signal) => /** @type {any} */ (await listed("subscriptions", signal)).subscriptions;
 
 /** @type {(name: string, signal?: AbortSignal) => Promise<Subscription>} */
 export const get = async (name, signal) => (await json("GET", path(name), { signal })).body;
