@@ -14,6 +14,7 @@ mod context;
 mod credentials;
 mod endpoint;
 mod failure;
+mod get;
 mod groups;
 mod input;
 mod json;
@@ -85,6 +86,7 @@ enum Command {
     Status(brokers::StatusArgs),
     Topic(topics::TopicArgs),
     Produce(Box<produce::ProduceArgs>),
+    Get(get::GetArgs),
     Group(groups::GroupArgs),
     Queue(Box<queues::QueueArgs>),
     Subscription(Box<subscriptions::SubscriptionArgs>),
@@ -124,6 +126,7 @@ impl Cli {
             Command::Status(args) => brokers::status(args, &target, output).await,
             Command::Topic(args) => topics::run(args, &target, output).await,
             Command::Produce(args) => produce::run(*args, &target, output).await,
+            Command::Get(args) => get::run(args, &target, output).await,
             Command::Group(args) => groups::run(args, &target, output).await,
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
@@ -221,6 +224,7 @@ mod tests {
             "consume --topic t --group g --follow",
             "consume --group g --queue -n 5",
             "consume --group g --instance worker-1",
+            "get prices -7 --partition 0 --decode",
             "group list",
             "group describe g",
             "group reset g --to earliest --topic t --partition 0 --dry-run",

@@ -15,6 +15,7 @@ use super::history::{self, History};
 use super::queues::read_cache::ReadCache;
 use super::queues::retention_floor;
 use super::queues::waiters::Looking;
+use super::read::keys::KeyIndexes;
 use super::read::positions::{self, Desks};
 use super::read::remote_watch::{self, Watches};
 use super::schemas::Schemas;
@@ -72,6 +73,7 @@ impl Broker {
             passing: Passing::default(),
             watches,
             positions,
+            key_indexes: KeyIndexes::default(),
             reading: Reading::default(),
             looking: Looking::default(),
             queue_reads: ReadCache::default(),

@@ -58,7 +58,7 @@ pub use groups::{
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
-pub use read::{ConsumeError, Fetched, From, Source};
+pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use topics::{PartitionStatus, TopicDescription};
 pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
 pub use write::{
@@ -77,6 +77,7 @@ use self::groups::read_budget::Reading;
 use self::history::History;
 use self::queues::read_cache::ReadCache;
 use self::queues::waiters::Looking;
+use self::read::keys::KeyIndexes;
 use self::read::positions::Desks;
 use self::read::remote_watch::Watches;
 use self::schemas::Schemas;
@@ -107,6 +108,7 @@ struct Parts {
     passing: Passing,
     watches: Watches,
     positions: Desks,
+    key_indexes: KeyIndexes,
     reading: Reading,
     looking: Looking,
     queue_reads: ReadCache,

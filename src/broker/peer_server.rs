@@ -17,6 +17,7 @@ use super::encryption::DescribeEncryption;
 use super::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use super::history::ReadHistory;
 use super::queues::backlog::{CountScheduled, DescribeRetained};
+use super::read::keys::FindKey;
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
 use super::topics::{Describe, Trim};
@@ -89,6 +90,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Appends::PATH => on(bytes, |ask, batches| broker.serve_appends(ask, batches)).await,
         Fetch::PATH => on(bytes, |ask, _| broker.serve_fetch(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| broker.serve_resolve(ask)).await,
+        FindKey::PATH => on(bytes, |ask, key| broker.serve_find_key(ask, key)).await,
         Bounds::PATH => plain(bytes, |ask: Bounds| broker.serve_bounds(ask)).await,
         CountScheduled::PATH => plain(bytes, |ask| broker.serve_count_scheduled(ask)).await,
         Complete::PATH => plain(bytes, |ask: Complete| broker.serve_complete(ask)).await,

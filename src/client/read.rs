@@ -8,7 +8,7 @@ use reqwest::{Method, RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{Client, ClientError, Next, Start};
+use super::{Call, Client, ClientError, Next, Start};
 use crate::api::v1::{
     DecodedPage, HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage, compact,
 };
@@ -228,30 +228,36 @@ impl Client {
         partition: Partition,
         offset: Offset,
     ) -> Result<RawRecord, ClientError> {
-        let call = self
-            .request(
-                Method::GET,
-                &format!("{}/{offset}", path(topic, Some(partition))),
-            )
+        let path = format!("{}/{offset}", path(topic, Some(partition)));
+        Ok(self.raw_record(self.request(Method::GET, &path)).await?.0)
+    }
+
+    /// Sends a request for one value. Returns the record and all headers of the response.
+    pub(super) async fn raw_record(
+        &self,
+        call: Call<'_>,
+    ) -> Result<(RawRecord, HeaderMap), ClientError> {
+        let call = call
             .with(|request| self.coding.on_read(request))
             .with(|request| request.header(ACCEPT, "application/octet-stream"));
         let (what, base, timeout) = (call.what.clone(), self.url(), call.timeout);
         let response = call.send().await?;
         let text =
             |headers: &HeaderMap, name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
-        let headers = response.headers();
-        let content_type = text(headers, CONTENT_TYPE.as_str());
-        let key = text(headers, HEADER_KEY);
-        let timestamp = text(headers, HEADER_TIMESTAMP)
+        let headers = response.headers().clone();
+        let content_type = text(&headers, CONTENT_TYPE.as_str());
+        let key = text(&headers, HEADER_KEY);
+        let timestamp = text(&headers, HEADER_TIMESTAMP)
             .and_then(|ms| ms.parse().ok())
             .map(Timestamp);
         let value = super::collect(response, super::ANSWER_BYTES_MAX, &what, base, timeout).await?;
-        Ok(RawRecord {
+        let record = RawRecord {
             value,
             content_type,
             key,
             timestamp,
-        })
+        };
+        Ok((record, headers))
     }
 }
 

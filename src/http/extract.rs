@@ -8,6 +8,7 @@ use axum::extract::{FromRequest, FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, header};
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -56,6 +57,21 @@ pub(super) async fn path_param(
         .iter()
         .find(|(name, _)| *name == wanted)
         .map(|(_, value)| value.to_owned()))
+}
+
+/// The topic of the path, also if a later parameter is not UTF-8, as a record key may be.
+pub(super) async fn path_topic(parts: &mut Parts) -> Result<String, ApiError> {
+    let error = match path_param(parts, "topic").await {
+        Ok(name) => return Ok(name.unwrap_or_default()),
+        Err(error) => error,
+    };
+    let rest = parts.uri.path().strip_prefix("/v1/topics/");
+    let name = rest.and_then(|rest| {
+        percent_decode_str(rest.split('/').next()?)
+            .decode_utf8()
+            .ok()
+    });
+    name.map(String::from).ok_or(error)
 }
 
 async fn number_param<T: std::str::FromStr>(parts: &mut Parts, name: &str) -> Result<T, ApiError> {

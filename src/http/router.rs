@@ -24,7 +24,7 @@ use super::App;
 use super::auth::gate;
 use super::conn::middleware::Peer;
 use super::error::ApiError;
-use super::extract::{cut, path_param};
+use super::extract::{cut, path_param, path_topic};
 use super::produce::forward::Judged;
 use crate::auth::{Operation, Resource};
 use crate::broker::Broker;
@@ -129,7 +129,12 @@ impl ApiRouter {
 
     /// The router and its document. What no route takes goes to `fallback`.
     pub(super) fn finish(self) -> (Router<Arc<App>>, OpenApi) {
-        let (router, document) = self.routes.split_for_parts();
+        let (router, mut document) = self.routes.split_for_parts();
+        // OpenAPI has no notation for a parameter that takes the rest of the path.
+        let paths = std::mem::take(&mut document.paths.paths).into_iter();
+        document.paths.paths = paths
+            .map(|(path, item)| (path.replace("{*", "{"), item))
+            .collect();
         let router = router
             .method_not_allowed_fallback(method_not_allowed)
             .fallback(super::assets::fallback);
@@ -272,8 +277,7 @@ impl GateInner {
             On::Public => Resource::Public,
             On::Node | On::Any => Resource::Cluster,
             On::Topic => {
-                let name = path_param(parts, "topic").await?.unwrap_or_default();
-                let name = TopicName::try_from(name)?;
+                let name = TopicName::try_from(path_topic(parts).await?)?;
                 parts.extensions.insert(name.clone());
                 Resource::Topic(name)
             }

@@ -19,7 +19,7 @@ use super::admin::{
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
 use super::consume::{group_sse, groups, offsets, queues, transactions};
-use super::fetch::{self, raw};
+use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
 use super::router::{Access, ApiRouter, On, operations};
@@ -92,6 +92,8 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on_list(on(Read, On::Topic), routes!(fetch::records::read_partition))
         .on(on(Alter, On::Topic), routes!(topics::trim_partition))
         .on(on(Read, On::Topic), routes!(raw::get_record))
+        .on(on(Read, On::Topic), routes!(key::get_key))
+        .on(on(Read, On::Topic), routes!(key::get_key_by_query))
         .on_list(on(Describe, On::Any), routes!(groups::list_groups))
         .on_list(on(Describe, On::Group), routes!(groups::get_group))
         .on(on(Describe, On::Group), routes!(lag::get_lag))

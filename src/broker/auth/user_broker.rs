@@ -11,8 +11,8 @@ use super::AuditEvent;
 use crate::api::v1::Identity;
 use crate::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
 use crate::broker::{
-    Broker, ConsumeError, FetchError, Fetched, Once, Placed, Produce, ProduceError, Produced,
-    TopicDescription, TopicError,
+    Broker, ConsumeError, FetchError, Fetched, LookupError, Once, Placed, Produce, ProduceError,
+    Produced, TopicDescription, TopicError,
 };
 use crate::record::{Record, StoredRecord};
 use crate::schema::SubjectName;
@@ -323,6 +323,24 @@ impl UserBroker {
             .await?;
         self.broker
             .fetch(topic, partition, from, max_bytes)
+            .await
+            .map_err(AccessError::Broker)
+    }
+
+    /// As [`Broker::latest_value`]; needs `read` on the topic.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn latest_value(
+        &self,
+        topic: &TopicName,
+        key: &[u8],
+        partition: Option<Partition>,
+    ) -> Result<Option<(Partition, StoredRecord)>, AccessError<LookupError>> {
+        self.authorize(Operation::Read, &Resource::Topic(topic.clone()))
+            .await?;
+        self.broker
+            .latest_value(topic, key, partition)
             .await
             .map_err(AccessError::Broker)
     }

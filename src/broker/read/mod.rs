@@ -1,12 +1,14 @@
 //! The read path: resolves offsets and fetches batches from the leader of a partition.
 
 mod follower;
+pub(super) mod keys;
 pub(super) mod peer;
 pub(super) mod positions;
 mod records;
 pub(super) mod remote_watch;
 
 pub use follower::Source;
+pub use keys::LookupError;
 pub use positions::ConsumeError;
 
 use std::sync::Arc;

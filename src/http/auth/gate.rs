@@ -79,6 +79,14 @@ fn action(method: &Method, path: &str) -> String {
     let path = path
         .split_once("/api-keys/pgk_")
         .map_or(path, |_| "/v1/api-keys/");
+    // Nor a record key, which may be on disk only in its encrypted topic.
+    if let Some((topic, rest)) = path
+        .strip_prefix("/v1/topics/")
+        .and_then(|rest| rest.split_once('/'))
+        && rest.starts_with("keys/")
+    {
+        return format!("{method} /v1/topics/{topic}/keys/");
+    }
     format!("{method} {path}")
 }
 

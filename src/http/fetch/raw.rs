@@ -36,11 +36,11 @@ use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicNam
 #[derive(Default)]
 struct First(Option<Found>);
 
-struct Found {
-    partition: Partition,
-    stored: StoredRecord,
+pub(super) struct Found {
+    pub(super) partition: Partition,
+    pub(super) stored: StoredRecord,
     /// The schema that decoded its value.
-    schema_id: Option<u32>,
+    pub(super) schema_id: Option<u32>,
 }
 
 impl Sink for First {
@@ -127,7 +127,7 @@ pub(crate) async fn get_record(
     let mut first = First::default();
     scan.step(&mut first).await?;
     match first.0 {
-        Some(found) if found.stored.offset == offset => raw(found, &scan, &desk, room),
+        Some(found) if found.stored.offset == offset => scanned(found, &scan, &desk, room),
         _ => {
             scan.check_end()?;
             Err(not_found())
@@ -168,7 +168,7 @@ pub(crate) async fn one_record(
         let room = desk.take(scan.step_bytes()).await?;
         let step = scan.step(&mut first).await?;
         if let Some(found) = first.0 {
-            return raw(found, &scan, &desk, room);
+            return scanned(found, &scan, &desk, room);
         }
         drop(room);
         let more = match step {
@@ -205,7 +205,15 @@ pub(crate) async fn one_record(
 const SANDBOX: HeaderValue =
     HeaderValue::from_static("sandbox; default-src 'none'; frame-ancestors 'none'");
 
-fn raw(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+/// As [`raw`], with the position after the record.
+fn scanned(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+    let mut response = raw(found, desk, room)?;
+    put_marks(response.headers_mut(), &scan.next(), scan.high_watermark());
+    Ok(response)
+}
+
+/// The record's value as the body, and the rest of it in headers.
+pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, ApiError> {
     let Found {
         partition,
         stored,
@@ -239,7 +247,6 @@ fn raw(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, A
     if let Some(id) = schema_id {
         headers.insert(HEADER_SCHEMA_ID, id.into());
     }
-    put_marks(headers, &scan.next(), scan.high_watermark());
     if let Some(key) = &record.key
         && key.iter().all(|byte| (b' '..=b'~').contains(byte))
         && let Ok(key) = HeaderValue::from_bytes(key)

@@ -60,6 +60,8 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/records", &["read topic"], OK),
     ("GET /v1/topics/{topic}/partitions/{partition}/records", &["read topic"], OK),
     ("GET /v1/topics/{topic}/partitions/{partition}/records/{offset}", &["read topic"], OK),
+    ("GET /v1/topics/{topic}/keys/{key}", &["read topic"], 400),
+    ("GET /v1/topics/{topic}/keys", &["read topic"], 400),
     ("DELETE /v1/topics/{topic}/partitions/{partition}/records", &["alter topic"], 404),
     ("POST /v1/transactions", &["write topic"], OK),
     ("POST /send", &["write topic"], OK),
@@ -245,6 +247,7 @@ fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String,
     let query = match route {
         "GET /v1/groups/{group}/events" | "GET /v1/groups/{group}/lag" => "?topics=orders",
         "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
+        "GET /v1/topics/{topic}/keys" => "?key=k",
         _ => "",
     };
     let path = template
@@ -259,6 +262,7 @@ fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String,
         .replace("/ids/{id}", "/ids/1")
         .replace("{id}", "0123456789abcdef")
         .replace("{partition}", "0")
+        .replace("{key}", "%FF/k")
         .replace("{offset}", "0");
     (method.parse().unwrap(), path + query, body(route))
 }

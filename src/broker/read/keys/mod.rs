@@ -1,0 +1,297 @@
+//! Finds the latest value of a key in a compacted topic, at the leader of the key's partition.
+
+mod index;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quick_cache::sync::Cache;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use self::index::Index;
+use crate::broker::{Broker, FetchError};
+use crate::node::Topic;
+use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use crate::partition::PartitionHandle;
+use crate::record::{Batch, BatchBuilder, Codec, Producer, StoredRecord, partition_for_key};
+use crate::storage::{LogReader, ReadError};
+use crate::types::{Code, LeaderEpoch, Offset, Partition, TopicName};
+
+/// Memory of all key indexes of a node.
+const INDEX_BYTES: usize = 128 * 1024 * 1024;
+/// Partitions that have an index at one time.
+const INDEXES: usize = 8192;
+/// Time without a lookup after which an index is dropped, if memory is short.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Lookups that read logs at the same time.
+const CONCURRENT_LOOKUPS: usize = 16;
+/// How often one lookup searches: the log, and then what was appended meanwhile.
+const PASSES: usize = 3;
+
+/// Why a key could not be looked up.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum LookupError {
+    /// The topic's cleanup policy does not include compaction.
+    #[error(
+        "topic {0} is not compacted: set its cleanup to \"compact\", or read it with a key filter"
+    )]
+    NotCompacted(TopicName),
+    /// The partition could not be read.
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+}
+
+impl LookupError {
+    /// The code on the wire.
+    pub fn code(&self) -> Code {
+        match self {
+            Self::NotCompacted(_) => Code::InvalidRequest,
+            Self::Fetch(error) => error.code(),
+        }
+    }
+}
+
+/// Finds the last record with the key that follows. The response is its offset, followed by a batch of that
+/// one record.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct FindKey {
+    partition: PartitionKey,
+}
+
+ask!(
+    FindKey,
+    "/partition/find-key",
+    Bulk,
+    Result<Result<Option<Offset>, FetchError>, NotLeader>
+);
+
+struct Indexed {
+    index: Index,
+    /// Under another leader the log may have been truncated.
+    epoch: LeaderEpoch,
+    used: Instant,
+}
+
+type SharedIndex = Arc<tokio::sync::Mutex<Indexed>>;
+
+/// The key indexes of the partitions that this node leads.
+pub(in crate::broker) struct KeyIndexes {
+    indexes: Cache<PartitionKey, SharedIndex>,
+    budget: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
+}
+
+impl Default for KeyIndexes {
+    fn default() -> Self {
+        Self {
+            indexes: Cache::new(INDEXES),
+            budget: Arc::new(Semaphore::new(INDEX_BYTES)),
+            lookups: Arc::new(Semaphore::new(CONCURRENT_LOOKUPS)),
+        }
+    }
+}
+
+impl KeyIndexes {
+    fn of(&self, partition: PartitionKey) -> SharedIndex {
+        if self.budget.available_permits() < INDEX_BYTES / 8 {
+            self.indexes.retain(|other, index| {
+                let index = index.try_lock();
+                *other == partition || !index.is_ok_and(|it| IDLE_TIMEOUT < it.used.elapsed())
+            });
+        }
+        let Ok(index) = self.indexes.get_or_insert_with(&partition, || {
+            let empty = Indexed {
+                index: Index::new(self.budget.clone()),
+                epoch: LeaderEpoch::default(),
+                used: Instant::now(),
+            };
+            Ok::<_, Infallible>(SharedIndex::new(empty.into()))
+        });
+        index
+    }
+
+    /// The last record with this key. If the caller gives up, the search goes on, so a retry finds more indexed.
+    async fn find(
+        &self,
+        handle: &PartitionHandle,
+        key: Bytes,
+    ) -> Result<Option<StoredRecord>, ReadError> {
+        let mut indexed = self.of(PartitionKey::of(handle)).lock_owned().await;
+        let permit = self.lookups.clone().acquire_owned().await;
+        let (reader, epoch) = (handle.reader().clone(), handle.role().epoch);
+        let found = tokio::task::spawn_blocking(move || {
+            if std::mem::replace(&mut indexed.epoch, epoch) != epoch {
+                indexed.index.clear();
+            }
+            let found = search(&mut indexed.index, &reader, &key);
+            indexed.used = Instant::now();
+            drop(permit);
+            found
+        });
+        found.await.unwrap_or(Err(ReadError::Closed))
+    }
+}
+
+fn search(
+    index: &mut Index,
+    reader: &LogReader,
+    key: &[u8],
+) -> Result<Option<StoredRecord>, ReadError> {
+    let (mut from, mut found) = (reader.log_start(), None);
+    index.prune(from, reader.stats().bytes);
+    // During a pass, compaction may remove the key's record in favour of one beyond the end of that pass.
+    for _ in 0..PASSES {
+        let end = reader.last_stable_offset();
+        let read = |at, bytes| reader.read(at, bytes);
+        found = index.find(&read, key, from..end)?.or(found);
+        from = from.max(end);
+    }
+    Ok(found)
+}
+
+/// The key's partition under each partition count that the topic has had, the current one first.
+fn partitions_of(topic: &Topic, key: &[u8]) -> Vec<Partition> {
+    let steps = topic.partitions.windows(2).zip(1..);
+    let grown = steps.filter(|(pair, _)| pair[0].record.added_at != pair[1].record.added_at);
+    let counts = grown.map(|(_, count)| count);
+    let counts = counts.chain([topic.partitions.len() as u32]);
+    let mut partitions: Vec<_> = counts
+        .map(|count| Partition(partition_for_key(key, count)))
+        .collect();
+    partitions.reverse();
+    partitions.dedup();
+    partitions
+}
+
+impl Broker {
+    /// The latest committed record with this key in a compacted topic, and its partition. None if there is no
+    /// such record, or if it is a tombstone.
+    ///
+    /// Without `partition`, the key's hash chooses it, as for a record that names none. If the key has no record
+    /// there and the topic has grown, the partitions that it had before are searched too.
+    ///
+    /// # Errors
+    /// See [`LookupError`].
+    pub async fn latest_value(
+        &self,
+        topic: &TopicName,
+        key: &[u8],
+        partition: Option<Partition>,
+    ) -> Result<Option<(Partition, StoredRecord)>, LookupError> {
+        let found = self.compacted_topic(topic).await?;
+        let partitions = partition.map_or_else(|| partitions_of(&found, key), |one| vec![one]);
+        let key = Bytes::copy_from_slice(key);
+        let mut latest: Option<(Partition, StoredRecord)> = None;
+        for (at, &partition) in partitions.iter().enumerate() {
+            // If the key has left a partition and returned, its record there may be from either time.
+            if let Some((found_in, _)) = &latest
+                && !partitions[at..].contains(found_in)
+            {
+                break;
+            }
+            let last = self.last_with_key(&found, partition, &key).await?;
+            let time = latest.as_ref().map(|(_, record)| record.timestamp);
+            if let Some(record) = last.filter(|record| time < Some(record.timestamp)) {
+                latest = Some((partition, record));
+            }
+        }
+        Ok(latest.filter(|(_, stored)| stored.record.value.is_some()))
+    }
+
+    async fn compacted_topic(&self, name: &TopicName) -> Result<Arc<Topic>, LookupError> {
+        let mut topic = self.fetch_topic(name).await?;
+        if !topic.cleanup.compacts() {
+            // Another node may have changed the policy a moment ago.
+            let _ = self.node().next_round().await.await;
+            self.node().settle().await;
+            topic = self.fetch_topic(name).await?;
+        }
+        match topic.cleanup.compacts() {
+            true => Ok(topic),
+            false => Err(LookupError::NotCompacted(name.clone())),
+        }
+    }
+
+    async fn last_with_key(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+        key: &Bytes,
+    ) -> Result<Option<StoredRecord>, FetchError> {
+        topic.check_partition(partition)?;
+        let found = self.node().at_leader(
+            topic,
+            partition,
+            |partition| FindKey { partition },
+            std::slice::from_ref(key),
+            |handle| async move { self.find_key_here(&handle, key.clone()).await },
+        );
+        let (offset, mut batch) = found.await?;
+        let Some(offset) = offset? else {
+            return Ok(None);
+        };
+        let record = Batch::take(&mut batch).ok().and_then(|batch| {
+            let unpacked = batch.unpack().ok()?;
+            let record = unpacked.records().next()?.ok()?;
+            Some(record.to_stored())
+        });
+        let record = record.ok_or_else(|| FetchError::Corrupt {
+            partition: topic.name_of(partition),
+            offset,
+            goes_on: None,
+        })?;
+        Ok(Some(StoredRecord { offset, ..record }))
+    }
+
+    async fn find_key_here(
+        &self,
+        handle: &PartitionHandle,
+        key: Bytes,
+    ) -> Result<(Result<Option<Offset>, FetchError>, Bytes), NotLeader> {
+        let failed = |error: FetchError| Ok((Err(error), Bytes::new()));
+        // The response must cover every write that was acknowledged before the request (PROTOCOL R2, X4).
+        if let Err(error) = self.node().confirm_end(handle).await? {
+            return failed(error.into());
+        }
+        let last = Offset(handle.reader().high_watermark().0.saturating_sub(1));
+        if let Err(error) = self.stable_end(handle, last).await {
+            return failed(error.into());
+        }
+        match self.parts.key_indexes.find(handle, key).await {
+            Ok(None) => Ok((Ok(None), Bytes::new())),
+            Ok(Some(stored)) => {
+                let mut builder = BatchBuilder::default();
+                builder.push(&stored.record, stored.timestamp);
+                let batch = builder.build(Codec::None, Producer::default());
+                let batch = batch.map(Bytes::from).unwrap_or_default();
+                Ok((Ok(Some(stored.offset)), batch))
+            }
+            Err(ReadError::Closed | ReadError::OutOfRange { .. }) => Err(NotLeader::default()),
+            Err(error) => {
+                let start = handle.reader().log_start();
+                self.replicas().read_failed(handle, start, &error);
+                failed(self.unread(handle, start, error))
+            }
+        }
+    }
+
+    /// Serves [`FindKey`].
+    pub(in crate::broker) async fn serve_find_key(
+        &self,
+        request: FindKey,
+        key: Bytes,
+    ) -> (<FindKey as Ask>::Answer, Bytes) {
+        let found = match self.node().led_partition(request.partition) {
+            Ok((_, handle)) => self.find_key_here(&handle, key).await,
+            Err(not_leader) => Err(not_leader),
+        };
+        match found {
+            Ok((offset, batch)) => (Ok(offset), batch),
+            Err(not_leader) => (Err(not_leader), Bytes::new()),
+        }
+    }
+}

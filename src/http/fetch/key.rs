@@ -1,0 +1,135 @@
+//! `GET …/keys/{key}`: the latest value of a key in a compacted topic.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::raw::{Found, raw};
+use crate::api::v1::Problem;
+use crate::broker::LookupError;
+use crate::http::App;
+use crate::http::codec::query;
+use crate::http::conn::response_budget::Desk;
+use crate::http::error::ApiError;
+use crate::http::extract::{Params, Topic, cut};
+use crate::http::schemas::Binary;
+use crate::types::{Code, Partition, TopicName};
+
+/// Where to look for a key, and whether to decode its value.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct LookupParams {
+    /// The partition, for records that were sent to an explicit one. Default: the one that the key's hash chooses.
+    partition: Option<u32>,
+    /// Returns a value in the schema registry's wire format as JSON, with the header `pilgrimage-schema-id`.
+    #[serde(default)]
+    #[param(required = false)]
+    decode: bool,
+}
+
+/// A key, where to look for it, and whether to decode its value.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct KeyParams {
+    /// The key, percent-encoded; any bytes.
+    key: String,
+    /// The partition, for records that were sent to an explicit one. Default: the one that the key's hash chooses.
+    partition: Option<u32>,
+    /// Returns a value in the schema registry's wire format as JSON, with the header `pilgrimage-schema-id`.
+    #[serde(default)]
+    #[param(required = false)]
+    decode: bool,
+}
+
+/// The latest value of a key in a compacted topic, exactly as it was sent.
+///
+/// The headers `pilgrimage-partition`, `pilgrimage-offset` and `pilgrimage-timestamp` describe its record.
+#[utoipa::path(get, path = "/v1/topics/{topic}/keys/{*key}", tag = "Records",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("key" = String, Path, description = "The key, percent-encoded; any bytes. Slashes need no encoding"),
+        LookupParams,
+    ),
+    responses(
+        (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
+        (status = 400, description = "The topic is not compacted", body = Problem, content_type = "application/problem+json"),
+        (status = 404, description = "The key has no record, or was deleted by a tombstone", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_key(
+    State(app): State<Arc<App>>,
+    Topic(topic): Topic,
+    Params(params): Params<LookupParams>,
+    uri: Uri,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    // The router's own parameters must be UTF-8.
+    let key = uri.path().splitn(6, '/').nth(5).unwrap_or_default();
+    let key: Vec<u8> = percent_decode_str(key).collect();
+    look_up(&app, &topic, &key, params, desk).await
+}
+
+/// The latest value of a key that is given in the query.
+///
+/// As `…/keys/{key}`, for keys that clients cannot put in a path: the empty key, and those with `.` or `..` as a segment.
+#[utoipa::path(get, path = "/v1/topics/{topic}/keys", tag = "Records",
+    params(("topic" = String, Path, description = "Name of the topic"), KeyParams),
+    responses(
+        (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
+        (status = 400, description = "The topic is not compacted", body = Problem, content_type = "application/problem+json"),
+        (status = 404, description = "The key has no record, or was deleted by a tombstone", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "The partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_key_by_query(
+    State(app): State<Arc<App>>,
+    Topic(topic): Topic,
+    Params(params): Params<KeyParams>,
+    uri: Uri,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let key = query::bytes(&uri, "key").unwrap_or_else(|| params.key.into());
+    let params = LookupParams {
+        partition: params.partition,
+        decode: params.decode,
+    };
+    look_up(&app, &topic, &key, params, desk).await
+}
+
+async fn look_up(
+    app: &App,
+    topic: &TopicName,
+    key: &[u8],
+    params: LookupParams,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let partition = params.partition.map(Partition);
+    let latest = app.broker.latest_value(topic, key, partition).await;
+    let latest = latest.map_err(|error| match error {
+        LookupError::Fetch(error) => error.into(),
+        error => ApiError::new(error.code(), error.to_string()),
+    })?;
+    let Some((partition, mut stored)) = latest else {
+        let key = cut(&String::from_utf8_lossy(key));
+        let detail = format!("topic {topic} has no value for the key {key:?}");
+        return Err(ApiError::new(Code::RecordNotFound, detail));
+    };
+    let mut schema_id = None;
+    if params.decode {
+        let decoded = app.broker.decode_record(topic, stored.record).await?;
+        (stored.record, schema_id) = (decoded.record, decoded.schema_id);
+    }
+    let room = desk.take(stored.record.size()).await?;
+    let found = Found {
+        partition,
+        stored,
+        schema_id,
+    };
+    raw(found, &desk, room)
+}
