@@ -266,18 +266,33 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
+        self.acquire_over_gaps(reservation, found, &[], lock_ms, now, wall)
+    }
+
+    /// As [`acquire`](Self::acquire). `retained_from` has an offset for each read: what is missing from there on
+    /// was removed by compaction, and is finished without counting as expired.
+    pub(crate) fn acquire_over_gaps(
+        &mut self,
+        reservation: &Reservation,
+        found: &[Option<Found>],
+        retained_from: &[Offset],
+        lock_ms: Option<u32>,
+        now: u64,
+        wall: Timestamp,
+    ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
         let reserved = self.end(reservation).ok_or(Refusal::ReservationOver)?;
         let lock_ms = lock_ms.unwrap_or(self.settings.lock_ms);
         let lock_ms = lock_ms.min(limits::QUEUE_LOCK_MS_MAX);
         let mut leases = Vec::new();
         let mut moves = Vec::new();
-        let mut found = found.iter();
+        let (mut found, mut retained_from) = (found.iter(), retained_from.iter());
         let pieces = self.per_partition(limits::QUEUE_ENDS);
         for mut look in reserved.looks {
             let Some(mut bench) = self.bench(look.slot) else {
                 continue;
             };
             let found = found.next().and_then(Option::as_ref);
+            let retained_from = retained_from.next();
             // What was delivered before and lies beyond the end of the log was cut off by an unclean election.
             let found = found.filter(|found| !look.known || look.offsets.start < found.to.0);
             let Some(found) = found else {
@@ -291,6 +306,12 @@ impl Queue {
             } else {
                 bench.choose_new(&mut look, found, room, pieces, wall)
             };
+            if let (Some(from), Some(expired)) = (retained_from, steps.get_mut(&Step::Expired)) {
+                let mut compacted = expired.clone();
+                compacted.remove(0..from.0);
+                expired.remove(from.0..u64::MAX);
+                steps.insert(Step::Accepted, compacted);
+            }
             let mut leased = Ranges::default();
             for offset in &taken {
                 leased.insert(*offset..offset + 1);
@@ -402,6 +423,17 @@ impl Bench<'_> {
             true => Some(found.end.0),
             false => live.end.max(Some(found.end.0)),
         };
+        // A stretch that is all gap continues behind those that others have reserved. Otherwise concurrent
+        // consumers would cross a long gap a few offsets at a time.
+        let first = found
+            .messages
+            .first()
+            .map_or(found.to, |first| first.offset);
+        let rest = live.free.last().map_or(u64::MAX, |rest| rest.start);
+        let gap = match look.offsets.end <= first.0.min(rest) && rest < found.to.0 {
+            true => std::mem::replace(&mut look.offsets, rest..rest),
+            false => 0..0,
+        };
         // A log that begins later, or has grown, may take the read further than it was sent.
         let beyond = live.free.beginning_at(look.offsets.end);
         let end = beyond
@@ -417,6 +449,7 @@ impl Bench<'_> {
         let mut keys = BTreeSet::new();
         let mut steps: BTreeMap<Step, Ranges> = BTreeMap::new();
         let mut step = |step, offsets: Range<u64>| steps.entry(step).or_default().insert(offsets);
+        step(Step::Expired, gap);
         let mut next = look.offsets.start;
         let mut stopped = false;
         for message in &found.messages {

@@ -130,6 +130,7 @@ impl Bench<'_> {
                 self.share.unseen.remove(offsets.clone());
                 self.share.live.free.remove(offsets.clone());
             }
+            Step::Accepted => return self.accept(offsets),
             Step::Expired => return self.expire(offsets),
             _ => {}
         }
@@ -162,7 +163,6 @@ impl Bench<'_> {
                     };
                     self.change(offset, |entry| entry.stage = stage);
                 }
-                Step::Accepted => self.end(offset, End::Accepted),
                 Step::Died(cause) => self.die(offset, cause),
                 Step::Buried => {
                     if let Some(dying) = self.share.dying.remove(&offset) {
@@ -172,8 +172,17 @@ impl Bench<'_> {
                         self.share.bury(offset, dying.attempt);
                     }
                 }
-                Step::Expired => {}
+                Step::Accepted | Step::Expired => {}
             }
+        }
+    }
+
+    /// The offsets may be unseen, and many, if compaction has removed them.
+    fn accept(&mut self, offsets: Range<u64>) {
+        self.share.unseen.remove(offsets.clone());
+        self.share.live.free.remove(offsets.clone());
+        while let Some((&offset, _)) = self.share.open.range(offsets.clone()).next() {
+            self.end(offset, End::Accepted);
         }
     }
 

@@ -5,7 +5,7 @@ import * as api from "./api.js";
 import { announce, button, curlHint, failure, field, h, notice, saveFile, select } from "./dom.js";
 import { compact, count, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
-import { pages } from "./read.js";
+import { endBeforeGap, pages } from "./read.js";
 import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
 
 /** The newest of all are read from each partition by itself; with more partitions than this, from one. */
@@ -141,10 +141,15 @@ export function browse(root, signal, topic, partitions) {
     let window = wanted.filter ? SEARCH_WINDOW.first : wanted.limit;
     showProgress(wanted, rest);
     do {
+      const before = shown.length;
       rest = await stepBack(wanted, rest, window, goal - shown.length);
       window = Math.min(2 * window, SEARCH_WINDOW.max);
+      if (shown.length === before && !wanted.filter && !corrupt) {
+        for (const [p, range] of rest) range.end = await endBeforeGap(topic.name, p, range, window, wanted.signal);
+      }
       showProgress(wanted, rest);
-    } while (wanted.filter && sizeOf(rest) !== 0 && shown.length < goal && !stop.disabled);
+      // Without a filter, a step falls short if compaction has removed records.
+    } while ((wanted.filter || !corrupt) && sizeOf(rest) !== 0 && shown.length < goal && !stop.disabled);
     finish(wanted, sizeOf(rest) !== 0);
     if (sizeOf(rest) !== 0) offerMore("Show older", (current) => backward({ ...wanted, signal: current }, rest));
   }

@@ -35,3 +35,24 @@ export async function pages(topic, wanted, start, most, end = null) {
   }
   return { found, next: at, ended, damaged };
 }
+
+/**
+ * Bisects a gap that compaction has left at the end of `range`. Returns an end at most `window` offsets after the
+ * range's last record.
+ * @param {string} topic
+ * @param {number} partition
+ * @param {{start: number, end: number}} range
+ * @param {number} window
+ * @param {AbortSignal} signal
+ * @returns {Promise<number>}
+ */
+export async function endBeforeGap(topic, partition, range, window, signal) {
+  let { start, end } = range;
+  while (window < end - start) {
+    const middle = Math.floor((start + end) / 2);
+    const { found, damaged } = await pages(topic, { partition, signal }, String(middle), 1, end);
+    if (damaged || (found.length !== 0 && Number(found[0].offset) < end)) start = middle;
+    else end = middle;
+  }
+  return end;
+}

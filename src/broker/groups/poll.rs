@@ -19,7 +19,7 @@ use crate::broker::read::any_changed;
 use crate::broker::{Broker, FetchError, Fetched, From, GroupError};
 use crate::coordinator::Lost;
 use crate::group::{self, MemberId, Offsets, Start, Subscription};
-use crate::record::Batch;
+use crate::record::{Batch, count_records};
 use crate::types::{GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits};
 
 /// What a member asks for.
@@ -404,24 +404,25 @@ impl Broker {
         poll: &Poll,
         bytes: usize,
     ) -> Result<Vec<Fetched>, FetchError> {
-        let (mut read, mut at, mut has) = (Vec::new(), from, 0);
+        let (mut read, mut at, mut has, mut records) = (Vec::new(), from, 0, 0);
         let small = poll.limit.saturating_mul(SMALL_RECORD);
         let mut want = small.clamp(READ_BYTES, FIRST_BYTES).min(bytes);
         while want != 0 {
-            let fetching = self.fetch(topic, partition, at, want.min(PIECE_BYTES));
+            let fetching = self.fetch_records(topic, partition, at.into(), want.min(PIECE_BYTES));
             let fetched = match self.while_led(topic, partition, fetching).await {
                 // The next poll meets the error first.
                 Err(_) if !read.is_empty() => break,
                 fetched => fetched?,
             };
-            if fetched.batches.is_empty() {
+            // A gap at the end of the log is handed out too, so that the group's lag can reach zero.
+            if fetched.next.offset <= at {
                 break;
             }
+            records += count_records(&fetched.batches, at, u64::MAX).0;
             (at, has) = (fetched.next.offset, has + fetched.batches.len());
             read.push(fetched);
-            let records = at.0.saturating_sub(from.0).max(1);
             let left = (poll.limit as u64).saturating_sub(records);
-            let takes = left.saturating_mul(has as u64) / records;
+            let takes = left.saturating_mul(has as u64) / records.max(1);
             want = bytes.saturating_sub(has).min(takes as usize);
         }
         Ok(read)
@@ -513,8 +514,9 @@ impl Broker {
                     }
                     takes = takes.max(unpacked);
                 }
-                let to = Offset(next.0.min(from.0.saturating_add(records)));
-                records -= to.0.saturating_sub(from.0).min(records);
+                let (count, after) = count_records(&batches, from, records);
+                let to = if count < records { next } else { after };
+                records -= count;
                 bytes = bytes.saturating_sub(takes);
                 polled.portions.push(Portion {
                     topic: cursor.topic.clone(),

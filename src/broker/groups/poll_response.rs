@@ -19,7 +19,7 @@ pub struct Portion {
     pub topic: TopicName,
     /// The partition.
     pub partition: Partition,
-    /// Which records are meant: the batches may have more.
+    /// Which records are meant: the batches may have more. Offsets that compaction has removed have none.
     pub offsets: Range<Offset>,
     /// Whole batches, as they stand in the log.
     pub batches: Bytes,

@@ -157,11 +157,12 @@ impl Broker {
         reservation: Reservation,
         lock_ms: Option<u32>,
     ) -> Result<Vec<Message>, GroupError> {
-        let (found, mut records) = self.look(&reservation.reads).await;
+        let (found, retained_from, mut records) = self.look(&reservation.reads).await;
         let take = Take {
             queue: queue.clone(),
             reservation,
             found,
+            retained_from,
             lock_ms,
         };
         let leases = self.consult(queue, take).await?;
@@ -218,7 +219,7 @@ impl Broker {
     }
 
     /// Reads where the queue says, and tells it what is there.
-    async fn look(&self, reads: &[Read]) -> (Vec<Option<Found>>, Records) {
+    async fn look(&self, reads: &[Read]) -> (Vec<Option<Found>>, Vec<Offset>, Records) {
         let names = self.node().names(reads.iter().map(|read| read.topic));
         let looks = reads.iter().map(|read| {
             let name = names.get(&read.topic);
@@ -231,23 +232,29 @@ impl Broker {
         let looks: Vec<_> = looks.collect();
         let looks: Vec<_> = stream::iter(looks).buffered(AT_ONCE).collect().await;
         let mut records = Records::new();
+        let retained_from = looks
+            .iter()
+            .map(|look| look.as_ref().map_or(Offset::ZERO, |(_, from, _)| *from));
+        let retained_from = retained_from.collect();
         let found = looks.into_iter().zip(reads).map(|(look, read)| {
-            let (found, stored) = look?;
+            let (found, _, stored) = look?;
             for record in stored {
                 records.insert((read.topic, read.partition, record.offset), record);
             }
             Some(found)
         });
-        (found.collect(), records)
+        (found.collect(), retained_from, records)
     }
 
+    /// Reads as many messages as the stretch has offsets, and so beyond it if the log is compacted. Also returns the
+    /// offset from which no record was lost.
     async fn look_at(
         &self,
         topic: &TopicName,
         read: &Read,
         max_bytes: usize,
-    ) -> Result<(Found, Vec<StoredRecord>), FetchError> {
-        let until = Offset(read.from.0.saturating_add(read.count.into()));
+    ) -> Result<(Found, Offset, Vec<StoredRecord>), FetchError> {
+        let (mut left, mut retained_from) = (u64::from(read.count), read.from);
         let (mut messages, mut records) = (Vec::new(), Vec::new());
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
@@ -260,8 +267,9 @@ impl Broker {
                 Err(error) => match error.goes_on() {
                     // What is gone is gone.
                     Some(next) if at < next => {
-                        (at, end) = (next, end.max(next));
-                        if until <= at {
+                        left = left.saturating_sub(next.0 - at.0);
+                        (at, retained_from, end) = (next, next, end.max(next));
+                        if left == 0 {
                             break;
                         }
                         continue;
@@ -282,21 +290,24 @@ impl Broker {
                 offset: first,
                 goes_on: None,
             };
-            while !batches.is_empty() && at < until && bytes < max_bytes {
+            while !batches.is_empty() && left != 0 && bytes < max_bytes {
                 let batch = Batch::take(&mut batches).map_err(corrupt)?;
                 bytes += batch.bytes().len().max(batch.header.unpacked_len as usize);
                 let unpacked = batch.unpack().map_err(corrupt)?;
+                let mut next = batch.header.end_offset();
                 for record in unpacked.records().skip_to(at) {
                     let record = record.map_err(corrupt)?;
-                    if until <= record.offset {
+                    if left == 0 {
+                        next = record.offset;
                         break;
                     }
+                    left -= 1;
                     messages.push(candidate(&record));
                     records.push(record.to_stored());
                 }
-                at = batch.header.end_offset().min(until);
+                at = next;
             }
-            if until <= at || end <= at || max_bytes <= bytes {
+            if left == 0 || end <= at || max_bytes <= bytes {
                 break;
             }
         }
@@ -305,7 +316,7 @@ impl Broker {
             end,
             messages,
         };
-        Ok((found, records))
+        Ok((found, retained_from, records))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Corrects the counts of queues with what only the logs know.
 //!
-//! A coordinator learns that a message was deleted or is scheduled when a consumer reaches it. Without
-//! these corrections, a queue that has no consumer would count both kinds as ready.
+//! A coordinator learns that a message was deleted, compacted away or is scheduled when a consumer reaches it. Without
+//! these corrections, a queue that has no consumer would count them as ready.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -62,8 +62,16 @@ ask!(
     CountScheduled,
     "/partition/count-scheduled",
     Bulk,
-    Result<u64, NotLeader>
+    Result<Counted, NotLeader>
 );
+
+/// The response to [`CountScheduled`]. Without compacted offsets it is the plain number that older nodes expect.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(in crate::broker) enum Counted {
+    Scheduled(u64),
+    WithGaps { scheduled: u64, compacted: u64 },
+}
 
 /// A queue whose counts are to be corrected.
 pub(in crate::broker) struct Backlog {
@@ -167,11 +175,21 @@ impl Broker {
                 Ok((count, Bytes::new()))
             },
         );
-        if let Ok((count, _)) = counted.await {
-            let counts = &mut at.standing.counts;
-            counts.delayed += count;
-            counts.unseen = counts.unseen.saturating_sub(count);
-        }
+        let (scheduled, compacted) = match counted.await {
+            Ok((Counted::Scheduled(scheduled), _)) => (scheduled, 0),
+            Ok((
+                Counted::WithGaps {
+                    scheduled,
+                    compacted,
+                },
+                _,
+            )) => (scheduled, compacted),
+            Err(_) => return,
+        };
+        let counts = &mut at.standing.counts;
+        counts.delayed += scheduled;
+        counts.finished_ahead += compacted;
+        counts.unseen = counts.unseen.saturating_sub(scheduled + compacted);
     }
 
     /// Serves [`CountScheduled`].
@@ -190,17 +208,19 @@ async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
     let _ = tokio::time::timeout_at(deadline, all).await;
 }
 
-/// The number of records that are due after `now`. It stops at records that cannot be read.
+/// Counts the records that are due after `now`, and the offsets without a record. It stops at records that cannot
+/// be read.
 async fn scheduled(
     handle: &PartitionHandle,
     offsets: Range<Offset>,
     max_bytes: usize,
     now: Timestamp,
-) -> u64 {
+) -> Counted {
     let mut scan = Scan {
         offsets,
         bytes_left: max_bytes,
         count: 0,
+        compacted: 0,
     };
     while !scan.is_over() {
         let bytes = scan.bytes_left.min(READ_BYTES);
@@ -213,7 +233,13 @@ async fn scheduled(
             _ => break,
         }
     }
-    scan.count
+    match scan.compacted {
+        0 => Counted::Scheduled(scan.count),
+        compacted => Counted::WithGaps {
+            scheduled: scan.count,
+            compacted,
+        },
+    }
 }
 
 #[derive(Clone)]
@@ -222,6 +248,7 @@ struct Scan {
     offsets: Range<Offset>,
     bytes_left: usize,
     count: u64,
+    compacted: u64,
 }
 
 impl Scan {
@@ -233,10 +260,14 @@ impl Scan {
     fn through(mut self, mut batches: Bytes, now: Timestamp) -> Option<Self> {
         while !batches.is_empty() && !self.is_over() {
             let batch = Batch::take(&mut batches).ok()?;
+            let end = batch.header.end_offset().min(self.offsets.end);
+            self.compacted += end.0.saturating_sub(self.offsets.start.0);
             for record in batch.unpack().ok()?.records() {
                 let record = record.ok()?;
-                let is_later = deliver_at(&record).is_some_and(|at| now < at);
-                self.count += u64::from(is_later && self.offsets.contains(&record.offset));
+                if self.offsets.contains(&record.offset) {
+                    self.compacted -= 1;
+                    self.count += u64::from(deliver_at(&record).is_some_and(|at| now < at));
+                }
             }
             let bytes = batch.bytes().len().max(batch.header.unpacked_len as usize);
             self.bytes_left = self.bytes_left.saturating_sub(bytes);

@@ -380,12 +380,16 @@ impl Broker {
             let (mut at, mut kept, mut failed) = (first, first, None);
             let mut homeless = Vec::new();
             while at < end && *sent < max && homeless.len() < HOMELESS {
+                let mut next = Offset(at.0 + 1);
                 let sent_back = match self.record_at(&from, partition, at).await {
                     Ok(Some(stored)) => {
                         self.send_back(queue, &from, partition, stored, may_write)
                             .await
                     }
-                    Ok(None) => Ok(false),
+                    Ok(None) => {
+                        next = self.end_of_gap(&from, partition, next).await.min(end);
+                        Ok(false)
+                    }
                     Err(error) => Err(error.into()),
                 };
                 match sent_back {
@@ -402,7 +406,7 @@ impl Broker {
                         break;
                     }
                 }
-                at = Offset(at.0 + 1);
+                at = next;
                 // Whoever asked may go away at any moment.
                 if kept.0 + AT_ONCE as u64 <= at.0 && (homeless.len() as u64) < at.0 - kept.0 {
                     self.put_behind(&from, partition, std::mem::take(&mut homeless))

@@ -113,6 +113,9 @@ pub(super) struct Take {
     pub(super) queue: GroupName,
     reservation: Reservation,
     pub(super) found: Vec<Option<Found>>,
+    /// For each read, the offset from which missing records were removed by compaction, and not lost.
+    #[serde(default)]
+    retained_from: Vec<Offset>,
     pub(super) lock_ms: Option<u32>,
 }
 
@@ -120,8 +123,14 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let (now, wall) = (desk.now, desk.wall);
     let queue = find(desk, &asked.queue)?;
     let had = queue.has_messages(now, wall);
-    let (mut leases, changes) =
-        queue.acquire(&asked.reservation, &asked.found, asked.lock_ms, now, wall)?;
+    let (mut leases, changes) = queue.acquire_over_gaps(
+        &asked.reservation,
+        &asked.found,
+        &asked.retained_from,
+        asked.lock_ms,
+        now,
+        wall,
+    )?;
     for lease in &mut leases {
         lease.until = lease.until.saturating_sub(now);
     }
@@ -264,7 +273,7 @@ pub struct QueuePartition {
 }
 
 impl QueuePartition {
-    /// Messages that no consumer has had yet, and that are neither deleted nor scheduled for later.
+    /// Messages that no consumer has had yet, and that are neither deleted, compacted away nor scheduled for later.
     pub fn unseen(&self) -> u64 {
         let counts = &self.standing.counts;
         let known = counts.known();

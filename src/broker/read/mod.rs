@@ -1,6 +1,7 @@
 //! The read path: resolves offsets and fetches batches from the leader of a partition.
 
 mod follower;
+mod gaps;
 pub(super) mod keys;
 pub(super) mod peer;
 pub(super) mod positions;
@@ -50,7 +51,7 @@ pub enum From {
 #[derive(Debug, Clone)]
 pub struct Fetched {
     /// The batches; the first may begin below the offset asked for. Empty at the end of what readers
-    /// may see.
+    /// may see. In a compacted log a batch may have fewer records than offsets, or none: continue at `next`.
     pub batches: Bytes,
     /// Where the next fetch begins.
     pub next: FetchPosition,
@@ -314,11 +315,12 @@ impl Broker {
 
     /// What was read at `position` of a copy that shows everything below `end`; counted as given out.
     fn fetched(&self, batches: Bytes, position: FetchPosition, end: Offset) -> Fetched {
-        let (from, next) = (position.offset, end_of(&batches).unwrap_or(position));
+        let (next, records) = end_of(&batches).unwrap_or((position, 0));
+        let offsets = next.offset.0.saturating_sub(position.offset.0);
         self.node()
             .stats()
             .records_out
-            .fetch_add(next.offset.0.saturating_sub(from.0), Ordering::Relaxed);
+            .fetch_add(records.min(offsets), Ordering::Relaxed);
         self.node()
             .stats()
             .bytes_out
@@ -459,7 +461,9 @@ impl Broker {
             None => None,
         };
         let header = batch.and_then(|batch| Header::parse(&batch).ok());
-        Ok((start, end, header.map(|header| header.append_time)))
+        // A rewritten batch may not know its append time.
+        let appended = header.map(|header| header.append_time);
+        Ok((start, end, appended.filter(|time| time.0 != 0)))
     }
 
     /// What is done with a partition, as long as somebody leads it: for those who have others to go on with, and
@@ -495,17 +499,18 @@ impl Broker {
     }
 }
 
-/// Where a read goes on after the last batch.
-fn end_of(batches: &[u8]) -> Option<FetchPosition> {
-    let (mut rest, mut end) = (batches, None);
+/// Where a read goes on after the last batch, and the number of records.
+fn end_of(batches: &[u8]) -> Option<(FetchPosition, u64)> {
+    let (mut rest, mut end, mut records) = (batches, None, 0);
     while let Ok(header) = Header::parse(rest) {
+        records += u64::from(header.record_count);
         end = Some(FetchPosition {
             offset: header.end_offset(),
             epoch: Some(header.leader_epoch),
         });
         rest = rest.get(header.batch_len as usize..)?;
     }
-    end
+    Some((end?, records))
 }
 
 /// Returns when one of them changes, or is gone; never if there are none.

@@ -264,11 +264,12 @@ async fn record_at(
         if end <= at {
             return Ok(None);
         }
-        match broker.fetch(name, partition, at, 1).await {
+        match broker.fetch_records(name, partition, at.into(), 1).await {
             Err(error) => match error.goes_on() {
                 Some(next) if at < next => at = next,
                 _ => return Err(error),
             },
+            Ok(fetched) if fetched.batches.is_empty() => return Ok(None),
             Ok(fetched) => break fetched,
         }
     };

@@ -6,7 +6,8 @@ use crate::storage::ReadError;
 use crate::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
 
 impl Broker {
-    /// Some records from `at` on, in batches of about so many bytes, and where the next ones are.
+    /// Some records from `at` on, in batches of about so many bytes, and where the next ones are. There is at
+    /// least one, unless the partition has none from there on.
     pub(in crate::broker) async fn records_from(
         &self,
         topic: &TopicName,
@@ -14,7 +15,7 @@ impl Broker {
         at: FetchPosition,
         bytes: usize,
     ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
-        let fetched = self.fetch(topic, partition, at, bytes).await?;
+        let fetched = self.fetch_records(topic, partition, at, bytes).await?;
         let (mut batches, mut records) = (fetched.batches, Vec::new());
         while !batches.is_empty() {
             let Some(read) = unpack(&mut batches, at.offset) else {
@@ -32,6 +33,19 @@ impl Broker {
             records.extend(read);
         }
         Ok((records, fetched.next))
+    }
+
+    /// The offset of the first record from `at` on, or else the partition's end. `at` if it cannot be read.
+    pub(in crate::broker) async fn end_of_gap(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        at: Offset,
+    ) -> Offset {
+        match self.records_from(topic, partition, at.into(), 1).await {
+            Ok((records, next)) => records.first().map_or(next.offset, |first| first.offset),
+            Err(_) => at,
+        }
     }
 }
 

@@ -80,7 +80,7 @@ impl Sink for First {
     responses(
         (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
         (status = 204, description = "The record is a tombstone"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 404, description = "The offset is beyond the end, or compaction has removed its record", body = Problem, content_type = "application/problem+json"),
         (status = 410, description = "The record is deleted", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_record(
@@ -130,7 +130,10 @@ pub(crate) async fn get_record(
         Some(found) if found.stored.offset == offset => scanned(found, &scan, &desk, room),
         _ => {
             scan.check_end()?;
-            Err(not_found())
+            let detail = format!(
+                "{topic}/{partition} has no record at offset {offset}: compaction has removed it"
+            );
+            Err(ApiError::new(Code::RecordNotFound, detail))
         }
     }
 }

@@ -356,10 +356,10 @@ impl Scan {
     async fn fetch(&mut self, turn: usize) -> Result<Bytes, ApiError> {
         let want = self.step_bytes();
         let cursor = &mut self.cursors[turn];
-        let fetched = match cursor.source.fetch(cursor.at, want).await {
+        let fetched = match cursor.source.fetch_records(cursor.at, want).await {
             Err(FetchError::Trimmed { start, .. }) if cursor.floating => {
                 cursor.at = start.into();
-                cursor.source.fetch(cursor.at, want).await
+                cursor.source.fetch_records(cursor.at, want).await
             }
             fetched => fetched,
         };
@@ -371,7 +371,12 @@ impl Scan {
             }
             fetched => fetched?,
         };
-        self.cursors[turn].high_watermark = fetched.high_watermark;
+        let cursor = &mut self.cursors[turn];
+        cursor.high_watermark = fetched.high_watermark;
+        // Compaction has removed the last records of the partition.
+        if fetched.batches.is_empty() && cursor.at.offset < fetched.next.offset {
+            (cursor.at, cursor.floating) = (fetched.next, false);
+        }
         Ok(fetched.batches)
     }
 

@@ -2,6 +2,7 @@
 
 mod acknowledging;
 mod acquiring;
+mod gaps;
 mod keeping;
 mod preparing;
 mod sim;

@@ -1,0 +1,45 @@
+//! Reads past the gaps of compacted logs.
+
+use super::{Fetched, Source};
+use crate::broker::{Broker, FetchError};
+use crate::record::with_records;
+use crate::types::{FetchPosition, Partition, ReadReplica, TopicName};
+
+/// Least bytes of a read within a gap, which may consist of many empty batches.
+const GAP_READ_BYTES: usize = 64 * 1024;
+
+impl Source {
+    /// As [`fetch`](Self::fetch), but every batch has a record at or after `from`. No batches means that there is no
+    /// record up to `next`, which is then the end of what readers may see.
+    pub(crate) async fn fetch_records(
+        &self,
+        mut from: FetchPosition,
+        mut max_bytes: usize,
+    ) -> Result<Fetched, FetchError> {
+        loop {
+            let mut fetched = self.fetch(from, max_bytes).await?;
+            if fetched.batches.is_empty() {
+                return Ok(fetched);
+            }
+            fetched.batches = with_records(fetched.batches, from.offset);
+            if !fetched.batches.is_empty() {
+                return Ok(fetched);
+            }
+            (from, max_bytes) = (fetched.next, max_bytes.max(GAP_READ_BYTES));
+        }
+    }
+}
+
+impl Broker {
+    /// As [`Source::fetch_records`], from the leader.
+    pub(in crate::broker) async fn fetch_records(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        from: FetchPosition,
+        max_bytes: usize,
+    ) -> Result<Fetched, FetchError> {
+        let source = self.source(topic, partition, ReadReplica::Leader);
+        source.fetch_records(from, max_bytes).await
+    }
+}
