@@ -78,9 +78,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     settings.url = Some(format!("http://{}/orders", listener.local_addr()?).into());
     settings.key_ordered = Some(true);
     settings.backoff = Some("100ms".into());
-    let created = client.put_subscription(&name, &settings).await?;
+    let created = client.create_subscription(&name, &settings).await?;
 
-    let secret = created.secret.ok_or("the subscription already existed")?;
+    let secret = created.secret.ok_or("no secret")?;
     let key = BASE64_STANDARD.decode(secret.expose().trim_start_matches("whsec_"))?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
     let (accepted, mut orders) = mpsc::unbounded_channel();

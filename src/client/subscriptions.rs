@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use reqwest::header::IF_NONE_MATCH;
 
 use super::{Client, ClientError};
 use crate::api::v1::{
@@ -19,13 +20,26 @@ fn path(name: &GroupName, action: &str) -> String {
 }
 
 impl Client {
-    /// Creates a push subscription, or changes the settings that `patch` has. Only the response that creates it has
-    /// the signing secret.
+    /// Creates a push subscription. Only this response has its signing secret.
     ///
     /// # Errors
-    /// `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`]. If the outcome is
-    /// unknown, the subscription may exist: [`rotate_subscription_secret`](Self::rotate_subscription_secret) then
-    /// returns a secret for it.
+    /// `conflict` if it exists; `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`].
+    /// If the outcome is unknown, the subscription may exist:
+    /// [`rotate_subscription_secret`](Self::rotate_subscription_secret) then returns a secret for it.
+    pub async fn create_subscription(
+        &self,
+        name: &GroupName,
+        settings: &SubscriptionPatch,
+    ) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::PUT, &path(name, ""));
+        let call = call.with(|request| request.header(IF_NONE_MATCH, "*").json(settings));
+        call.secret_json().await
+    }
+
+    /// Changes the settings that `patch` has, or creates the subscription if it is missing.
+    ///
+    /// # Errors
+    /// `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`].
     pub async fn put_subscription(
         &self,
         name: &GroupName,

@@ -45,9 +45,9 @@ const denials = new WeakMap();
  * Sends a request; returns its response, or throws an `ApiError`.
  * @param {string} method
  * @param {string} path
- * @param {{ query?: object, body?: string, signal?: AbortSignal }} [options]
+ * @param {{ query?: object, body?: string, headers?: object, signal?: AbortSignal }} [options]
  */
-export async function request(method, path, { query, body, signal } = {}) {
+export async function request(method, path, { query, body, headers: extra, signal } = {}) {
   const denial = method === "GET" && denials.get(signal)?.get(path);
   if (denial) throw denial;
   const caller = user();
@@ -56,7 +56,7 @@ export async function request(method, path, { query, body, signal } = {}) {
     if (value !== undefined && value !== null && value !== "") wanted.set(name, value);
   }
   const address = wanted.size === 0 ? path : `${path}?${wanted}`;
-  const headers = { Accept: "application/json", "Pilgrimage-Values": "exact" };
+  const headers = { Accept: "application/json", "Pilgrimage-Values": "exact", ...extra };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   let response;
   try {

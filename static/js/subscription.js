@@ -165,7 +165,7 @@ export function subscription(root, signal, name) {
     resume.hidden = current.state !== "paused";
     health.update(findingsOf(current));
     const since = current.node === undefined ? "no node runs it" : `since it started on ${current.node}`;
-    backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `and ${count(current.counts.delayed)} due later` : "records to deliver");
+    backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `${count(current.counts.delayed)} of them due later` : "records to deliver");
     rate.set(compact(current.rate), "over the last 10 s");
     failed.set(amount(current.failed), since);
     dead.set(current.counts ? amount(current.counts.dead) : "?", "including those redriven");

@@ -23,11 +23,14 @@ const send = async (method, address, body) => (await json(method, address, { bod
 /** @type {(signal: AbortSignal) => Promise<Subscription[]>} */
 export const list = async (signal) => /** @type {any} */ (await listed("subscriptions", signal)).subscriptions;
 
-/** @type {(name: string, signal?: AbortSignal) => Promise<Subscription>} */
+/** @type {(name: string, signal: AbortSignal) => Promise<Subscription>} */
 export const get = async (name, signal) => (await json("GET", path(name), { signal })).body;
 
-/** @type {(name: string, settings: object) => Promise<Subscription>} Only the response that creates it has its secret. */
-export const put = (name, settings) => send("PUT", path(name), settings);
+/** @type {(name: string, settings: object) => Promise<Subscription>} Fails if it exists. Only this response has its secret. */
+export const create = async (name, settings) => (await json("PUT", path(name), { body: JSON.stringify(settings), headers: { "If-None-Match": "*" } })).body;
+
+/** @type {(name: string, settings: object) => Promise<Subscription>} */
+export const change = (name, settings) => send("PUT", path(name), settings);
 
 /** @type {(name: string) => Promise<void>} */
 export const remove = (name) => send("DELETE", path(name));

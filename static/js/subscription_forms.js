@@ -1,7 +1,7 @@
 // A push subscription's settings as a list, and the dialogs that create one, change it and rotate its secret.
 
 import { FormError, formDialog } from "./dialog.js";
-import { copyText, button, field, h, toast } from "./dom.js";
+import { button, copyText, field, h, toast } from "./dom.js";
 import { count, exactSpan, parseSpan } from "./format.js";
 import { minute, textInput } from "./security.js";
 import { facts, readCount, settingsForm } from "./settings.js";
@@ -145,12 +145,6 @@ function secretDialog({ name, secret }) {
   copy.focus();
 }
 
-/** @param {string} name */
-const exists = (name) => api.get(name).then(() => true, (error) => {
-  if (error.code === "group_not_found") return false;
-  throw error;
-});
-
 /** Creates a subscription, opens its page and shows its secret. */
 export function createDialog() {
   const name = textInput("subscription", { required: true, maxlength: 128, placeholder: "billing" });
@@ -166,13 +160,10 @@ export function createDialog() {
       const patch = form.read();
       if (patch.url === undefined) throw new FormError("Enter the endpoint's URL.", form.url);
       if (patch.topics === undefined) throw new FormError("Enter at least one topic.", dialog.querySelector("[name=topics]"));
-      // A PUT would change the existing one.
-      if (await exists(chosen)) throw new FormError(`Subscription ${chosen} already exists. Change its settings on its page.`, name);
-      const created = await api.put(chosen, patch);
+      const created = await api.create(chosen, patch);
       dialog.close();
       location.hash = subscriptionHref(chosen);
-      if (created.secret === undefined) toast(`Another request created ${chosen} first. Rotate its secret to get one.`);
-      else secretDialog(created);
+      secretDialog(created);
     },
   });
   name.focus();
@@ -189,7 +180,7 @@ export function settingsDialog(subscription, done) {
     content: form.elements,
     action: "Save",
     async submit() {
-      await api.put(subscription.name, form.read());
+      await api.change(subscription.name, form.read());
       toast("Settings saved.");
       done();
     },

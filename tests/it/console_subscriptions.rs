@@ -53,7 +53,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
     fill(&browser, "url", &format!("{}?token=t", receiver.url)).await;
     confirm("Create subscription").await;
     let secret = take_secret(&browser).await;
-    // The check for an existing name and the invalid URL.
+    // The browser logs the 400 for the invalid URL.
     let refused = browser.troubles().await;
     assert!(
         refused

@@ -4,15 +4,17 @@ mod settings;
 mod tables;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{RedriveRequest, RotateSecretRequest, Subscription, SubscriptionPatch};
+use pilgrimage::api::v1::{RedriveRequest, RotateSecretRequest, Subscription};
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Code, GroupName, TopicName};
 use serde_json::json;
 
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::target::Target;
 use settings::Settings;
+
+const CHANGE_HINT: &str = "`pilgrimage subscription set` changes an existing subscription";
 
 /// Deliver records to HTTP endpoints (webhooks).
 #[derive(Debug, Args)]
@@ -127,7 +129,11 @@ pub(crate) async fn run(
         } => {
             let mut patch = settings.patch(Some(endpoint), topics)?;
             patch.key_ordered = key_ordered.then_some(true);
-            let created = create(&client, &name, &patch).await?;
+            let created = client.create_subscription(&name, &patch).await;
+            let created = created.map_err(|error| match error.code() {
+                Some(Code::Conflict) => Failure::from(error).hint(CHANGE_HINT),
+                _ => error.into(),
+            })?;
             print_secret(&created, &format!("Subscription {name} created"), output)
         }
         Action::Set {
@@ -202,31 +208,10 @@ fn failure(error: ClientError) -> Failure {
     }
 }
 
-/// Creates a subscription, and refuses to change one that exists.
-async fn create(
-    client: &Client,
-    name: &GroupName,
-    patch: &SubscriptionPatch,
-) -> Result<Subscription, Failure> {
-    match client.subscription(name).await {
-        Ok(_) => Err(Failure::new(Exit::Refused, format!("subscription {name} already exists"))
-            .hint("`pilgrimage subscription set` changes it, `pilgrimage subscription rotate-secret` gives it a new secret")),
-        Err(error) if error.code() == Some(Code::GroupNotFound) => {
-            Ok(client.put_subscription(name, patch).await?)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Prints the secret alone on stdout, for `SECRET=$(pilgrimage subscription create ...)`.
 fn print_secret(subscription: &Subscription, done: &str, output: Output) -> Result<(), Failure> {
-    let Some(secret) = &subscription.secret else {
-        let name = &subscription.name;
-        let message =
-            format!("another request created subscription {name} first; this one changed it");
-        return Err(Failure::failed(message)
-            .hint("`pilgrimage subscription rotate-secret` gives it a new secret"));
-    };
+    let secret = subscription.secret.as_ref();
+    let secret = secret.ok_or_else(|| Failure::failed("the response has no secret"))?;
     output.one(subscription, || {
         output::remark(&format!(
             "{done}. Store the secret now: it cannot be shown again."
