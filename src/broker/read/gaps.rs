@@ -18,7 +18,7 @@ impl Source {
     ) -> Result<Fetched, FetchError> {
         loop {
             let mut fetched = self.fetch(from, max_bytes).await?;
-            if fetched.batches.is_empty() {
+            if fetched.next.offset <= from.offset {
                 return Ok(fetched);
             }
             fetched.batches = with_records(fetched.batches, from.offset);
