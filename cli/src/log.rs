@@ -159,9 +159,11 @@ fn cannot_read(log: &Path) -> impl FnOnce(pilgrimage::storage::StorageError) -> 
 }
 
 fn verify(paths: &[PathBuf], output: Output) -> Result<(), Failure> {
-    let mut segments = Vec::new();
+    let (mut segments, mut view) = (Vec::new(), inspect::JournalView::default());
     for log in all_logs(paths)? {
-        let reports = inspect::verify(&StdDisk, &log).map_err(cannot_read(&log))?;
+        let reports = view
+            .scan(&StdDisk, &log, |_| true)
+            .map_err(cannot_read(&log))?;
         segments.extend(reports.iter().map(Segment::new));
     }
     output.many(&segments, || table(&segments))?;
@@ -311,6 +313,7 @@ async fn dump(
     let (mut failed, mut damaged) = (None, 0);
     let mut keys_of = std::collections::BTreeMap::new();
     let mut undecrypted = None;
+    let mut view = inspect::JournalView::default();
     for log in all_logs(paths)? {
         let database = metadata_above(&log);
         if let (Some(database), Some(masters)) = (&database, &masters)
@@ -356,7 +359,7 @@ async fn dump(
                 }
             }
         };
-        let reports = inspect::scan(&StdDisk, &log, see).map_err(cannot_read(&log))?;
+        let reports = view.scan(&StdDisk, &log, see).map_err(cannot_read(&log))?;
         if let Some(failure) = failed.take() {
             return Err(failure);
         }

@@ -25,7 +25,7 @@ use crate::cluster::{self, ServeOptions};
 use crate::controller::Controller;
 use crate::membership::{Membership, check_identity, follow_recovered};
 use crate::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
-use crate::replica::Replicas;
+use crate::replica::{Replicas, open_journal};
 use crate::telemetry;
 
 /// Elections by policy that may wait to be started.
@@ -53,13 +53,14 @@ impl Broker {
         if is_member {
             check_identity(&opened).await?;
         }
+        let journal = open_journal(&opened.options.storage).await?;
         let (node, startup) = opened.connect().await?;
         let serve = ServeOptions {
             secret: endpoint.secret.clone(),
             own: node.hello(),
             drain: Duration::from_secs(1),
         };
-        let (replicas, logs) = Replicas::new(&node, startup.settled);
+        let (replicas, logs) = Replicas::new(&node, startup.settled, journal);
         let (elections, leaderless) = mpsc::channel(ELECTIONS);
         let (controller, controller_tasks) = Controller::new(&node, &replicas, elections);
         let (watches, wanted) = Watches::new();

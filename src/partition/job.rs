@@ -250,7 +250,7 @@ fn copy(
     Ok(())
 }
 
-fn sync(log: &mut PartitionLog, stats: &Stats) -> Result<Offset, StorageError> {
+pub(super) fn sync(log: &mut PartitionLog, stats: &Stats) -> Result<Offset, StorageError> {
     stats.fsyncs_begun.fetch_add(1, Ordering::Relaxed);
     let started = Instant::now();
     let end = log.sync();
@@ -470,7 +470,7 @@ fn append(
 }
 
 /// What a group's failure means for a request that waited with it but was not written.
-fn not_appended(error: AppendError) -> AppendError {
+pub(super) fn not_appended(error: AppendError) -> AppendError {
     match error {
         AppendError::Sync { partition, reason } => AppendError::Offline { partition, reason },
         error => error,

@@ -2,6 +2,7 @@
 //!
 //! The task drains its mailbox into one vectored write and one `fdatasync` (natural group commit:
 //! what arrives while the disk is busy goes into the next group), then answers everybody at once.
+//! Small appends of all partitions also share that flush, through the node's journal.
 //! Readers never pass through it: they read what is published, straight from the segments.
 //!
 //! It leads the partition or follows its leader, as the metadata says: what that means is decided
@@ -11,6 +12,7 @@
 
 mod encrypt;
 mod follow;
+mod group_commit;
 mod handle;
 mod job;
 mod lead;
@@ -20,12 +22,14 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use group_commit::GroupCommit;
 pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,
     State, Upstream,
 };
 pub use lead::Proposal;
 pub use sought::{ALLOWS, ASKS, FORBIDS};
+pub(crate) use task::spawn_with;
 pub use task::{Hosted, spawn};
 
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! What the owner of a log promises when the disk does not play along.
 
 mod durable;
+mod journal;
 mod once;
 
 use std::path::Path;

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::repair::{DamageState, Discovery};
 use crate::metadata::{TopicEntry, View};
 use crate::node::{OpenError, Topic};
-use crate::partition::{self, Hosted, PartitionHandle, Proposal};
+use crate::partition::{self, GroupCommit, Hosted, PartitionHandle, Proposal};
 use crate::storage::{
     self, Disk, FileCache, KeySource, KnownKeys, LogOptions, PartitionLog, Recovery,
 };
@@ -37,6 +37,7 @@ pub(super) struct Host {
     pub(super) files: Arc<FileCache>,
     pub(super) keys: Arc<KnownKeys>,
     pub(super) key_source: Option<Arc<dyn KeySource>>,
+    pub(super) group_commit: Option<GroupCommit>,
     pub(super) hosting: Hosting,
 }
 
@@ -53,14 +54,19 @@ impl Host {
         record: &PartitionRecord,
     ) -> Result<(PartitionLog, Recovery), OpenError> {
         let dir = self.topic_dir(topic.id).join(partition.to_string());
-        let opened = PartitionLog::open(
-            self.disk.clone(),
-            self.files.clone(),
-            &dir,
-            topic.id,
-            partition,
-            log_options(&topic.settings, record),
-        );
+        let replayed = self.group_commit.as_ref().map_or(Ok(()), |group| {
+            group.replayed().before_open(self.disk.as_ref(), &dir)
+        });
+        let opened = replayed.map_err(Into::into).and_then(|()| {
+            PartitionLog::open(
+                self.disk.clone(),
+                self.files.clone(),
+                &dir,
+                topic.id,
+                partition,
+                log_options(&topic.settings, record),
+            )
+        });
         let name = TopicPartition {
             topic: topic.name.clone(),
             partition,
@@ -119,7 +125,8 @@ impl Host {
             compressors: self.hosting.compressors.clone(),
             proposals: self.hosting.proposals.clone(),
         };
-        let handle = partition::spawn(topic.name_of(partition), log, hosted);
+        let group_commit = self.group_commit.clone();
+        let handle = partition::spawn_with(topic.name_of(partition), log, hosted, group_commit);
         let damaged = recovery.corrupt.iter().map(|range| Discovery::Unreadable {
             partition: handle.clone(),
             at: range.start,
@@ -231,6 +238,7 @@ mod tests {
             files: Arc::new(FileCache::new(1)),
             keys: Arc::default(),
             key_source: None,
+            group_commit: None,
             hosting: Hosting {
                 tasks: Tasks::new(),
                 clock: Arc::new(SystemClock),

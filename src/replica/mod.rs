@@ -23,6 +23,7 @@ pub(crate) use replication_stream::REPLICATE;
 pub(crate) use retention::Needed;
 pub(crate) use scrub::Compare;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,9 +36,9 @@ use self::repair::{Damaged, Discovery};
 use self::replication_stream::{Following, Live};
 use self::retention::Known;
 use crate::metadata::View;
-use crate::node::{Node, topics_dir};
-use crate::partition::{self, Proposal};
-use crate::storage::{KnownKeys, StdDisk};
+use crate::node::{Node, OpenError, blocking, topics_dir};
+use crate::partition::{self, GroupCommit, Proposal};
+use crate::storage::{Journal, KnownKeys, Replayed, StdDisk};
 use crate::types::{Partition, TopicId, limits};
 
 /// Logs that write at once; beyond that, more threads only take turns on the same disk.
@@ -49,6 +50,7 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Replicas {
     node: Arc<Node>,
     keys: Arc<KnownKeys>,
+    group_commit: GroupCommit,
     /// Reports of unreadable records, for the repair task.
     discoveries: mpsc::Sender<Discovery>,
     /// What the repair task knows of such records.
@@ -71,15 +73,32 @@ pub(crate) struct Startup {
     damaged: watch::Sender<Damaged>,
 }
 
+/// Replays the journal that an earlier process has left in `storage`, which must be locked.
+pub(crate) async fn open_journal(storage: &Path) -> Result<(Journal, Replayed), OpenError> {
+    let path = storage.to_owned();
+    blocking(move || {
+        Journal::open(Arc::new(StdDisk), &topics_dir(&path)).map_err(|error| {
+            let reason = partition::chain(&error);
+            OpenError::Unusable { path, reason }
+        })
+    })
+    .await
+}
+
 impl Replicas {
     /// Opens no log yet: see [`Startup`].
-    pub(crate) fn new(node: &Arc<Node>, settled: watch::Sender<Arc<View>>) -> (Arc<Self>, Startup) {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        settled: watch::Sender<Arc<View>>,
+        journal: (Journal, Replayed),
+    ) -> (Arc<Self>, Startup) {
         let (proposals, proposed) = mpsc::channel(1024);
         let (discoveries, discovered) = mpsc::channel(repair::DISCOVERIES);
         let damaged = watch::Sender::default();
         let replicas = Arc::new(Self {
             node: node.clone(),
             keys: Arc::new(KnownKeys::with_key_source(node.keyring().clone())),
+            group_commit: GroupCommit::start(journal, node.stats().clone(), node.files().clone()),
             discoveries: discoveries.clone(),
             damaged: damaged.subscribe(),
             copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
@@ -93,6 +112,7 @@ impl Replicas {
             files: node.files().clone(),
             keys: replicas.keys.clone(),
             key_source: Some(node.keyring().clone()),
+            group_commit: Some(replicas.group_commit.clone()),
             hosting: Hosting {
                 tasks: node.tasks().clone(),
                 clock: node.clock().clone(),
@@ -159,6 +179,7 @@ impl Replicas {
         while let Some(closed) = closing.join_next().await {
             is_flushed &= matches!(closed, Ok(Ok(())));
         }
+        is_flushed &= self.group_commit.close().await;
         topics.values().for_each(|topic| topic.wake());
         is_flushed
     }

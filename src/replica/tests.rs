@@ -13,6 +13,7 @@ pub(crate) async fn reconcile_once(local: &Node, view: View) {
         files: Arc::new(FileCache::new(1)),
         keys: Arc::default(),
         key_source: None,
+        group_commit: None,
         hosting: Hosting {
             tasks: tasks.clone(),
             clock: local.clock().clone(),

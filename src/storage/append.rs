@@ -214,6 +214,7 @@ impl PartitionLog {
                 .map_err(Failure::Refused)?,
         };
         reserve(file.as_ref(), &mut active, self.options.segment_bytes);
+        self.stage_write(slices);
         file.write_all_at(slices, position)
             .attempt("write", &active.segment.path)
             .map_err(Failure::Refused)?;
@@ -318,6 +319,7 @@ impl PartitionLog {
         if active.new {
             self.sync_dir().map_err(Failure::Fatal)?;
         }
+        self.cancel_entries().map_err(Failure::Fatal)?;
         let segment = &active.segment;
         let end = Entry {
             offset: self.tail.offset,
@@ -385,7 +387,7 @@ impl PartitionLog {
                 None => active.segment.open(place)?,
             };
             file.set_len(active.len).attempt("cut", path)?;
-            file.sync_all().attempt("fsync", path)?;
+            self.fsync(path, || file.sync_all())?;
             active.allocated = active.len;
             active
                 .segment

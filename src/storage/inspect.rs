@@ -5,12 +5,14 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use uuid::Uuid;
 
 use super::disk::{Disk, DiskFile, OpenMode, read_full};
 use super::error::{Attempt, StorageError};
+pub use super::journal::JournalView;
 use super::segment::{FIRST, SEGMENT_HEADER_LEN, SegmentHeader, parse_file_name};
 use super::walk::{Expect, Walk};
 use crate::record::{Batch, Codec, HEADER_LEN, Header};
@@ -132,12 +134,23 @@ fn segments(disk: &dyn Disk, path: &Path) -> Result<Vec<(Offset, PathBuf)>, Stor
 pub fn scan(
     disk: &dyn Disk,
     path: &Path,
+    see: impl FnMut(Seen<'_>) -> bool,
+) -> Result<Vec<SegmentReport>, StorageError> {
+    scan_through(disk, path, |_, file| file, see)
+}
+
+/// [`scan`] of what `view` makes of each segment, given its base offset.
+pub(super) fn scan_through(
+    disk: &dyn Disk,
+    path: &Path,
+    view: impl Fn(Offset, Arc<dyn DiskFile>) -> Arc<dyn DiskFile>,
     mut see: impl FnMut(Seen<'_>) -> bool,
 ) -> Result<Vec<SegmentReport>, StorageError> {
     let mut reports = Vec::new();
     let mut before: Option<Expect> = None;
     for (base, path) in segments(disk, path)? {
         let file = disk.open(&path, OpenMode::Read).attempt("open", &path)?;
+        let file = view(base, file);
         let mut scan = Scan::begin(&path, base, file.as_ref(), before.as_ref())?;
         let more = scan.run(before.as_ref(), &mut see)?;
         before = Some(scan.tail());

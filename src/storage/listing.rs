@@ -4,6 +4,7 @@ use std::io::{ErrorKind, IoSlice};
 
 use super::disk::{DiskFile, OpenMode, read_full, read_readable};
 use super::error::{Attempt, OpenError, StorageError};
+use super::journal::marker_token;
 use super::segment::{
     PRODUCERS, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, base_of, parse_file_name,
 };
@@ -16,7 +17,9 @@ pub(super) fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offs
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         names => names.attempt("list", &place.dir)?,
     };
-    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+    // Replay has removed the journal's markers that had entries.
+    let is_obsolete = |name: &&String| name.ends_with(".tmp") || marker_token(name).is_some();
+    for name in names.iter().filter(is_obsolete) {
         place.remove_quietly(&place.dir.join(name));
     }
     let mut bases: Vec<Offset> = names

@@ -9,6 +9,7 @@ use super::disk::{Disk, DiskDir, DiskFile};
 use super::error::{Attempt, OpenError, StorageError};
 use super::files::FileCache;
 use super::index::{self, Entry};
+use super::journal::Joined;
 use super::producers::Marks;
 use super::reader::{HighWatermark, LogReader, Shared};
 use super::recovery::{self, Recovery};
@@ -61,7 +62,7 @@ pub(super) struct Active {
     pub(super) new: bool,
 }
 
-/// The state as of the last fsync: what a checkpoint may tell.
+/// The state as of the last fsync, of the segment or of the journal: what a checkpoint may tell.
 #[derive(Debug, Clone)]
 pub(super) struct Durable {
     pub(super) tail: Expect,
@@ -119,6 +120,8 @@ pub struct PartitionLog {
     pub(super) now: Timestamp,
     /// The log's directory, from [`hold_dir`](Self::hold_dir) until the next sync.
     pub(super) held_dir: Option<Box<dyn DiskDir>>,
+    /// Present while appends to the active segment may be journaled.
+    pub(super) joined: Option<Box<Joined>>,
     pub(super) poisoned: bool,
     /// Something happened that the checkpoint on disk does not tell.
     pub(super) touched: bool,
@@ -240,13 +243,17 @@ impl PartitionLog {
         }
         self.held_dir = None;
         self.mark_durable();
+        self.checkpoint_if_older(CHECKPOINT_MS);
+        Ok(self.durable.tail.offset)
+    }
+
+    /// Writes a checkpoint unless the last one is younger than `ms`.
+    pub(super) fn checkpoint_if_older(&mut self, ms: i64) {
         // A clock that was set back must not end it.
-        let due =
-            |Noted { at, .. }| self.now < at || CHECKPOINT_MS <= self.now.0.saturating_sub(at.0);
+        let due = |Noted { at, .. }| self.now < at || ms <= self.now.0.saturating_sub(at.0);
         if self.touched && self.checkpointed.is_none_or(due) {
             self.checkpoint();
         }
-        Ok(self.durable.tail.offset)
     }
 
     /// Opens the directory before a change that must be followed by [`sync_dir`](Self::sync_dir). A process
@@ -276,14 +283,6 @@ impl PartitionLog {
             });
         }
         Ok(())
-    }
-
-    pub(super) fn fsync(
-        &self,
-        path: &Path,
-        sync: impl FnOnce() -> std::io::Result<()>,
-    ) -> Result<(), StorageError> {
-        sync().attempt("fsync", path)
     }
 
     pub(super) fn mark_durable(&mut self) {

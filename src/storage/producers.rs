@@ -123,6 +123,11 @@ impl PartitionLog {
         Ok(self.marks.state.insert(state))
     }
 
+    /// Whether [`producers`](Self::producers) returns without reading the log.
+    pub(crate) fn has_producers_loaded(&self) -> bool {
+        self.marks.state.is_some()
+    }
+
     /// The append time that a batch gets when it is appended at `now`.
     pub fn append_time(&self, now: Timestamp) -> Timestamp {
         self.tail.append_time.max(now)

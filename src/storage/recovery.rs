@@ -179,6 +179,7 @@ pub(super) fn open(
         epochs: None,
         marks: Marks::found(marked, log_end),
         held_dir: None,
+        joined: None,
         poisoned: false,
         touched: false,
     };

@@ -473,6 +473,7 @@ impl PartitionLog {
         if !old.is_sealed() {
             // An error that the old file has yet to report must not get lost with it.
             self.sync()?;
+            self.leave_journal()?;
         }
         let path = done.path.clone();
         let installed = self.replace_mended(old, done);

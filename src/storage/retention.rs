@@ -264,6 +264,7 @@ impl PartitionLog {
             let file = active.segment.open(&self.shared.place)?;
             file.set_len(active.len).attempt("cut", path)?;
             self.fsync(path, || file.sync_all())?;
+            self.cancel_entries()?;
         }
         if self.shared.segments.load().is_empty() && self.generation == 0 {
             return Ok(());
@@ -279,7 +280,8 @@ impl PartitionLog {
     ///
     /// # Errors
     /// When something cannot be deleted; [`destroy`] can be tried again.
-    pub fn destroy(self) -> Result<(), StorageError> {
+    pub fn destroy(mut self) -> Result<(), StorageError> {
+        self.abandon_journal();
         let shared = &self.shared;
         shared.gone.store(true, Ordering::SeqCst);
         let segments = shared.segments.load_full();

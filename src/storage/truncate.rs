@@ -47,6 +47,7 @@ impl PartitionLog {
         }
         // A checkpoint tells of nothing that is not durable.
         self.sync()?;
+        self.leave_journal()?;
         let segments = self.shared.segments.load_full();
         let cut = match self.find_cut(&segments, to)? {
             Some(cut) if self.log_start() < cut.tail.offset => cut,
@@ -100,6 +101,7 @@ impl PartitionLog {
     /// When the disk fails. The log is then either as it was, or poisoned: opened anew it is empty.
     pub fn reset_to(&mut self, start: Offset, producers: &[u8]) -> Result<(), StorageError> {
         self.check_poison()?;
+        self.leave_journal()?;
         let place = &self.shared.place;
         super::create_dirs(place.disk.as_ref(), &place.dir).attempt("create", &place.dir)?;
         // First: a log that is found to begin there counts as a whole copy (P2). On a full disk it is written

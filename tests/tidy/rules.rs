@@ -148,6 +148,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("src/broker/auth/user_broker.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("src/storage/segment.rs", 2),
+    // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
+    ("src/storage/journal/lease.rs", 1),
 ];
 /// As above, for tasks that `tasks.rs` does not know.
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
@@ -159,6 +161,10 @@ pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     ("src/metadata/members.rs", 1),
     // The thread that writes the Raft log: it ends with the store, which waits for it.
     ("src/metadata/raft/log.rs", 1),
+    // The journal's writer and its background flush: closing the replicas waits for both.
+    ("src/partition/group_commit.rs", 2),
+    // Scoped threads of a replay, before any task runs.
+    ("src/storage/journal/replay.rs", 1),
 ];
 
 /// Test files with loops that ask for a condition again and again until it holds, and how many:

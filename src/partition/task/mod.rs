@@ -3,6 +3,7 @@
 mod collect;
 mod early;
 mod intake;
+mod start;
 mod upkeep;
 mod warmth;
 
@@ -20,6 +21,7 @@ use collect::Pace;
 use warmth::Warmth;
 
 use crate::partition::follow::{Follow, Next, Upstreams};
+use crate::partition::group_commit::{GroupCommit, Work};
 use crate::partition::handle::{
     Assignment, Message, PartitionHandle, Reply, Role as Seen, Shared, State,
 };
@@ -64,6 +66,16 @@ impl std::fmt::Debug for Hosted {
 /// Starts the task that owns `log`. It takes nothing before it is told what to do
 /// ([`PartitionHandle::assume`]), and ends when it is closed, destroyed, or all handles are gone.
 pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> PartitionHandle {
+    spawn_with(name, log, hosted, None)
+}
+
+/// As [`spawn`]; small appends share a flush with other partitions through `group_commit`.
+pub(crate) fn spawn_with(
+    name: TopicPartition,
+    log: PartitionLog,
+    hosted: Hosted,
+    group_commit: Option<GroupCommit>,
+) -> PartitionHandle {
     let (mailbox, messages) = mpsc::unbounded_channel();
     let (state, state_seen) = watch::channel(State::Online);
     let (role, role_seen) = watch::channel(Seen::default());
@@ -79,6 +91,7 @@ pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> Partiti
     let task = Task {
         shared: shared.clone(),
         hosted,
+        group_commit,
         messages,
         mailbox: mailbox.downgrade(),
         state,
@@ -127,6 +140,7 @@ type Running = Pin<Box<dyn Future<Output = Option<Done>> + Send>>;
 struct Task {
     shared: Arc<Shared>,
     hosted: Hosted,
+    group_commit: Option<GroupCommit>,
     messages: mpsc::UnboundedReceiver<Box<Message>>,
     mailbox: mpsc::WeakUnboundedSender<Box<Message>>,
     state: watch::Sender<State>,
@@ -304,43 +318,6 @@ impl Task {
         };
         self.start(job, log);
         None
-    }
-
-    fn start(&mut self, job: Job, log: PartitionLog) {
-        let replicated = match &self.role {
-            Role::Lead(lead) => 1 < lead.core.record().replicas.len(),
-            Role::Follow(_) => true,
-            Role::None => false,
-        };
-        // A partition with one copy has nobody to tell before the sync.
-        let told = replicated && matches!(job, Job::Commit(_) | Job::Copy { .. });
-        let (tell, written) = match told {
-            true => {
-                let (tell, written) = oneshot::channel();
-                (Some(tell), Some(written))
-            }
-            false => (None, None),
-        };
-        self.written = written;
-        let around = Surroundings {
-            name: self.shared.name.clone(),
-            durability: self.durability,
-            now: self.hosted.clock.now(),
-            leads: matches!(self.role, Role::Lead(_)),
-            stats: self.hosted.stats.clone(),
-            written: tell,
-        };
-        let writers = self.hosted.writers.clone();
-        let key = matches!(job, Job::Commit(_)).then(|| self.shared.reader.pending_key());
-        self.running = Some(Box::pin(async move {
-            futures_util::future::OptionFuture::from(key.flatten()).await;
-            let turn = writers.acquire_owned().await.ok();
-            let work = tokio::task::spawn_blocking(move || {
-                let _turn = turn;
-                job.run(log, around)
-            });
-            work.await.ok()
-        }));
     }
 
     /// The job's batches are in the log and not synced yet.

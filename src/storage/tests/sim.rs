@@ -148,9 +148,8 @@ fn apply_name(names: &mut Names, op: &NameOp) {
                 names.insert(to.clone(), node);
             }
         }
-        NameOp::Remove(path) => {
-            names.remove(path);
-        }
+        // A directory that is created again under the same name is empty.
+        NameOp::Remove(path) => names.retain(|name, _| !name.starts_with(path)),
     }
 }
 

@@ -1,0 +1,352 @@
+//! Group commit across partitions: one thread runs the small appends of all logs of a node, and makes them durable
+//! with one flush of the journal.
+//!
+//! Whatever may take long stays on the partition's own blocking thread: large appends, new segments, and the flush
+//! of a log that the journal could not take.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Semaphore, oneshot};
+
+use super::job::{self, Done, Job, Outcome, Surroundings, Waiting};
+use super::{AppendError, chain, once};
+use crate::record;
+use crate::storage::{FileCache, Journal, PartitionLog, Replayed, StorageError};
+use crate::telemetry::Stats;
+use crate::types::{Durability, TopicPartition};
+
+/// The age at which a journal file is discarded. This bounds how long deleted records remain in it, and how long
+/// the journal pauses after a failure.
+const FILE_AGE: Duration = Duration::from_secs(5);
+/// Poll interval while the previous file is still being discarded.
+const DISCARD_POLL: Duration = Duration::from_millis(100);
+/// Most bytes and appends that share a flush.
+const GROUP_BYTES: usize = 1024 * 1024;
+const GROUP_APPENDS: usize = 512;
+
+/// A handle to the thread. It ends with the last handle.
+#[derive(Clone)]
+pub(crate) struct GroupCommit {
+    /// Bounded by the number of partitions: each has one job at a time.
+    requests: mpsc::Sender<Request>,
+    replayed: Arc<Replayed>,
+}
+
+enum Request {
+    Append(Box<Work>, oneshot::Sender<Box<Unflushed>>),
+    Close(oneshot::Sender<bool>),
+}
+
+/// A job with all that it needs.
+pub(super) struct Work {
+    pub(super) job: Job,
+    pub(super) log: PartitionLog,
+    pub(super) around: Surroundings,
+}
+
+impl GroupCommit {
+    /// Starts the thread. It holds `files`, and with it the lock of the storage directory, until it is closed.
+    pub(crate) fn start(
+        (journal, replayed): (Journal, Replayed),
+        stats: Arc<Stats>,
+        files: Arc<FileCache>,
+    ) -> Self {
+        let (requests, received) = mpsc::channel();
+        let writer = Writer {
+            journal,
+            stats,
+            files: Some(files),
+            state: State::Running,
+            retire_at: None,
+            discarding: None,
+        };
+        let thread = thread::Builder::new().name("journal".into());
+        if let Err(error) = thread.spawn(move || writer.run(&received)) {
+            tracing::warn!(%error, "cannot start the journal; every log is flushed separately");
+        }
+        let replayed = Arc::new(replayed);
+        Self { requests, replayed }
+    }
+
+    pub(crate) fn replayed(&self) -> &Replayed {
+        &self.replayed
+    }
+
+    /// Discards the journal, after the logs are closed. Returns whether nothing is left to replay.
+    pub(crate) async fn close(&self) -> bool {
+        let (reply, closed) = oneshot::channel();
+        self.requests.send(Request::Close(reply)).is_err() || closed.await.unwrap_or(false)
+    }
+}
+
+impl Work {
+    /// Runs the job, through the journal if it can. None if it panicked, which loses the log.
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        group: Option<GroupCommit>,
+        writers: Arc<Semaphore>,
+    ) -> Option<Done> {
+        let mut join = None;
+        match group.filter(|_| self.suits_journal()) {
+            Some(group) if self.log.has_joined_journal() => {
+                let (reply, done) = oneshot::channel();
+                match group.requests.send(Request::Append(self, reply)) {
+                    Err(mpsc::SendError(Request::Append(work, _))) => self = work,
+                    _ => return done.await.ok()?.finish(writers).await,
+                }
+            }
+            Some(group) => join = Some(group.replayed.run()),
+            None => {}
+        }
+        blocking(writers, move || {
+            if let Some(Err(error)) = join.map(|run| self.log.join_journal(run)) {
+                tracing::debug!(error = chain(&error), "cannot join the journal");
+            }
+            self.job.run(self.log, self.around)
+        })
+        .await
+    }
+
+    /// Whether the job is a small append that needs a flush and nothing else.
+    fn suits_journal(&self) -> bool {
+        let Self { job, log, around } = self;
+        let (bytes, marked) = match job {
+            Job::Commit(commit) => (
+                commit.group.iter().map(Waiting::bytes).sum(),
+                once::is_marked(&commit.group),
+            ),
+            Job::Copy {
+                batches, log_start, ..
+            } if *log_start <= log.log_start()
+                && !batches.begins_chain
+                && batches.gap.is_none() =>
+            {
+                (batches.batches.len(), record::is_marked(&batches.batches))
+            }
+            _ => return false,
+        };
+        around.durability == Durability::Fsync
+            && log.suits_journal(bytes, around.now)
+            // Loading producer state reads up to a segment.
+            && (!marked || log.has_producers_loaded())
+    }
+
+    /// Runs the job up to its flush. Blocking.
+    fn append(mut self) -> Unflushed {
+        self.around.durability = Durability::Replicated;
+        Unflushed {
+            name: self.around.name.clone(),
+            stats: self.around.stats.clone(),
+            done: self.job.run(self.log, self.around),
+        }
+    }
+}
+
+/// The outcome of a job, which holds only once its append is durable.
+struct Unflushed {
+    done: Done,
+    name: TopicPartition,
+    stats: Arc<Stats>,
+}
+
+impl Unflushed {
+    /// Flushes the job's own log if the journal has not made the append durable.
+    async fn finish(self: Box<Self>, writers: Arc<Semaphore>) -> Option<Done> {
+        match self.done.log.durable_end() < self.done.log.log_end() {
+            true => blocking(writers, move || self.flush()).await,
+            false => Some(self.done),
+        }
+    }
+
+    /// Blocking. On failure, takes back every response that relies on the append.
+    fn flush(self) -> Done {
+        let mut done = self.done;
+        let Err(error) = job::sync(&mut done.log, &self.stats) else {
+            return done;
+        };
+        let (durable, reason) = (done.log.durable_end(), chain(&error));
+        done.bytes = 0;
+        match &mut done.outcome {
+            Outcome::Committed {
+                written, answers, ..
+            } => {
+                let partition = self.name;
+                let unknown = AppendError::Sync { partition, reason };
+                for (_, answer) in answers.iter_mut() {
+                    if matches!(answer, Err(AppendError::OffsetMismatch { end, .. }) if durable < *end)
+                    {
+                        *answer = Err(job::not_appended(unknown.clone()));
+                    }
+                }
+                let failed = written.extract_if(.., |written| durable < written.end);
+                answers.extend(failed.map(|written| (written.reply, Err(unknown.clone()))));
+            }
+            Outcome::Copied { result, .. } => *result = Err(reason),
+            _ => {}
+        }
+        done
+    }
+}
+
+async fn blocking(
+    writers: Arc<Semaphore>,
+    work: impl FnOnce() -> Done + Send + 'static,
+) -> Option<Done> {
+    let permit = writers.acquire_owned().await.ok();
+    let done = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    done.await.ok()
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Running,
+    /// The journal could not be written. It is tried again with the next file.
+    Paused,
+    /// A file has to stay for the next start. No further ones are created, so that the journal stays bounded.
+    Failed,
+    Closed,
+}
+
+struct Writer {
+    journal: Journal,
+    stats: Arc<Stats>,
+    files: Option<Arc<FileCache>>,
+    state: State,
+    retire_at: Option<Instant>,
+    /// The thread that flushes the segments of the previous file. It returns whether the file is gone.
+    discarding: Option<JoinHandle<bool>>,
+}
+
+impl Writer {
+    fn run(mut self, requests: &mpsc::Receiver<Request>) {
+        loop {
+            let first = match self.retire_at {
+                Some(at) => requests.recv_timeout(at.saturating_duration_since(Instant::now())),
+                None => requests.recv().map_err(Into::into),
+            };
+            match first {
+                Ok(first) => self.serve(std::iter::once(first).chain(requests.try_iter())),
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => break,
+            }
+            if self.journal.is_full() || self.retire_at.is_some_and(|at| at <= Instant::now()) {
+                self.retire();
+            }
+        }
+        self.close();
+    }
+
+    /// Runs the appends that wait, or arrive meanwhile, and commits them as one group.
+    fn serve(&mut self, requests: impl Iterator<Item = Request>) {
+        let journaling = self.state == State::Running && !self.journal.is_full();
+        let (mut group, mut bytes, mut close) = (Vec::new(), 0, None);
+        for request in requests.take(GROUP_APPENDS) {
+            let (mut work, reply) = match request {
+                Request::Append(work, reply) => (work, reply),
+                Request::Close(reply) => {
+                    close = Some(reply);
+                    break;
+                }
+            };
+            if journaling {
+                work.log.stage();
+            }
+            // A panic takes only its own partition offline.
+            if let Ok(appended) = catch_unwind(AssertUnwindSafe(move || work.append())) {
+                bytes += appended.done.bytes;
+                group.push((Box::new(appended), reply));
+            }
+            if GROUP_BYTES <= bytes {
+                break;
+            }
+        }
+        if journaling {
+            let logs = group.iter_mut().map(|(it, _)| &mut it.done.log);
+            self.commit(&mut logs.collect::<Vec<_>>(), bytes);
+        }
+        for (appended, reply) in group {
+            // The task is gone only if the runtime is.
+            let _ = reply.send(appended);
+        }
+        if let Some(reply) = close {
+            let _ = reply.send(self.close());
+        }
+    }
+
+    fn commit(&mut self, logs: &mut [&mut PartitionLog], bytes: usize) {
+        let (began, flushes) = (Instant::now(), bytes != 0);
+        let begun = &self.stats.fsyncs_begun;
+        begun.fetch_add(u64::from(flushes), Ordering::Relaxed);
+        if let Err(error) = self.journal.commit(logs) {
+            let error = chain(&error);
+            tracing::warn!(error, "the journal pauses; every log is flushed separately");
+            self.state = State::Paused;
+        }
+        if flushes {
+            self.stats.fsynced(began.elapsed());
+            self.retire_at.get_or_insert(began + FILE_AGE);
+        }
+    }
+
+    /// Has the current file discarded in the background, once the previous one is.
+    fn retire(&mut self) {
+        if self.discarding.as_ref().is_some_and(|it| !it.is_finished()) {
+            self.retire_at = Some(Instant::now() + DISCARD_POLL);
+            return;
+        }
+        self.await_discarded();
+        self.retire_at = None;
+        if self.state == State::Paused {
+            self.state = State::Running;
+        }
+        let Some(file) = self.journal.retire() else {
+            return;
+        };
+        let thread = thread::Builder::new().name("journal-flush".into());
+        match thread.spawn(move || is_discarded(file.discard())) {
+            Ok(thread) => self.discarding = Some(thread),
+            Err(error) => {
+                tracing::error!(%error, "cannot start a thread; the journal stops until the next start");
+                self.state = State::Failed;
+            }
+        }
+    }
+
+    fn await_discarded(&mut self) {
+        if let Some(thread) = self.discarding.take()
+            && !thread.join().unwrap_or(false)
+        {
+            self.state = State::Failed;
+        }
+    }
+
+    /// Returns whether no file is left.
+    fn close(&mut self) -> bool {
+        self.await_discarded();
+        let file = self.journal.retire();
+        match file.is_none_or(|file| is_discarded(file.discard())) {
+            true if self.state != State::Failed => self.state = State::Closed,
+            _ => self.state = State::Failed,
+        }
+        (self.retire_at, self.files) = (None, None);
+        self.state == State::Closed
+    }
+}
+
+fn is_discarded(discarded: Result<(), StorageError>) -> bool {
+    let logged = |error: &StorageError| {
+        let error = chain(error);
+        tracing::error!(
+            error,
+            "a journal file stays for the next start, and the journal stops"
+        );
+    };
+    discarded.inspect_err(logged).is_ok()
+}

@@ -1,0 +1,38 @@
+//! Hands the log to a job.
+
+use super::*;
+
+impl Task {
+    pub(super) fn start(&mut self, job: Job, log: PartitionLog) {
+        let replicated = match &self.role {
+            Role::Lead(lead) => 1 < lead.core.record().replicas.len(),
+            Role::Follow(_) => true,
+            Role::None => false,
+        };
+        // A partition with one copy has nobody to tell before the sync.
+        let told = replicated && matches!(job, Job::Commit(_) | Job::Copy { .. });
+        let (tell, written) = match told {
+            true => {
+                let (tell, written) = oneshot::channel();
+                (Some(tell), Some(written))
+            }
+            false => (None, None),
+        };
+        self.written = written;
+        let around = Surroundings {
+            name: self.shared.name.clone(),
+            durability: self.durability,
+            now: self.hosted.clock.now(),
+            leads: matches!(self.role, Role::Lead(_)),
+            stats: self.hosted.stats.clone(),
+            written: tell,
+        };
+        let (group, writers) = (self.group_commit.clone(), self.hosted.writers.clone());
+        let key = matches!(job, Job::Commit(_)).then(|| self.shared.reader.pending_key());
+        let work = Box::new(Work { job, log, around });
+        self.running = Some(Box::pin(async move {
+            futures_util::future::OptionFuture::from(key.flatten()).await;
+            work.run(group, writers).await
+        }));
+    }
+}

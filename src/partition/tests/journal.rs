@@ -1,0 +1,155 @@
+//! Partitions that share a flush: what they acknowledge survives a power loss, also when the journal fails.
+
+use super::*;
+use crate::storage::tests::TOPIC;
+use crate::storage::tests::sim::Crash;
+use crate::storage::{FileCache, Journal, PartitionLog};
+
+const TOPICS: &str = "/data/topics";
+
+fn open(disk: &SimDisk, partition: u32) -> PartitionLog {
+    let dir = Path::new(TOPICS).join(format!("{TOPIC}/{partition}"));
+    let (disk, files) = (Arc::new(disk.clone()), Arc::new(FileCache::new(4)));
+    let opened = PartitionLog::open(disk, files, &dir, TOPIC, Partition(partition), options());
+    opened.unwrap().0
+}
+
+/// Where the log ends after a power loss now: without the journal, and with it.
+fn ends_after_power_loss(disk: &SimDisk, partition: u32) -> (u64, u64) {
+    let after = disk.crash(Crash::DropAll);
+    let without = after.crash(Crash::DropAll);
+    // A checkpoint tells of journaled records.
+    for path in without.files() {
+        if path.ends_with("checkpoint") {
+            without.replace_bytes(&path, Vec::new());
+        }
+    }
+    Journal::open(Arc::new(after.clone()), Path::new(TOPICS)).unwrap();
+    let end = |disk| {
+        let log = open(disk, partition);
+        crate::storage::tests::read_all(&log.reader()).len() as u64
+    };
+    (end(&without), end(&after))
+}
+
+fn group_commit(disk: &SimDisk) -> GroupCommit {
+    let journal = Journal::open(Arc::new(disk.clone()), Path::new(TOPICS)).unwrap();
+    GroupCommit::start(journal, Arc::default(), Arc::new(FileCache::new(1)))
+}
+
+fn replica(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
+    let hosted = Hosted {
+        tasks: Tasks::new(),
+        clock: Arc::new(SystemClock),
+        stats: Arc::default(),
+        progress: watch::Sender::new(0),
+        led: watch::Sender::new(0),
+        proposals: mpsc::channel(1).0,
+        writers: Arc::new(Semaphore::new(1)),
+        compressors: Arc::new(Semaphore::new(1)),
+    };
+    let name = TopicPartition {
+        topic: "t".parse().unwrap(),
+        partition: Partition(partition),
+    };
+    spawn_with(name, open(disk, partition), hosted, Some(group.clone()))
+}
+
+/// A leader with three records. The first starts the segment, the second joins the journal, and the third is in it.
+async fn leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
+    let handle = replica(disk, group, partition);
+    handle.assume(assignment(&[OWN], OWN, Durability::Fsync));
+    handle.roles().wait_for(|role| role.leads).await.unwrap();
+    for _ in 0..3 {
+        append(&handle, "a").await.unwrap();
+    }
+    assert_eq!(ends_after_power_loss(disk, partition), (2, 3));
+    handle
+}
+
+async fn append(handle: &PartitionHandle, value: &str) -> Result<Vec<Appended>, AppendError> {
+    soon(handle.append(request(value, None), Acks::All)).await
+}
+
+#[tokio::test]
+async fn small_appends_are_acknowledged_from_the_journal_and_large_ones_bypass_it() {
+    let disk = SimDisk::default();
+    let group = group_commit(&disk);
+    let (one, two) = tokio::join!(leader(&disk, &group, 0), leader(&disk, &group, 1));
+    let large = "x".repeat(100_000);
+    tokio::try_join!(append(&one, "b"), append(&two, &large)).unwrap();
+    assert_eq!(ends_after_power_loss(&disk, 0), (2, 4));
+    assert_eq!(ends_after_power_loss(&disk, 1), (4, 4));
+
+    assert!(group.close().await);
+    assert_eq!(ends_after_power_loss(&disk, 0), (4, 4));
+    append(&one, "after the journal was closed").await.unwrap();
+    assert_eq!(ends_after_power_loss(&disk, 0), (5, 5));
+}
+
+#[tokio::test]
+async fn a_log_is_flushed_separately_when_the_journal_fails() {
+    let disk = SimDisk::default();
+    let handle = leader(&disk, &group_commit(&disk), 0).await;
+    disk.set_faults(Faults {
+        fail_sync_after: Some(0),
+        ..Faults::default()
+    });
+    for end in [4, 5] {
+        append(&handle, "b").await.unwrap();
+        assert_eq!(ends_after_power_loss(&disk, 0), (end, end));
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_acknowledged_when_neither_the_journal_nor_the_log_can_be_flushed() {
+    let disk = SimDisk::default();
+    let group = group_commit(&disk);
+    let handle = leader(&disk, &group, 0).await;
+    disk.set_faults(Faults {
+        halt_after: Some(1),
+        ..Faults::default()
+    });
+    let (written, conditional) = tokio::join!(
+        append(&handle, "b"),
+        handle.append(request("c", Some(3)), Acks::All)
+    );
+    assert!(matches!(written, Err(AppendError::Sync { .. })));
+    assert!(matches!(conditional, Err(AppendError::Offline { .. })));
+    disk.set_faults(Faults::default());
+    let later = append(&handle, "d").await;
+    assert!(matches!(later, Err(AppendError::Offline { .. })));
+    assert_eq!(handle.reader().high_watermark(), Offset(3));
+    assert!(!group.close().await, "the journal is still needed");
+    assert_eq!(ends_after_power_loss(&disk, 0), (2, 3));
+}
+
+#[tokio::test]
+async fn a_follower_reports_records_as_durable_once_they_are_in_the_journal() {
+    let disk = SimDisk::default();
+    let handle = replica(&disk, &group_commit(&disk), 0);
+    let given = assignment(&[OWN, OTHER], OTHER, Durability::Fsync);
+    let epoch = given.view.record.leader_epoch;
+    handle.assume(given);
+    let (upstream, mut requests) = way(OTHER);
+    handle.follow(upstream);
+    let mut theirs = open(&SimDisk::default(), 0);
+    let mut next = Some(soon(requests.recv()).await.unwrap().fetch);
+    for end in 1..=4 {
+        let now = SystemClock.now();
+        theirs.append(vec![batch(&["a"])], epoch, now).unwrap();
+        let sent = theirs.reader().read_replica(Offset(end - 1), 1 << 20);
+        let answer = FetchAnswer::Ok {
+            high_watermark: Offset(0),
+            log_start: Offset(0),
+        };
+        handle.copied(next.take().unwrap(), answer, sent.unwrap(), None);
+        let mut durable = Offset(0);
+        while durable < Offset(end) || next.is_none() {
+            let request = soon(requests.recv()).await.unwrap();
+            durable = durable.max(request.fetch.durable_offset);
+            next = next.or(request.wants.then_some(request.fetch));
+        }
+        assert_eq!(ends_after_power_loss(&disk, 0), (end.min(2), end));
+    }
+}

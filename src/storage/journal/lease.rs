@@ -1,0 +1,237 @@
+//! A log's side of the journal.
+//!
+//! A log *joins* the journal by creating a marker file that is named after a random token. Its entries carry the
+//! token, and are replayed only while the marker exists. Before its active segment changes in any way other than an
+//! append, the log flushes it and removes the marker. That cancels all its entries without a write to the journal.
+
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use uuid::Uuid;
+
+use super::entry::{self, Target};
+use crate::storage::disk::{DiskFile, OpenMode};
+use crate::storage::error::{Attempt, StorageError};
+use crate::storage::log::{PartitionLog, remove_if_there};
+use crate::storage::segment::FIRST;
+use crate::types::Timestamp;
+
+/// The extension of a marker file.
+const MARKER: &str = ".journaled";
+/// The largest append that is journaled. A larger one gains less from a shared flush than it costs to write it twice.
+const APPEND_BYTES: usize = 64 * 1024;
+/// Milliseconds between the checkpoints of journaled appends. They are written while other logs wait.
+const CHECKPOINT_MS: i64 = 1_000;
+
+pub(super) fn marker_path(dir: &Path, token: Uuid) -> PathBuf {
+    dir.join(format!("{}{MARKER}", token.simple()))
+}
+
+/// The token of a file, if it is a marker.
+pub(in crate::storage) fn marker_token(name: &str) -> Option<Uuid> {
+    name.strip_suffix(MARKER)?.parse().ok()
+}
+
+/// What a log shares with the thread that flushes its active segment in the background.
+struct Lease {
+    path: PathBuf,
+    /// The segment no longer depends on the journal.
+    ended: AtomicBool,
+    failed: AtomicBool,
+    flushing: Mutex<()>,
+}
+
+impl Lease {
+    /// The kernel reports a lost write to one flush only. Flushes take turns and remember a failure, so that neither
+    /// thread takes its own success for proof.
+    fn flush(&self, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _turn = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.failed.load(Ordering::Acquire) {
+            return Err(io::Error::other("an earlier flush of the file has failed"));
+        }
+        flush().inspect_err(|_| self.failed.store(true, Ordering::Release))
+    }
+}
+
+/// A segment with journaled records. It stays open, so that a write error is not lost with its descriptor.
+pub(super) struct Unflushed {
+    lease: Arc<Lease>,
+    file: Arc<dyn DiskFile>,
+}
+
+impl Unflushed {
+    pub(super) fn flush(self) -> Result<(), StorageError> {
+        if self.lease.ended.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let flushed = self.lease.flush(|| self.file.sync_data());
+        flushed.attempt("fsync", &self.lease.path)
+    }
+}
+
+/// The state of a log that has joined the journal.
+pub(in crate::storage) struct Joined {
+    target: Target,
+    lease: Arc<Lease>,
+    /// The last journal file that lists the segment as unflushed.
+    listed_in: u64,
+    /// The batches of the running append, if it is to be journaled.
+    staged: Option<Vec<u8>>,
+}
+
+impl PartitionLog {
+    /// Whether appending about `bytes` is a single small write into reserved space, behind durable records. Anything
+    /// else may take long, and must not hold up the logs that share the flush.
+    pub(crate) fn suits_journal(&self, bytes: usize, now: Timestamp) -> bool {
+        let Some(active) = &self.active else {
+            return false;
+        };
+        let failed = |joined: &Joined| joined.lease.failed.load(Ordering::Acquire);
+        bytes <= APPEND_BYTES
+            && FIRST < active.len
+            && active.len + bytes as u64 <= active.allocated.min(self.options.segment_bytes)
+            && !self.is_due(active, now)
+            && self.durable_end() == self.log_end()
+            && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))
+    }
+
+    pub(crate) fn has_joined_journal(&self) -> bool {
+        self.joined.is_some()
+    }
+
+    /// Lets appends to the active segment be journaled. `run` is [`Replayed::run`](super::Replayed::run).
+    ///
+    /// # Errors
+    /// When the marker cannot be made durable. The log is as it was.
+    pub(crate) fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
+        let (Some(active), None) = (&self.active, &self.joined) else {
+            return Ok(());
+        };
+        let place = self.place();
+        let token = Uuid::from_u64_pair(run, Uuid::new_v4().as_u64_pair().1);
+        let path = marker_path(&place.dir, token);
+        let marker = place.disk.open(&path, OpenMode::Create);
+        let marker = marker.attempt("create", &path)?;
+        let synced = marker.sync_all().attempt("fsync", &path);
+        let synced = synced.and_then(|()| place.sync_dir());
+        synced.inspect_err(|_| place.remove_quietly(&path))?;
+        self.joined = Some(Box::new(Joined {
+            target: Target {
+                topic_id: place.topic_id,
+                partition: place.partition,
+                token,
+                segment: active.segment.base,
+            },
+            lease: Arc::new(Lease {
+                path: active.segment.path.clone(),
+                ended: AtomicBool::new(false),
+                failed: AtomicBool::new(false),
+                flushing: Mutex::new(()),
+            }),
+            listed_in: 0,
+            staged: None,
+        }));
+        Ok(())
+    }
+
+    /// Keeps a copy of the next append for [`Journal::commit`](super::Journal::commit), which must follow.
+    pub(crate) fn stage(&mut self) {
+        if let Some(joined) = &mut self.joined {
+            joined.staged = Some(Vec::new());
+        }
+    }
+
+    /// Copies batches that are about to be written, if they are to be journaled.
+    pub(in crate::storage) fn stage_write(&mut self, batches: &[IoSlice<'_>]) {
+        if let Some(staged) = self.joined.as_mut().and_then(|it| it.staged.as_mut()) {
+            staged.reserve(batches.iter().map(|batch| batch.len()).sum());
+            batches.iter().for_each(|it| staged.extend_from_slice(it));
+        }
+    }
+
+    /// The length of the entry that [`take_staged`](Self::take_staged) would add.
+    pub(super) fn staged_len(&self) -> usize {
+        let staged = self.joined.as_ref().and_then(|it| it.staged.as_ref());
+        staged.map_or(0, |staged| entry::HEADER_LEN + staged.len())
+    }
+
+    /// Adds the staged append to `entries`, if it is exactly what is not durable yet.
+    pub(super) fn take_staged(&mut self, entries: &mut Vec<u8>) -> bool {
+        let (Some(joined), Some(active)) = (&mut self.joined, &self.active) else {
+            return false;
+        };
+        let (staged, position) = (joined.staged.take(), self.durable.position);
+        let staged = staged.unwrap_or_default();
+        let is_whole = (1..=entry::MAX_BATCH_BYTES).contains(&staged.len())
+            && self.durable.segment == joined.target.segment
+            && position + staged.len() as u64 == active.len
+            && !(active.new || self.poisoned);
+        if is_whole {
+            entry::put(entries, &joined.target, position, &staged);
+        }
+        is_whole
+    }
+
+    /// The staged append is durable in the journal file `serial`. Returns the segment if that file does not list it yet.
+    pub(super) fn journaled(&mut self, serial: u64) -> Option<Unflushed> {
+        let file = self.active.as_mut()?.file.take()?;
+        self.mark_durable();
+        self.checkpoint_if_older(CHECKPOINT_MS);
+        let joined = self.joined.as_mut()?;
+        (std::mem::replace(&mut joined.listed_in, serial) != serial).then(|| Unflushed {
+            lease: joined.lease.clone(),
+            file,
+        })
+    }
+
+    /// Flushes the active segment, in turn with the background flush.
+    pub(in crate::storage) fn fsync(
+        &self,
+        path: &Path,
+        sync: impl FnOnce() -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        let synced = match &self.joined {
+            Some(joined) => joined.lease.flush(sync),
+            None => sync(),
+        };
+        synced.attempt("fsync", path)
+    }
+
+    /// Flushes the active segment and cancels the log's entries. A failure after the first change poisons the log.
+    pub(in crate::storage) fn leave_journal(&mut self) -> Result<(), StorageError> {
+        let (Some(active), Some(_)) = (&self.active, &self.joined) else {
+            return Ok(());
+        };
+        let segment = active.segment.clone();
+        let file = match &active.file {
+            Some(file) => file.clone(),
+            None => segment.open(self.place())?,
+        };
+        self.hold_dir()?;
+        let flushed = self.fsync(&segment.path, || file.sync_data());
+        let left = flushed.and_then(|()| self.cancel_entries());
+        self.poisoned |= left.is_err();
+        left
+    }
+
+    /// Cancels the log's entries, durably. The active segment must be flushed.
+    pub(in crate::storage) fn cancel_entries(&mut self) -> Result<(), StorageError> {
+        let Some(joined) = self.joined.take() else {
+            return Ok(());
+        };
+        joined.lease.ended.store(true, Ordering::Release);
+        let place = self.place();
+        let marker = marker_path(&place.dir, joined.target.token);
+        remove_if_there(place.disk.as_ref(), &marker)?;
+        self.sync_dir()
+    }
+
+    /// For a log that is being deleted: whatever its disk does, it does not keep a journal file from being discarded.
+    pub(in crate::storage) fn abandon_journal(&mut self) {
+        // The flush matters only if a crash interrupts the deletion.
+        let _ = self.leave_journal();
+        let _ = self.cancel_entries();
+    }
+}

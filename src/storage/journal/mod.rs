@@ -1,0 +1,187 @@
+//! The node's write-ahead journal: one flush makes small appends to many logs durable.
+//!
+//! An append is written to its segment without a flush, and copied to the journal with its position. A log's durable
+//! records are therefore in flushed parts of its segments or in the journal, and [`replay`] puts the latter back
+//! before any log is opened. A journal file is deleted once the segments that it covers are flushed. [`lease`] keeps
+//! old entries away from a segment that has changed since. Layout: `docs/log_format.md`, "Journal".
+
+mod entry;
+mod lease;
+mod overlay;
+mod replay;
+#[cfg(test)]
+mod tests;
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::process::{Resource, getrlimit};
+use uuid::Uuid;
+
+use super::disk::{Disk, DiskFile, OpenMode, create_dirs};
+use super::error::{Attempt, StorageError};
+use super::log::{PartitionLog, remove_if_there};
+use lease::Unflushed;
+pub(super) use lease::{Joined, marker_token};
+pub use overlay::JournalView;
+pub(crate) use replay::Replayed;
+
+/// The journal's directory, beside `topics/`.
+const DIR: &str = "journal";
+/// The extension of its files.
+const EXTENSION: &str = ".journal";
+/// Most bytes of a file, give or take one group. This bounds the time of a replay.
+const FILE_BYTES: u64 = 16 * 1024 * 1024;
+/// Most segments that a file covers. Each stays open until it is flushed.
+const FILE_SEGMENTS: u64 = 2048;
+/// Zeros written ahead of small groups. Overwriting them changes no file system metadata, so the flush is cheaper.
+static PADDING: [u8; 128 * 1024] = [0; 128 * 1024];
+/// A larger group would use the padding up before it has paid off.
+const PADDED_GROUP_BYTES: usize = PADDING.len() / 4;
+
+/// The single writer of a node's journal. Blocking.
+pub(crate) struct Journal {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    file_bytes: u64,
+    file_segments: u64,
+    /// The number of files that were created.
+    serial: u64,
+    current: Option<JournalFile>,
+}
+
+/// One file of the journal, and the segments whose records depend on it.
+pub(crate) struct JournalFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+    /// Where the next entry goes.
+    end: u64,
+    /// The file's length, padding included.
+    len: u64,
+    /// A write or a flush has failed, so the file takes no more entries.
+    failed: bool,
+    segments: Vec<Unflushed>,
+}
+
+impl Journal {
+    /// Replays what an earlier process has left into the logs below `topics`. Creates nothing.
+    ///
+    /// # Errors
+    /// When the journal cannot be read. A log that cannot be written is no error: see [`Replayed::before_open`].
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        topics: &Path,
+    ) -> Result<(Self, Replayed), StorageError> {
+        let dir = topics.with_file_name(DIR);
+        let replayed = replay::run(disk.as_ref(), &dir, topics)?;
+        let storage = dir.parent().and_then(|storage| disk.space(storage).ok());
+        let capacity = storage.map_or(u64::MAX, |(_, total)| total);
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let journal = Self {
+            disk,
+            dir,
+            // Two files must fit well into the space that producers leave free.
+            file_bytes: (capacity / 100).clamp(PADDING.len() as u64, FILE_BYTES),
+            file_segments: (descriptors / 8).clamp(1, FILE_SEGMENTS),
+            serial: 0,
+            current: None,
+        };
+        Ok((journal, replayed))
+    }
+
+    /// Whether the current file should be [retired](Self::retire) before the next commit.
+    pub(crate) fn is_full(&self) -> bool {
+        self.current.as_ref().is_some_and(|file| {
+            self.file_bytes <= file.end || self.file_segments <= file.segments.len() as u64
+        })
+    }
+
+    /// Makes durable, with one flush, what these logs have appended since [`PartitionLog::stage`]. A log whose
+    /// append cannot be journaled is left as it is: its durable end shows that it needs [`PartitionLog::sync`].
+    ///
+    /// # Errors
+    /// When the journal cannot be written or flushed. Every log is then left as it is, and can still be synced.
+    pub(crate) fn commit(&mut self, logs: &mut [&mut PartitionLog]) -> Result<(), StorageError> {
+        let mut entries = Vec::with_capacity(logs.iter().map(|log| log.staged_len()).sum());
+        let staged: Vec<bool> = logs
+            .iter_mut()
+            .map(|log| log.take_staged(&mut entries))
+            .collect();
+        if entries.is_empty() || self.current.as_ref().is_some_and(|file| file.failed) {
+            return Ok(());
+        }
+        let file = match self.current.take() {
+            Some(file) => file,
+            None => self.create()?,
+        };
+        let file = self.current.insert(file);
+        file.append(&entries).inspect_err(|_| file.failed = true)?;
+        for (log, _) in logs.iter_mut().zip(staged).filter(|(_, staged)| *staged) {
+            file.segments.extend(log.journaled(self.serial));
+        }
+        Ok(())
+    }
+
+    /// Ends the current file, if there is one. The next commit creates another.
+    pub(crate) fn retire(&mut self) -> Option<JournalFile> {
+        self.current.take()
+    }
+
+    fn create(&mut self) -> Result<JournalFile, StorageError> {
+        let (disk, dir) = (self.disk.as_ref(), &self.dir);
+        if self.serial == 0 {
+            create_dirs(disk, dir).attempt("create", dir)?;
+        }
+        let path = dir.join(format!("{}{EXTENSION}", Uuid::now_v7().simple()));
+        let file = disk.open(&path, OpenMode::Create);
+        let file = file.attempt("create", &path)?;
+        let named = file.sync_all().and_then(|()| disk.sync_dir(dir));
+        if named.is_err() {
+            // An empty file that stays is deleted by the next start.
+            let _ = disk.remove(&path);
+        }
+        named.attempt("fsync", &path)?;
+        self.serial += 1;
+        Ok(JournalFile {
+            disk: self.disk.clone(),
+            path,
+            file,
+            end: 0,
+            len: 0,
+            failed: false,
+            segments: Vec::new(),
+        })
+    }
+}
+
+impl JournalFile {
+    fn append(&mut self, entries: &[u8]) -> Result<(), StorageError> {
+        let end = self.end + entries.len() as u64;
+        let padding: &[u8] = match self.len < end && entries.len() <= PADDED_GROUP_BYTES {
+            true => &PADDING,
+            false => &[],
+        };
+        let mut slices = [IoSlice::new(entries), IoSlice::new(padding)];
+        let written = self.file.write_all_at(&mut slices, self.end);
+        written.attempt("write", &self.path)?;
+        self.file.sync_data().attempt("fsync", &self.path)?;
+        (self.end, self.len) = (end, self.len.max(end + padding.len() as u64));
+        Ok(())
+    }
+
+    /// Flushes the segments that the file covers, and deletes it.
+    ///
+    /// # Errors
+    /// When a segment cannot be flushed. The file then stays, for the next start to replay.
+    pub(crate) fn discard(self) -> Result<(), StorageError> {
+        let mut flushed = Ok(());
+        for segment in self.segments {
+            flushed = flushed.and(segment.flush());
+        }
+        flushed?;
+        // Not synced: replaying the file again would do no harm.
+        remove_if_there(self.disk.as_ref(), &self.path)
+    }
+}

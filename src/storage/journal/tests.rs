@@ -1,0 +1,466 @@
+//! The journal on a simulated disk: whatever happens after any I/O, acknowledged records are found again, and
+//! nothing that was removed comes back.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::entry::{self, Target};
+use super::*;
+use crate::storage::tests::sim::{Crash, Faults, Rng, SimDisk};
+use crate::storage::tests::{EPOCH, TOPIC, batch, read_all, small_segments};
+use crate::storage::{FileCache, LogOptions, Recovery, inspect};
+use crate::types::{Compression, Offset, Partition, Timestamp};
+use Step::*;
+
+const TOPICS: &str = "/data/topics";
+const LOGS: usize = 2;
+const NOW: Timestamp = Timestamp(1_000);
+
+/// A step of a workload. The number names a log, unless it is described.
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    /// Appends a record to every log as a node does: with one commit, and a sync of the logs that it left out.
+    Group,
+    /// Appends a record with a flush of its own, as for a large batch.
+    Direct(usize),
+    Checkpoint(usize),
+    /// Discards the current journal file.
+    Discard,
+    /// Removes so many records from the end.
+    Truncate(usize, u64),
+    /// Deletes all but the last so many records.
+    Trim(usize, u64),
+    /// Empties the log, so that it starts over at offset 0.
+    Reset(usize),
+    /// Deletes the log and creates it again.
+    Recreate(usize),
+    Recompress(usize),
+    /// Restarts without closing anything; the page cache survives.
+    Kill,
+    Restart,
+}
+
+/// What a log may hold.
+#[derive(Debug, Default, Clone)]
+struct Expected {
+    /// The records that were appended and not removed, by offset.
+    records: Vec<Bytes>,
+    /// The offsets that must be there.
+    durable: std::ops::Range<u64>,
+    /// A deletion was interrupted, which leaves no promise.
+    deleting: bool,
+}
+
+fn dir(log: usize) -> PathBuf {
+    Path::new(TOPICS).join(format!("{TOPIC}/{log}"))
+}
+
+fn log_options() -> LogOptions {
+    LogOptions {
+        compression: Compression::Zstd,
+        ..small_segments(4_000)
+    }
+}
+
+struct Node {
+    disk: Arc<dyn Disk>,
+    journal: Journal,
+    replayed: Replayed,
+    logs: Vec<PartitionLog>,
+    recoveries: Vec<Recovery>,
+}
+
+impl Node {
+    fn start(disk: Arc<dyn Disk>) -> Option<Self> {
+        let (journal, replayed) = Journal::open(disk.clone(), Path::new(TOPICS)).ok()?;
+        let mut node = Self {
+            disk,
+            journal,
+            replayed,
+            logs: Vec::new(),
+            recoveries: Vec::new(),
+        };
+        for log in 0..LOGS {
+            node.open(log)?;
+        }
+        Some(node)
+    }
+
+    fn open(&mut self, index: usize) -> Option<()> {
+        let (disk, dir) = (self.disk.clone(), dir(index));
+        self.replayed.before_open(disk.as_ref(), &dir).ok()?;
+        let (files, partition) = (Arc::new(FileCache::new(2)), Partition(index as u32));
+        let (log, recovery) =
+            PartitionLog::open(disk, files, &dir, TOPIC, partition, log_options()).ok()?;
+        self.logs.insert(index, log);
+        self.recoveries.push(recovery);
+        Some(())
+    }
+}
+
+struct Run {
+    node: Node,
+    expected: [Expected; LOGS],
+    rng: Rng,
+    /// Appends that the journal made durable.
+    journaled: usize,
+}
+
+impl Run {
+    fn start(disk: &SimDisk) -> Self {
+        Self {
+            node: Node::start(Arc::new(disk.clone())).unwrap(),
+            expected: Default::default(),
+            rng: Rng(1),
+            journaled: 0,
+        }
+    }
+
+    /// Goes on after a failure, as a node does, unless it has lost a log. Returns whether all steps succeeded.
+    fn steps(&mut self, steps: &[Step]) -> bool {
+        let mut succeeded = true;
+        for step in steps {
+            if self.step(*step).is_none() {
+                succeeded = false;
+                if !matches!(step, Group | Direct(_) | Discard) {
+                    break;
+                }
+            }
+        }
+        succeeded
+    }
+
+    fn append(&mut self, index: usize) -> bool {
+        let (log, expected) = (&mut self.node.logs[index], &mut self.expected[index]);
+        let id = self.rng.next();
+        let value = Bytes::from(format!("{id} {}", "x".repeat(id as usize % 600)));
+        if log.is_poisoned() {
+            return false;
+        }
+        expected.records.truncate(log.log_end().0 as usize);
+        expected.records.push(value.clone());
+        log.append(vec![batch(&[value])], EPOCH, NOW).is_ok()
+    }
+
+    fn acknowledge(&mut self, index: usize) -> Option<()> {
+        let log = &mut self.node.logs[index];
+        match log.durable_end() < log.log_end() {
+            true => drop(log.sync().ok()?),
+            false => self.journaled += 1,
+        }
+        log.publish(log.log_end());
+        self.expected[index].durable.end = log.log_end().0;
+        Some(())
+    }
+
+    fn group(&mut self) -> Option<()> {
+        let mut appended = Vec::new();
+        for index in 0..LOGS {
+            let log = &mut self.node.logs[index];
+            // The estimate is too low on purpose: some appends start a segment after all.
+            if log.suits_journal(1, NOW) && log.join_journal(self.node.replayed.run()).is_ok() {
+                log.stage();
+            }
+            appended.extend(self.append(index).then_some(index));
+        }
+        let mut logs: Vec<_> = self.node.logs.iter_mut().collect();
+        let _ = self.node.journal.commit(&mut logs);
+        appended.retain(|index| self.acknowledge(*index).is_some());
+        (appended.len() == LOGS).then_some(())
+    }
+
+    fn step(&mut self, step: Step) -> Option<()> {
+        let Self { node, expected, .. } = self;
+        match step {
+            Group => self.group()?,
+            Direct(log) => self.append(log).then(|| self.acknowledge(log))??,
+            Checkpoint(log) => node.logs[log].checkpoint(),
+            Discard => node.journal.retire()?.discard().ok()?,
+            Truncate(log, records) => {
+                let to = node.logs[log].log_end().0.checked_sub(records)?;
+                expected[log].durable.end = expected[log].durable.end.min(to);
+                node.logs[log].truncate(Offset(to)).ok()?;
+                expected[log].records.truncate(to as usize);
+            }
+            Trim(log, records) => {
+                let before = node.logs[log].log_end().0.checked_sub(records)?;
+                expected[log].durable.start = before;
+                node.logs[log].trim(Offset(before)).ok()?;
+            }
+            Reset(log) => {
+                expected[log].durable = 0..0;
+                node.logs[log].reset_to(Offset::ZERO, &[]).ok()?;
+                expected[log] = Expected::default();
+            }
+            Recreate(log) => {
+                expected[log].deleting = true;
+                node.logs.remove(log).destroy().ok()?;
+                expected[log] = Expected::default();
+                node.open(log)?;
+            }
+            Recompress(log) => {
+                let done = node.logs[log].recompression_candidate()?.run().ok()??;
+                node.logs[log].install(done).ok()?;
+            }
+            Kill => *node = Node::start(node.disk.clone())?,
+            Restart => {
+                node.logs.drain(..).try_for_each(PartitionLog::close).ok()?;
+                node.journal
+                    .retire()
+                    .map_or(Ok(()), JournalFile::discard)
+                    .ok()?;
+                *node = Node::start(node.disk.clone())?;
+            }
+        }
+        Some(())
+    }
+
+    /// Starts a node on `disk` and compares its logs with what was acknowledged.
+    fn check(&self, disk: SimDisk, case: &str) {
+        let node = Node::start(Arc::new(disk.clone())).unwrap();
+        let found = node.logs.iter().zip(&node.recoveries);
+        for ((log, recovery), expected) in found.zip(&self.expected) {
+            if expected.deleting {
+                continue;
+            }
+            assert_eq!(recovery.corrupt, [], "{case}");
+            let (start, end) = (log.log_start().0, log.log_end().0);
+            let durable = &expected.durable;
+            assert!(
+                durable.is_empty() || start <= durable.start && durable.end <= end,
+                "{case}: {durable:?} was acknowledged, and {start}..{end} is there"
+            );
+            let written = (0..).zip(expected.records.iter().cloned());
+            let written: Vec<_> = written.take(end as usize).skip(start as usize).collect();
+            assert!(read_all(&log.reader()) == written, "{case}: other records");
+        }
+        assert_eq!(leftovers(&disk), [""; 0], "{case}");
+    }
+}
+
+/// Journal files and markers.
+fn leftovers(disk: &SimDisk) -> Vec<String> {
+    let names = disk.files().into_iter().map(|it| it.display().to_string());
+    names.filter(|name| name.contains(".journal")).collect()
+}
+
+fn journal_file(disk: &SimDisk) -> PathBuf {
+    replay::files(disk, Path::new("/data/journal")).unwrap()[0].clone()
+}
+
+fn crashes(seed: u64) -> [Crash; 4] {
+    use Crash::*;
+    [DropAll, KeepAll, RandomSubset(seed), Tear512(seed)]
+}
+
+#[rustfmt::skip]
+const WORKLOADS: [&[Step]; 4] = [
+    // Segments are sealed, recompressed and deleted while the journal has entries of theirs.
+    &[Group, Group, Group, Direct(0), Group, Checkpoint(1), Group, Group, Group, Group, Group, Group, Group,
+      Recompress(0), Trim(1, 1), Group, Trim(0, 0), Group, Group],
+    // Other records take the positions of journaled ones.
+    &[Group, Group, Group, Group, Truncate(0, 2), Reset(1), Direct(0), Direct(1), Direct(1), Group, Group,
+      Truncate(0, 3), Group, Group],
+    &[Group, Group, Group, Recreate(0), Direct(0), Direct(0), Group, Discard, Group, Checkpoint(0), Discard, Group],
+    // The crash interrupts a replay, or a graceful shutdown.
+    &[Group, Group, Group, Kill, Group, Group, Restart, Group, Group],
+];
+
+/// Runs each workload with a fault at every point in turn, and checks the logs after each kind of crash.
+fn explore(seeds: u64, faults: impl Fn(u64) -> Option<Faults>) {
+    for (workload, steps) in WORKLOADS.iter().enumerate() {
+        let disk = SimDisk::default();
+        let mut run = Run::start(&disk);
+        assert!(run.steps(steps), "workload {workload}");
+        assert!(
+            10 <= run.journaled,
+            "workload {workload}: {}",
+            run.journaled
+        );
+        for (at, faults) in (0..=disk.changes()).map_while(|at| Some((at, faults(at)?))) {
+            let disk = SimDisk::default();
+            let mut run = Run::start(&disk);
+            disk.set_faults(faults);
+            run.steps(steps);
+            for crash in (0..seeds).flat_map(|seed| crashes(at * seeds + seed)) {
+                let case = format!("workload {workload}, fault {at}, {crash:?}");
+                run.check(disk.crash(crash), &case);
+            }
+        }
+    }
+}
+
+fn halt(after: u64) -> Option<Faults> {
+    Some(Faults {
+        halt_after: Some(after),
+        ..Faults::default()
+    })
+}
+
+#[test]
+fn journaled_records_survive_a_power_loss_after_any_io() {
+    explore(1, halt);
+}
+
+#[test]
+#[ignore = "soak: many more torn and reordered writes"]
+fn journaled_records_survive_many_power_losses_after_any_io() {
+    explore(20, halt);
+}
+
+#[test]
+fn no_failed_flush_loses_an_acknowledged_record() {
+    explore(1, |at| {
+        (at < 64).then(|| Faults {
+            fail_sync_after: Some(at),
+            ..Faults::default()
+        })
+    });
+}
+
+#[test]
+fn no_short_write_loses_an_acknowledged_record() {
+    explore(1, |at| {
+        (at < 40).then(|| Faults {
+            short_write_after: Some((at, 100)),
+            ..Faults::default()
+        })
+    });
+}
+
+#[test]
+fn logs_go_on_without_a_journal_on_a_full_disk() {
+    for free in [0, 100, 2_000] {
+        let disk = SimDisk::default();
+        let mut run = Run::start(&disk);
+        assert!(run.steps(&[Group]));
+        let (unused, capacity) = disk.space(Path::new("/")).unwrap();
+        disk.set_faults(Faults {
+            quota: Some(capacity - unused + free),
+            ..Faults::default()
+        });
+        assert!(run.steps(&[Group, Group, Truncate(0, 1), Recreate(1), Discard]));
+        assert_eq!(run.journaled, 0);
+        run.check(disk.crash(Crash::DropAll), "full");
+        disk.set_faults(Faults::default());
+        assert!(run.steps(&[Group, Group]));
+        assert_ne!(run.journaled, 0);
+        run.check(disk.crash(Crash::DropAll), "free again");
+    }
+}
+
+/// A node whose logs each have one flushed record, and three that are durable in the journal only.
+fn journaled_run() -> (SimDisk, Run) {
+    let disk = SimDisk::default();
+    let mut run = Run::start(&disk);
+    assert!(run.steps(&[Group; 4]));
+    assert_eq!(run.journaled, 3 * LOGS);
+    (disk, run)
+}
+
+#[test]
+fn a_group_costs_one_write_for_each_log_and_one_write_and_flush_in_all() {
+    let (disk, mut run) = journaled_run();
+    let before = disk.changes();
+    assert!(run.steps(&[Group]));
+    assert_eq!(disk.changes() - before, LOGS as u64 + 2);
+}
+
+#[test]
+fn a_graceful_shutdown_leaves_nothing_to_replay() {
+    let (disk, mut run) = journaled_run();
+    assert_eq!(leftovers(&disk).len(), LOGS + 1);
+    run.node.logs.drain(..).for_each(|log| log.close().unwrap());
+    run.node.journal.retire().unwrap().discard().unwrap();
+    assert_eq!(leftovers(&disk), [""; 0]);
+}
+
+#[test]
+fn a_failed_background_flush_keeps_the_journal_and_stops_only_that_log() {
+    let (disk, mut run) = journaled_run();
+    disk.set_faults(Faults {
+        fail_sync_after: Some(0),
+        ..Faults::default()
+    });
+    assert!(!run.steps(&[Discard]));
+    // The kernel has reported the error once, and would now report success.
+    assert!(!run.steps(&[Group]));
+    let poisoned = run.node.logs.iter().map(PartitionLog::is_poisoned);
+    assert!(poisoned.eq([true, false]));
+    assert!(run.node.replayed.before_open(&disk, &dir(0)).is_err());
+    // Restarted on the same page cache, which has the records that the disk lacks.
+    drop(Node::start(Arc::new(disk.clone())).unwrap());
+    run.check(disk.crash(Crash::DropAll), "restarted");
+}
+
+#[test]
+fn a_log_is_not_opened_before_its_replay_has_succeeded() {
+    let (disk, run) = journaled_run();
+    let disk = disk.crash(Crash::DropAll);
+    let failing = || {
+        disk.set_faults(Faults {
+            fail_sync_after: Some(0),
+            ..Faults::default()
+        });
+    };
+    failing();
+    let (_, replayed) = Journal::open(Arc::new(disk.clone()), Path::new(TOPICS)).unwrap();
+    run.check(disk.crash(Crash::DropAll), "the journal was kept");
+    failing();
+    replayed.before_open(&disk, &dir(1)).unwrap();
+    assert!(replayed.before_open(&disk, &dir(0)).is_err());
+    replayed.before_open(&disk, &dir(0)).unwrap();
+    disk.remove(&journal_file(&disk)).unwrap();
+    disk.sync_dir(Path::new("/data/journal")).unwrap();
+    run.check(disk.crash(Crash::DropAll), "retried");
+}
+
+#[test]
+fn a_corrupt_entry_costs_its_own_records_and_is_reported() {
+    let (disk, run) = journaled_run();
+    let disk = disk.crash(Crash::DropAll);
+    let mut bytes = disk.bytes(&journal_file(&disk));
+    bytes[9] ^= 1;
+    disk.replace_bytes(&journal_file(&disk), bytes);
+    let node = Node::start(Arc::new(disk)).unwrap();
+    assert_eq!(node.recoveries[0].corrupt, [Offset(1)..Offset(2)]);
+    assert_eq!(node.logs[0].log_end(), Offset(4));
+    let intact = read_all(&node.logs[1].reader()).into_iter().map(|it| it.1);
+    assert!(intact.eq(run.expected[1].records.clone()));
+}
+
+#[test]
+fn offline_tools_see_journaled_records_and_write_nothing() {
+    let disk = journaled_run().0.crash(Crash::DropAll);
+    assert_eq!(inspect::verify(&disk, &dir(0)).unwrap()[0].records, 1);
+    let mut view = JournalView::default();
+    for path in [dir(0), dir(1).join(format!("{:020}.log", 0))] {
+        let report = &view.scan(&disk, &path, |_| true).unwrap()[0];
+        assert_eq!((report.records, report.faults), (4, 0));
+    }
+    assert_eq!(disk.changes(), 0);
+}
+
+#[test]
+fn an_entry_has_these_bytes() {
+    let target = Target {
+        topic_id: TOPIC,
+        partition: Partition(3),
+        token: Uuid::from_u128(0x0102),
+        segment: Offset(7),
+    };
+    let mut bytes = Vec::new();
+    entry::put(&mut bytes, &target, 320, b"abc");
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let fields = [
+        "504c4a01 3cc100f5 03000000 03000000 0123456789abcdef0123456789abcdef",
+        "00000000000000000000000000000102 0700000000000000 4001000000000000 616263",
+    ];
+    assert_eq!(hex, fields.concat().replace(' ', ""));
+    for cut in 0..bytes.len() {
+        assert_eq!(entry::parse(&Bytes::copy_from_slice(&bytes[..cut])), []);
+    }
+    assert_eq!(entry::parse(&bytes.into())[0].0, target);
+}
