@@ -142,6 +142,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("src/node/rpc/append_batcher.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("src/broker/queues/waiters.rs", 1),
+    // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
+    ("src/broker/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
     ("src/broker/read/keys/mod.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
