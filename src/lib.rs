@@ -25,6 +25,8 @@ mod node;
 pub mod partition;
 pub mod placement;
 pub mod producer;
+#[cfg(feature = "server")]
+mod push;
 pub mod queue;
 pub mod record;
 mod replica;

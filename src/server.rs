@@ -21,9 +21,10 @@ use crate::broker::{
 use crate::cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
 use crate::config::{Config, LogFormat, NodeConfig, PEER_PORT};
 use crate::http::{self, App, Tls, TlsError, serve};
+use crate::push;
 use crate::tasks::{Tasks, Unfinished};
 use crate::telemetry;
-use crate::types::InvalidSettings;
+use crate::types::{AddressRange, InvalidSettings};
 
 /// Why a node did not start, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +131,7 @@ impl Running {
             tls,
             master_keys,
             scaler,
+            push_allow,
         } = config;
         let provider = scaler.provider(&base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
@@ -154,6 +156,7 @@ impl Running {
             ExtraOptions {
                 bootstrap_expect,
                 master_keys,
+                push_allow,
             },
             tls,
             is_secured,
@@ -173,7 +176,7 @@ impl Running {
     /// only the errors of [`ServerError`].
     async fn launch<E, F>(
         config: Config,
-        extra: ExtraOptions,
+        mut extra: ExtraOptions,
         tls: Option<Tls>,
         is_secured: bool,
         enable_auth: impl FnOnce(Broker) -> F,
@@ -186,6 +189,10 @@ impl Running {
             return Err(ServerError::SeveralNodes(config.nodes).into());
         }
         raise_file_limit();
+        // Its clients are local programs, which reach these addresses anyway.
+        if !is_secured && config.listen.ip().to_canonical().is_loopback() {
+            extra.push_allow.extend(AddressRange::LOOPBACK);
+        }
         // Before anything is recovered: a second start on the same port must not touch anything.
         let listener = serve::bind(config.listen).map_err(|source| match source.kind() {
             io::ErrorKind::AddrInUse => ServerError::AddressInUse(config.listen),
@@ -273,6 +280,8 @@ impl Running {
                 stop.clone(),
             ),
         );
+        let pushing = push::run(brokers.own().clone(), tasks.clone(), stop.clone());
+        tasks.spawn("push", pushing);
         if tls.is_some() {
             let reload = stop
                 .clone()

@@ -152,6 +152,16 @@ pub const GROUP_LAG: &str = "pilgrimage_group_lag";
 pub const QUEUE_MESSAGES: &str = "pilgrimage_queue_messages";
 /// Messages of a queue that were given up since it began.
 pub const QUEUE_DIED: &str = "pilgrimage_queue_died_total";
+/// Records that a subscription has not delivered.
+pub const SUBSCRIPTION_BACKLOG: &str = "pilgrimage_subscription_backlog";
+/// Records that a subscription has given up.
+pub const SUBSCRIPTION_DEAD_LETTERS: &str = "pilgrimage_subscription_dead_letters_total";
+/// Records that a subscription's endpoint accepted.
+pub const SUBSCRIPTION_DELIVERED: &str = "pilgrimage_subscription_delivered_total";
+/// Failed requests of a subscription.
+pub const SUBSCRIPTION_FAILED: &str = "pilgrimage_subscription_failed_total";
+/// 1 for the state of a subscription.
+pub const SUBSCRIPTION_STATE: &str = "pilgrimage_subscription_state";
 /// Free bytes of the disk that holds the storage.
 pub const DISK_FREE: &str = "pilgrimage_disk_free_bytes";
 /// Size of that disk.

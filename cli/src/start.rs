@@ -1,5 +1,6 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
+mod push;
 mod scaler;
 mod security;
 mod test_mode;
@@ -232,6 +233,8 @@ pub(crate) struct StartArgs {
     security: security::SecurityArgs,
     #[command(flatten)]
     scaler: scaler::ScalerArgs,
+    #[command(flatten)]
+    push: push::PushArgs,
 }
 
 impl StartArgs {
@@ -251,6 +254,7 @@ impl StartArgs {
         let mut options = self.security.options();
         options.base = self.options();
         self.scaler.apply(&mut options);
+        self.push.apply(&mut options);
         options.bootstrap_expect = self.bootstrap_expect;
         options
     }

@@ -83,6 +83,8 @@ impl Broker {
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
+            #[cfg(feature = "server")]
+            subscriptions: super::subscriptions::Subscriptions::new(&extra.push_allow),
         });
         let broker = Self { parts };
         let (weak, tasks) = (broker.downgrade(), node.tasks());

@@ -16,7 +16,11 @@ mod lifecycle;
 mod peer_server;
 mod queues;
 mod read;
+#[cfg(feature = "server")]
+pub(crate) mod render;
 mod schemas;
+#[cfg(feature = "server")]
+pub(crate) mod subscriptions;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "server")]
@@ -57,6 +61,8 @@ pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
+#[cfg(feature = "server")]
+pub(crate) use queues::feed::Feed;
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use topics::{PartitionStatus, TopicDescription};
@@ -117,6 +123,8 @@ struct Parts {
     autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,
+    #[cfg(feature = "server")]
+    subscriptions: subscriptions::Subscriptions,
 }
 
 /// Dropping the last [`Broker`] stops every task, and with them the logs close.

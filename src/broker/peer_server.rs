@@ -20,6 +20,8 @@ use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::keys::FindKey;
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
+#[cfg(feature = "server")]
+use super::subscriptions::DescribeActivity;
 use super::topics::{Describe, Trim};
 use super::transactions::requests::{Decide, Finish, Judge};
 use super::transactions::two_phase;
@@ -124,6 +126,8 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
         ListMasterKeys::PATH => plain(bytes, |ask| node.list_master_keys(ask)).await,
         DescribeEncryption::PATH => plain(bytes, |ask| broker.serve_describe_encryption(ask)).await,
+        #[cfg(feature = "server")]
+        DescribeActivity::PATH => plain(bytes, |ask| broker.serve_describe_activity(ask)).await,
         Greet::PATH => plain(bytes, |_: Greet| async {}).await,
         path => match serve_coordinator(broker, path, bytes).await {
             Some(response) => response,

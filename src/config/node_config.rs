@@ -14,7 +14,7 @@ use crate::autoscale::Scaler;
 use crate::broker::AuthOptions;
 use crate::http::TlsFiles;
 use crate::metadata::{EncryptionError, MasterKeys};
-use crate::types::Secret;
+use crate::types::{AddressRange, InvalidAddressRange, Secret};
 
 /// All settings as they were given; an absent one has its default. The file has them all at its top level.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -62,6 +62,8 @@ pub struct NodeOptions {
     pub scaler_command: Option<PathBuf>,
     /// The directory with the service account of the `kubernetes` provider. Default: the pod's.
     pub scaler_service_account: Option<PathBuf>,
+    /// Address ranges that push deliveries may reach besides public addresses, such as `10.0.0.0/8`.
+    pub push_allow: Option<Vec<String>>,
 }
 
 /// The keys of the file that are not those of [`Options`].
@@ -83,6 +85,7 @@ const OWN_KEYS: &[&str] = &[
     "scaler",
     "scaler_command",
     "scaler_service_account",
+    "push_allow",
 ];
 
 /// Why [`NodeConfig::load`] refused a configuration.
@@ -152,6 +155,7 @@ impl NodeOptions {
             oidc_audience: self.oidc_audience.or(below.oidc_audience),
             oidc_user_claim: self.oidc_user_claim.or(below.oidc_user_claim),
             oidc_roles_claim: self.oidc_roles_claim.or(below.oidc_roles_claim),
+            push_allow: self.push_allow.or(below.push_allow),
             scaler: self.scaler.or(below.scaler),
             scaler_command: self.scaler_command.or(below.scaler_command),
             scaler_service_account: self.scaler_service_account.or(below.scaler_service_account),
@@ -226,6 +230,8 @@ pub struct NodeConfig {
     pub master_keys: Option<MasterKeys>,
     /// How the autoscaler starts and stops nodes.
     pub scaler: Scaler,
+    /// See [`NodeOptions::push_allow`].
+    pub push_allow: Vec<AddressRange>,
 }
 
 impl NodeConfig {
@@ -249,6 +255,7 @@ impl NodeConfig {
         Ok(Self {
             master_keys,
             bootstrap_expect: options.bootstrap_expect,
+            push_allow: push_allow(&options)?,
             scaler: scaler::scaler(&options)?,
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base)?,
@@ -260,6 +267,17 @@ impl NodeConfig {
     pub fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
     }
+}
+
+fn push_allow(options: &NodeOptions) -> Result<Vec<AddressRange>, NodeConfigError> {
+    let given = options.push_allow.iter().flatten();
+    let given = given.filter(|text| !text.trim().is_empty());
+    let ranges: Result<_, InvalidAddressRange> =
+        given.map(|text| text.parse::<AddressRange>()).collect();
+    ranges.map_err(|error| NodeConfigError::Invalid {
+        setting: "push_allow",
+        why: error.to_string(),
+    })
 }
 
 fn check_bootstrap_expect(expected: u32, base: &Config) -> Result<(), NodeConfigError> {
@@ -289,6 +307,7 @@ impl From<Config> for NodeConfig {
             tls: None,
             master_keys: None,
             scaler: Scaler::default(),
+            push_allow: Vec::new(),
         }
     }
 }

@@ -9,6 +9,7 @@ use axum::response::IntoResponse;
 
 use super::auth::gate::AuditDetail;
 use crate::api::v1::{PROBLEM, Problem};
+use crate::broker::subscriptions::SubscriptionError;
 use crate::broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, ProduceError, TopicError,
 };
@@ -154,6 +155,16 @@ impl From<GroupError> for ApiError {
                 Self::from(error).with_outcome(outcome)
             }
             error => Self::from_cause(error.code(), &error),
+        }
+    }
+}
+
+impl From<SubscriptionError> for ApiError {
+    fn from(error: SubscriptionError) -> Self {
+        match error {
+            SubscriptionError::Auth(error) => error.into(),
+            SubscriptionError::Queue(error) => error.into(),
+            SubscriptionError::Failed(code, _) => Self::from_cause(code, &error),
         }
     }
 }

@@ -45,6 +45,18 @@ impl<S: Sync> FromRequestParts<S> for Group {
     }
 }
 
+/// The name of a group or queue that a client gave.
+pub(super) fn group_name(text: String) -> Result<GroupName, ApiError> {
+    let name = GroupName::try_from(text)?;
+    match name.subscription() {
+        None => Ok(name),
+        Some(_) => Err(ApiError::new(
+            Code::InvalidName,
+            format!("the name {name} is reserved for push subscriptions"),
+        )),
+    }
+}
+
 /// A parameter of the path, decoded.
 pub(super) async fn path_param(
     parts: &mut Parts,

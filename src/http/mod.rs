@@ -21,6 +21,7 @@ mod router;
 mod routes;
 mod schemas;
 pub mod serve;
+mod subscriptions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};

@@ -24,12 +24,12 @@ use super::App;
 use super::auth::gate;
 use super::conn::middleware::Peer;
 use super::error::ApiError;
-use super::extract::{cut, path_param, path_topic};
+use super::extract::{cut, group_name, path_param, path_topic};
 use super::produce::forward::Judged;
 use crate::auth::{Operation, Resource};
 use crate::broker::Broker;
 use crate::telemetry;
-use crate::types::{Code, GroupName, TopicName};
+use crate::types::{Code, TopicName};
 
 /// What a route does, and to what.
 #[derive(Debug, Clone, Copy)]
@@ -283,7 +283,7 @@ impl GateInner {
             }
             On::Group => {
                 let name = path_param(parts, "group").await?.unwrap_or_default();
-                let name = GroupName::try_from(name)?;
+                let name = group_name(name)?;
                 parts.extensions.insert(name.clone());
                 Resource::Group(name)
             }

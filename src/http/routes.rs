@@ -23,6 +23,7 @@ use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
 use super::router::{Access, ApiRouter, On, operations};
+use super::subscriptions;
 use crate::api::v1::SCHEMA_REGISTRY;
 use crate::auth::Operation;
 use crate::broker::Broker;
@@ -44,6 +45,7 @@ use crate::broker::Broker;
         (name = "Records", description = "Producing and reading records"),
         (name = "Groups", description = "Consumer groups: members share the partitions of topics"),
         (name = "Queues", description = "Topics consumed message by message: acquire, then accept, release or reject"),
+        (name = "Subscriptions", description = "Records pushed to HTTP endpoints as signed webhooks"),
         (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
         (name = "Cluster", description = "Nodes, partition leaders and reassignments"),
         (name = "Node", description = "The node, its health and its load"),
@@ -114,6 +116,46 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Read, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
+        .on_list(
+            on(Describe, On::Any),
+            routes!(subscriptions::list_subscriptions),
+        )
+        .on(
+            on(Create, On::Any),
+            routes!(subscriptions::put_subscription),
+        )
+        .on(
+            on(Describe, On::Any),
+            routes!(subscriptions::get_subscription),
+        )
+        .on(
+            on(Delete, On::Any),
+            routes!(subscriptions::delete_subscription),
+        )
+        .on(
+            on(Alter, On::Any),
+            routes!(subscriptions::pause_subscription),
+        )
+        .on(
+            on(Alter, On::Any),
+            routes!(subscriptions::resume_subscription),
+        )
+        .on(
+            on(Alter, On::Any),
+            routes!(subscriptions::rotate_subscription_secret),
+        )
+        .on(
+            on(Alter, On::Any),
+            routes!(subscriptions::test_subscription),
+        )
+        .on(
+            on(Read, On::Any),
+            routes!(subscriptions::subscription_dead_letters),
+        )
+        .on(
+            on(Alter, On::Any),
+            routes!(subscriptions::redrive_subscription),
+        )
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
         .on_list(
             on(Describe, On::Node),

@@ -21,6 +21,15 @@ pub(crate) type CatalogEntry = (String, Option<Arc<str>>);
 pub(crate) struct Catalog(pub(super) ChunkedMap<String, Arc<str>>);
 
 impl Catalog {
+    /// The entry that every change of a push subscription replaces.
+    pub(crate) const SUBSCRIPTIONS: &str = "subscription/revision";
+
+    /// Whether subscriptions, users or ACLs differ. Only such changes of the catalog wake the watchers of the view.
+    pub(super) fn wakes_watchers(&self, before: &Self) -> bool {
+        let keys = [Self::SUBSCRIPTIONS, crate::auth::directory::REVISION];
+        keys.iter().any(|key| self.get(key) != before.get(key))
+    }
+
     /// The key of an entry that is deleted with its topic, and cannot be written without it.
     pub(crate) fn topic_key(topic: TopicId, name: &str) -> String {
         format!("{TOPIC_PREFIX}{}/{name}", topic.0)

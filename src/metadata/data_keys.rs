@@ -19,6 +19,8 @@ use crate::types::{Code, TopicId};
 pub(crate) const STATE: &str = "encryption/state";
 /// Signs session tokens once encryption is on.
 pub(crate) const SESSION_KEY: &str = "encryption/session-key";
+/// Encrypts the secrets of push subscriptions; created with the first of them.
+pub(crate) const SUBSCRIPTION_KEY: &str = "encryption/subscription-key";
 /// Most secrets in one catalog edit.
 pub(crate) const EDIT_KEYS: usize = 500;
 /// What the names of a topic's data keys start with.
@@ -137,7 +139,7 @@ pub(crate) fn wrapped_by_others<'a>(
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
     let is_secret = |key: &str| match Catalog::topic_of(key) {
         Some(topic) => key.starts_with(&Catalog::topic_key(topic, DATA_KEY)),
-        None => key == SESSION_KEY,
+        None => key == SESSION_KEY || key == SUBSCRIPTION_KEY,
     };
     let is_other = move |value: &str| split_wrapped(value).is_some_and(|(id, _)| id != master);
     let entries = catalog.under("");

@@ -383,7 +383,7 @@ impl Owner {
 
     fn publish(&self, before: &View) {
         let view = self.state.view.clone();
-        let wake = !view.untouched_since(before);
+        let wake = !view.untouched_since(before) || view.catalog.wakes_watchers(&before.catalog);
         if before.applied == view.applied && !wake {
             return;
         }

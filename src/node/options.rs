@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::cluster::ClusterSecret;
 use crate::metadata::MasterKeys;
-use crate::types::{BrokerId, RoundTrip, TopicSettings};
+use crate::types::{AddressRange, BrokerId, RoundTrip, TopicSettings};
 
 /// How a broker is opened.
 #[derive(Debug, Clone)]
@@ -63,6 +63,8 @@ pub struct ExtraOptions {
     pub bootstrap_expect: Option<u32>,
     /// Switches [encryption at rest](crate::docs::encryption) on. Once it is on, the broker does not open without them.
     pub master_keys: Option<MasterKeys>,
+    /// Address ranges that push deliveries may reach besides public addresses. Only a server delivers.
+    pub push_allow: Vec<AddressRange>,
 }
 
 /// How a broker meets other nodes.

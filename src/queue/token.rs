@@ -33,6 +33,12 @@ impl Token {
         Offset(self.offset)
     }
 
+    /// What the tokens of all deliveries of the message have in common.
+    #[cfg(feature = "server")]
+    pub(crate) fn without_attempt(self) -> Self {
+        Self { attempt: 0, ..self }
+    }
+
     /// Which delivery of the message it is: 1, 2, ...
     pub fn attempt(&self) -> u32 {
         self.attempt

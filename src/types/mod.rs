@@ -2,6 +2,7 @@
 //!
 //! Imports nothing of the project; holds no behaviour beyond validation.
 
+mod address_range;
 mod cleanup;
 pub mod clock;
 mod cluster;
@@ -13,6 +14,7 @@ mod position;
 mod secret;
 mod settings;
 
+pub use address_range::{AddressRange, InvalidAddressRange};
 pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
 pub use clock::{Clock, SystemClock};
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};

@@ -13,6 +13,7 @@ const ROWS: &[(&str, u8)] = &[
     ("enforcement", 2),
     ("topics", 2),
     ("read", 3),
+    ("render", 3),
     ("write", 3),
     ("groups", 4),
     ("queues", 5),
@@ -26,6 +27,7 @@ const ROWS: &[(&str, u8)] = &[
     ("history", TOP),
     ("lifecycle", TOP),
     ("peer_server", TOP),
+    ("subscriptions", TOP),
     ("topic_health", TOP),
 ];
 const TOP: u8 = 8;

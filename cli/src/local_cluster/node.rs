@@ -390,6 +390,9 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
     if let Some(file) = config.master_keys.as_ref().and_then(|keys| keys.file()) {
         say("master-key-file", file.into());
     }
+    for range in &config.push_allow {
+        say("push-allow", range.to_string().into());
+    }
     match &config.scaler {
         Scaler::Command(program) => {
             say("scaler", "command".into());
@@ -469,6 +472,7 @@ mod tests {
         open.base = full;
         proxied.base.listen = some("0.0.0.0:1");
         proxied.allow_plaintext = Some(true);
+        proxied.push_allow = Some(vec!["10.0.0.0/8".into(), "fd00::1".into()]);
         proxied.scaler = some("command");
         proxied.scaler_command = Some("s".into());
         secured.scaler = some("kubernetes");

@@ -179,7 +179,7 @@ pub struct Subscription {
     /// Until when the secret before the last rotation signs too, in RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_secret_expires_at: Option<String>,
-    /// Records that are due and neither delivered nor dead; absent if the coordinator did not respond.
+    /// Records that are neither delivered nor dead, including delayed ones; absent if the coordinator did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog: Option<u64>,
     /// Record counts by state; absent if the coordinator did not respond.

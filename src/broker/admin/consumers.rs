@@ -52,6 +52,7 @@ question!(
     Vec<(GroupName, Description)>,
     |asked, desk| {
         let groups = desk.groups().filter(|(name, _)| asked.0.has(name));
+        let groups = groups.filter(|(name, _)| name.subscription().is_none());
         let groups = groups.filter_map(|(name, held)| match held {
             Held::Group(group) => Some((name.clone(), group.describe())),
             Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
@@ -62,7 +63,22 @@ question!(
 
 /// What queues the coordinator has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::broker) struct ListQueues(Page);
+pub(in crate::broker) struct ListQueues {
+    #[serde(flatten)]
+    page: Page,
+    /// Includes the queues of push subscriptions.
+    #[serde(default)]
+    with_subscriptions: bool,
+}
+
+impl ListQueues {
+    pub(super) fn all() -> Self {
+        Self {
+            page: Page::default(),
+            with_subscriptions: true,
+        }
+    }
+}
 
 question!(
     ListQueues,
@@ -70,12 +86,15 @@ question!(
     Vec<(GroupName, Vec<Standing>)>,
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
-        let queues = desk.groups().filter(|(name, _)| asked.0.has(name));
+        let is_shown = |name: &GroupName| asked.with_subscriptions || name.subscription().is_none();
+        let queues = desk
+            .groups()
+            .filter(|(name, _)| asked.page.has(name) && is_shown(name));
         let queues = queues.filter_map(|(name, held)| match held {
             Held::Queue(queue) => Some((name.clone(), queue.describe(now, wall))),
             Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
         });
-        Ok(queues.take(asked.0.asked()).collect())
+        Ok(queues.take(asked.page.asked()).collect())
     }
 );
 
@@ -158,7 +177,11 @@ impl Broker {
 
     /// The queues, by name.
     pub async fn queues(&self, page: &Page) -> Listed<ListedQueue> {
-        let listed = self.consult_all(ListQueues(page.clone())).await;
+        let request = ListQueues {
+            page: page.clone(),
+            with_subscriptions: false,
+        };
+        let listed = self.consult_all(request).await;
         self.with_bounds(page.cut(listed)).await
     }
 
@@ -168,7 +191,7 @@ impl Broker {
         self.with_bounds(listed).await.all
     }
 
-    async fn with_bounds(
+    pub(in crate::broker) async fn with_bounds(
         &self,
         Listed {
             all: queues,

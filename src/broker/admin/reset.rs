@@ -210,7 +210,7 @@ impl Broker {
         };
         let (groups, queues) = tokio::join!(
             self.consult_all(ListGroups::default()),
-            self.consult_all(ListQueues::default())
+            self.consult_all(ListQueues::all())
         );
         let missing = groups.missing.as_ref().or(queues.missing.as_ref());
         if let Some(error) = missing {

@@ -8,6 +8,8 @@ mod limiter;
 mod oidc;
 mod passwords;
 mod setup;
+#[cfg(feature = "server")]
+mod subscriptions;
 mod user_broker;
 
 use std::sync::{Arc, OnceLock};
@@ -25,6 +27,8 @@ use self::limiter::Quotas;
 use self::oidc::Provider;
 use self::passwords::Passwords;
 pub use self::setup::AuthOptions;
+#[cfg(feature = "server")]
+pub(super) use self::subscriptions::Owner;
 pub use self::user_broker::{AccessError, UserBroker};
 use super::{Broker, TopicError};
 use crate::auth::directory::{self, Write};

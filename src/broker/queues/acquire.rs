@@ -99,10 +99,11 @@ impl Broker {
             let Nothing {
                 followed,
                 is_looked_at,
+                ..
             } = match reserved {
                 Ok(reservation) => {
                     turn = None;
-                    let messages = self.take(queue, reservation, lock_ms).await?;
+                    let messages = self.take(queue, reservation, lock_ms, false).await?;
                     if !messages.is_empty() || is_closing || is_over(SEARCH) {
                         return Ok(messages);
                     }
@@ -150,12 +151,14 @@ impl Broker {
         }
     }
 
-    /// Reads where the queue says, and takes what it hands out of that.
-    async fn take(
+    /// Reads where the queue says, and takes what it hands out of that. With `early`, it does not wait until
+    /// the locks are committed.
+    pub(super) async fn take(
         &self,
         queue: &GroupName,
         reservation: Reservation,
         lock_ms: Option<u32>,
+        early: bool,
     ) -> Result<Vec<Message>, GroupError> {
         let (found, retained_from, mut records) = self.look(&reservation.reads).await;
         let take = Take {
@@ -165,7 +168,10 @@ impl Broker {
             retained_from,
             lock_ms,
         };
-        let leases = self.consult(queue, take).await?;
+        let leases = match early {
+            true => self.consult_ahead(queue, take, true).await?.0,
+            false => self.consult(queue, take).await?,
+        };
         let names = self.node().names(leases.iter().map(|lease| lease.topic));
         let messages = leases.into_iter().filter_map(|lease| {
             let place = (lease.topic, lease.partition, lease.offset);
@@ -198,7 +204,7 @@ impl Broker {
     }
 
     /// Up to where these partitions can be read.
-    async fn ends(
+    pub(super) async fn ends(
         &self,
         followed: &[(TopicId, u32)],
         names: &BTreeMap<TopicId, TopicName>,

@@ -67,10 +67,13 @@ pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator)
 /// Where a letter stood at first that was put behind others.
 const FIRST: &str = "dead-letter-first";
 
+/// Names the push subscription for which a record was redriven. Other subscriptions skip the record.
+pub(in crate::broker) const REDRIVEN_FOR: &str = "redriven-for";
+
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
-    told || name == CUT || name == FIRST || says_when(name)
+    told || [CUT, FIRST, REDRIVEN_FOR].contains(&name) || says_when(name)
 }
 
 /// The partition that it is a message of.
@@ -510,7 +513,14 @@ impl Broker {
         record.headers.retain(|(name, _)| !is_ours_or_due(name));
         record.timestamp = None;
         let key = format!("redrive/{key:032x}");
-        let checked = self.check_records(&topic, vec![(None, record.clone())], false);
+        let mut marked = record.clone();
+        if let Some(name) = queue
+            .subscription()
+            .filter(|_| record.headers.len() < limits::HEADERS)
+        {
+            marked = marked.with_header(REDRIVEN_FOR, name.to_owned());
+        }
+        let checked = self.check_records(&topic, vec![(None, marked)], false);
         let mut checked = checked.await?;
         // The topic took the message once, whatever its schema is now. Anybody may write letters, though.
         if checked.refusal.is_some() && self.is_stored(&topic, origin, &record).await? {

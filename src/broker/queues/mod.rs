@@ -4,6 +4,8 @@ mod acquire;
 pub(super) mod backlog;
 mod dead_letter_list;
 pub(super) mod dead_letters;
+#[cfg(feature = "server")]
+pub(super) mod feed;
 pub(super) mod read_cache;
 pub(super) mod retention_floor;
 pub(super) mod waiters;
@@ -87,6 +89,9 @@ pub(super) struct Nothing {
     followed: Vec<(TopicId, u32)>,
     /// Others are about to get messages, and may leave some.
     is_looked_at: bool,
+    /// Milliseconds until the queue's next timer.
+    #[serde(default)]
+    due_in_ms: Option<u64>,
 }
 
 question!(
@@ -103,6 +108,7 @@ question!(
         Ok(reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(),
+            due_in_ms: queue.next_tick().map(|due| due.saturating_sub(now)),
         }))
     }
 );

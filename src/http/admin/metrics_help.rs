@@ -69,6 +69,20 @@ const HELP: &[(&str, &str)] = &[
     (RETENTION_DELETED_BYTES, "Bytes deleted by retention."),
     (RETENTION_PAUSED, "1 while a clock jump pauses retention."),
     (SCRUBBED_BYTES, "Batch bytes verified by the scrubber."),
+    (
+        SUBSCRIPTION_BACKLOG,
+        "Records that a subscription has not delivered.",
+    ),
+    (
+        SUBSCRIPTION_DEAD_LETTERS,
+        "Records that a subscription has given up.",
+    ),
+    (
+        SUBSCRIPTION_DELIVERED,
+        "Records that a subscription's endpoint accepted.",
+    ),
+    (SUBSCRIPTION_FAILED, "Failed requests of a subscription."),
+    (SUBSCRIPTION_STATE, "1 for the state of a subscription."),
     (TOPIC_BYTES, "Bytes of this node's replicas of a topic."),
     (
         TOPIC_RECORDS,

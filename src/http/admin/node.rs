@@ -146,10 +146,18 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>, caller: Caller) -> impl
     put_topics(&mut text, topics);
     let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
     // A scrape does not wait for nodes that are away; the next one may have it all.
-    if let Ok((mut lags, mut queues)) = tokio::time::timeout(STANDINGS, standings).await {
+    let (standings, subscriptions) = tokio::join!(
+        tokio::time::timeout(STANDINGS, standings),
+        tokio::time::timeout(STANDINGS, app.broker.subscriptions_here())
+    );
+    if let Ok((mut lags, mut queues)) = standings {
         lags.retain(|(group, topic), _| sees_group(group) && sees_topic(topic));
         queues.retain(|queue| sees_group(&queue.name));
         put_standings(&mut text, &lags, &queues);
+    }
+    if let Ok(mut subscriptions) = subscriptions {
+        subscriptions.retain(|status| sees_group(&status.definition.name));
+        crate::http::subscriptions::put_metrics(&mut text, subscriptions);
     }
     (
         [(

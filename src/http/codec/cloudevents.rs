@@ -8,7 +8,7 @@ use axum::http::HeaderValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
+use percent_encoding::percent_decode;
 use serde_json::value::RawValue;
 
 use super::json_in::{Listed, not_json, too_many};
@@ -17,9 +17,6 @@ use crate::http::error::ApiError;
 use crate::http::extract::cut;
 use crate::record::{Format, Record, check_json};
 use crate::types::{Code, limits};
-
-/// What an attribute may not hold as a header: CloudEvents over HTTP, 3.1.3.2.
-const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// The attribute in a header: unquoted, then percent-decoded, and UTF-8 (HTTP binding, 3.1.3.2).
 pub(crate) fn attribute_in(name: &str, header: &HeaderValue) -> Result<Bytes, ApiError> {
@@ -51,11 +48,6 @@ fn check_version(version: &[u8]) -> Result<(), String> {
             cut(&String::from_utf8_lossy(other))
         )),
     }
-}
-
-/// An attribute as it goes into a header.
-pub(crate) fn attribute_out(value: &[u8]) -> String {
-    percent_encode(value, &ENCODED).to_string()
 }
 
 type Event<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;

@@ -6,8 +6,6 @@ pub(super) mod cloudevents;
 pub(super) mod content_encoding;
 pub(super) mod decoded;
 pub(super) mod json_in;
-pub(super) mod json_out;
-pub(super) mod json_pointer;
 pub(super) mod json_splitter;
 pub(super) mod pieces;
 pub(super) mod query;

@@ -18,6 +18,7 @@ use crate::api::v1::{
     PollRequest, Problem, SkippedRecords,
 };
 use crate::auth::Resource;
+use crate::broker::render::json_out::{Layout, put, put_fields};
 use crate::broker::{
     Broker, Decoded, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion,
     SESSION,
@@ -27,7 +28,6 @@ use crate::http::App;
 use crate::http::auth::caller::Caller;
 use crate::http::codec::accept::prefers_to_json;
 use crate::http::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
-use crate::http::codec::json_out::{Layout, put, put_fields};
 use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
 use crate::http::extract::{Group, Json, Params, duration, page_limit, wait, within};

@@ -21,13 +21,13 @@ use crate::api::v1::{
     RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
 use crate::auth::{Operation, Resource};
+use crate::broker::render::json_out::{Layout, put, put_stored};
 use crate::broker::{
     Acquire, Decoded, GroupError, ListedQueue, Message, QueueDescription, TopicError,
 };
 use crate::http::App;
 use crate::http::auth::caller::Caller;
 use crate::http::codec::decoded::{DecodeParams, decoded_list};
-use crate::http::codec::json_out::{Layout, put, put_stored};
 use crate::http::codec::settings;
 use crate::http::conn::response_budget::Desk;
 use crate::http::error::ApiError;
@@ -39,9 +39,9 @@ use crate::types::{Code, GroupName, TopicName, limits};
 const LOCK_MAX: Duration = Duration::from_millis(limits::QUEUE_LOCK_MS_MAX as u64);
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 /// Dead letters that are sent back unless the request says how many.
-const REDRIVEN: usize = 1_000;
+pub(crate) const REDRIVEN: usize = 1_000;
 /// There has to be room for such an answer before messages are looked for.
-const ROOM: usize = 1024 * 1024;
+pub(crate) const ROOM: usize = 1024 * 1024;
 
 fn millis(name: &str, text: &str) -> Result<u32, ApiError> {
     Ok(duration(name, text, LOCK_MAX)?.as_millis() as u32)

@@ -26,9 +26,9 @@ use crate::http::auth::caller::Caller;
 use crate::http::codec::body::read_admitted;
 use crate::http::codec::json_in::{Listed, record_of_line, too_many};
 use crate::http::error::ApiError;
-use crate::http::extract::{Params, expect_json, parse};
+use crate::http::extract::{Params, expect_json, group_name, parse};
 use crate::http::produce::idempotency::{once, put_replayed};
-use crate::types::{Durability, GroupName, TopicName, limits};
+use crate::types::{Durability, TopicName, limits};
 
 /// `api::v1::TransactionRequest`, with records as they stand in the body.
 #[derive(Deserialize, Default)]
@@ -180,7 +180,7 @@ fn records(topics: &BTreeMap<String, Listed<'_>>) -> Result<Records, ApiError> {
 }
 
 fn offsets(asked: TransactionGroup) -> Result<FinishedOffsets, ApiError> {
-    let group = GroupName::try_from(asked.group)?;
+    let group = group_name(asked.group)?;
     Ok(FinishedOffsets {
         group,
         member: who(asked.member.as_ref(), asked.generation)?,
@@ -189,7 +189,7 @@ fn offsets(asked: TransactionGroup) -> Result<FinishedOffsets, ApiError> {
 }
 
 fn messages(asked: TransactionQueue) -> Result<FinishedMessages, ApiError> {
-    let queue = GroupName::try_from(asked.queue)?;
+    let queue = group_name(asked.queue)?;
     let asked = AcknowledgeRequest {
         accept: asked.accept,
         release: asked.release,

@@ -3,7 +3,7 @@
 use super::records::Shape;
 use super::scan::{Scan, Sink};
 use crate::broker::Decoded;
-use crate::http::codec::json_out::{Layout, put_record};
+use crate::broker::render::json_out::{Layout, put_record};
 use crate::http::error::ApiError;
 use crate::record::RecordRef;
 use crate::types::Partition;

@@ -6,4 +6,3 @@ pub(super) mod position;
 pub(super) mod raw;
 pub(super) mod records;
 pub(super) mod scan;
-mod text_search;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::unfold;
@@ -15,21 +15,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::position::{From, Start};
 use super::records::{Wanted, put_marks, too_early};
-use super::scan::{Bounds, Filter, Scan, Sink, Step};
+use super::scan::{Bounds, Scan, Sink, Step};
 use crate::api::v1::{
-    BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_PREFIX,
-    HEADER_SCHEMA_ID, HEADER_TIMESTAMP, Problem,
+    BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_SCHEMA_ID,
+    HEADER_TIMESTAMP, Problem,
 };
+use crate::broker::render::filter::Filter;
+use crate::broker::render::headers::{content_type, put_record_headers};
 use crate::broker::{Decoded, Source};
 use crate::http::App;
 use crate::http::codec::body::flowing;
-use crate::http::codec::cloudevents;
 use crate::http::codec::decoded::DecodeParams;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, PathOffset, PathPartition, Topic};
 use crate::http::schemas::Binary;
-use crate::record::{Format, Header, RecordRef, StoredRecord};
+use crate::record::{Header, RecordRef, StoredRecord};
 use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
 
 /// Takes the first record that comes.
@@ -225,20 +226,11 @@ pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, Api
     let record = stored.record;
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
-    let own_kind = record
-        .headers
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-    let own_kind = own_kind.filter(|_| schema_id.is_none());
-    let kind = own_kind.and_then(|(_, kind)| HeaderValue::from_bytes(kind).ok());
-    headers.insert(
-        header::CONTENT_TYPE,
-        kind.unwrap_or(HeaderValue::from_static(match record.format {
-            Format::Json => "application/json",
-            Format::Text => "text/plain; charset=utf-8",
-            Format::Binary => "application/octet-stream",
-        })),
-    );
+    let kind = match schema_id {
+        Some(_) => content_type(&[], record.format),
+        None => content_type(&record.headers, record.format),
+    };
+    headers.insert(header::CONTENT_TYPE, kind);
     headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
     headers.insert(
         header::CONTENT_DISPOSITION,
@@ -262,26 +254,6 @@ pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, Api
         None => *response.status_mut() = StatusCode::NO_CONTENT,
     }
     Ok(response)
-}
-
-/// Gives record headers back under names that mean nothing to HTTP; those that cannot be written
-/// as an HTTP header are left to the other forms.
-fn put_record_headers(headers: &mut HeaderMap, record: &[(String, Bytes)]) {
-    for (name, value) in record {
-        let (name, value) = match name.starts_with("ce-") {
-            true => (
-                name.clone(),
-                HeaderValue::from_str(&cloudevents::attribute_out(value)),
-            ),
-            false => (
-                format!("{HEADER_PREFIX}{name}"),
-                HeaderValue::from_bytes(value),
-            ),
-        };
-        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name.as_bytes()), value) {
-            headers.append(name, value);
-        }
-    }
 }
 
 /// Bytes of batches that are read and sent on at once.

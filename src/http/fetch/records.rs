@@ -19,15 +19,16 @@ use utoipa::IntoParams;
 use super::formats::Renderer;
 use super::position::Start;
 use super::raw;
-use super::scan::{Bounds, Filter, Scan, Step};
+use super::scan::{Bounds, Scan, Step};
 use crate::api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
 };
+use crate::broker::render::filter::Filter;
+use crate::broker::render::json_out::Layout;
 use crate::http::App;
 use crate::http::codec::accept::preference;
 use crate::http::codec::body::flowing;
 use crate::http::codec::decoded::batches_are_not_decoded;
-use crate::http::codec::json_out::Layout;
 use crate::http::codec::query;
 use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
@@ -104,7 +105,8 @@ impl Wanted {
             .transpose()?;
         let key = params.key.and_then(|_| query::bytes(uri, "key"));
         let header = params.header.and_then(|_| query::bytes(uri, "header"));
-        let filter = Filter::parse(key, header.as_deref(), params.json.as_deref())?;
+        let filter = Filter::parse(key, header.as_deref(), params.json.as_deref())
+            .map_err(ApiError::invalid)?;
         let filter = filter.containing(params.text.as_deref());
         let max_bytes = params.max_bytes.unwrap_or(if filter.is_open() {
             limits::READ_BYTES_DEFAULT

@@ -40,6 +40,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /metrics", &[], OK),
     ("GET /v1/groups", &[], OK),
     ("GET /v1/queues", &[], OK),
+    ("GET /v1/subscriptions", &[], OK),
     ("GET /v1/topic-health", &[], OK),
     ("GET /v1/topics", &[], OK),
     ("POST /v1/producers", &[], OK),
@@ -86,6 +87,17 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
     ("PUT /v1/queues/{group}/offsets", &["alter group"], OK),
+
+    // What depends on a subscription's owner is tested in `push::access`.
+    ("PUT /v1/subscriptions/{name}", &["read group"], 400),
+    ("GET /v1/subscriptions/{name}/dead-letters", &["read group"], 404),
+    ("GET /v1/subscriptions/{name}", &["describe group"], 404),
+    ("DELETE /v1/subscriptions/{name}", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/pause", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/resume", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/rotate-secret", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/test", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/redrive", &["describe group"], 404),
 
     ("GET /subjects", &[], OK),
     ("GET /schemas", &[], OK),

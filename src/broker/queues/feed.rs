@@ -1,0 +1,164 @@
+//! The only consumer of a queue. Since nobody else releases messages, it sleeps until a topic grows or a timer of the
+//! queue is due.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Configure, Message, Reserve};
+use crate::broker::read::any_changed;
+use crate::broker::{Broker, From, GroupError, TopicError};
+use crate::queue::{Position, Settings};
+use crate::types::{Code, GroupName, Offset, Partition, TopicId};
+
+/// The longest sleep. A queue that is never asked stops holding back retention.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The poll interval while a topic is missing or a partition has no leader.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest sleep for a timer.
+const TIMER_MIN: Duration = Duration::from_millis(2);
+
+pub(crate) struct Feed {
+    broker: Broker,
+    queue: GroupName,
+    topics: usize,
+    /// Whether messages are returned before their locks are committed. After a crash they are delivered again
+    /// either way, but one could then follow a later message of its key.
+    is_early: bool,
+    progress: Vec<watch::Receiver<u64>>,
+    /// Whether the queue may not know the ends of its partitions.
+    is_stale: bool,
+    /// Whether the ends of some partitions could not be learned.
+    is_incomplete: bool,
+    due: Instant,
+}
+
+impl Feed {
+    /// The consumer of a queue with this number of topics.
+    pub(crate) fn new(broker: Broker, queue: GroupName, topics: usize, key_ordered: bool) -> Self {
+        Self {
+            broker,
+            queue,
+            topics,
+            is_early: !key_ordered,
+            progress: Vec::new(),
+            is_stale: true,
+            is_incomplete: false,
+            due: Instant::now(),
+        }
+    }
+
+    /// Up to `max` messages, without waiting for any. Cancelling it blocks some for 15 seconds.
+    pub(crate) async fn acquire(&mut self, max: usize) -> Result<Vec<Message>, GroupError> {
+        let (mut ends, mut is_refreshed) = (Vec::new(), false);
+        loop {
+            let reserve = Reserve {
+                queue: self.queue.clone(),
+                max,
+                ends: std::mem::take(&mut ends),
+            };
+            // A reservation is not stored, so there is no commit to wait for.
+            let reserved = self
+                .broker
+                .consult_ahead(&self.queue, reserve, true)
+                .await?
+                .0;
+            match reserved {
+                Ok(reservation) => {
+                    let taken = self
+                        .broker
+                        .take(&self.queue, reservation, None, self.is_early);
+                    let messages = taken.await?;
+                    if !messages.is_empty() {
+                        return Ok(messages);
+                    }
+                }
+                Err(nothing) if !is_refreshed && self.may_have_grown() => {
+                    ends = self.refresh(&nothing.followed).await;
+                    is_refreshed = true;
+                }
+                Err(nothing) => {
+                    let longest = match self.is_incomplete {
+                        true => POLL_INTERVAL,
+                        false => IDLE_INTERVAL,
+                    };
+                    let timer = nothing.due_in_ms.map_or(longest, Duration::from_millis);
+                    self.due = Instant::now() + timer.clamp(TIMER_MIN, longest);
+                    return Ok(Vec::new());
+                }
+            }
+        }
+    }
+
+    fn may_have_grown(&self) -> bool {
+        let has_changed = |topic: &watch::Receiver<u64>| topic.has_changed().unwrap_or(true);
+        self.is_stale || self.progress.iter().any(has_changed)
+    }
+
+    async fn refresh(&mut self, followed: &[(TopicId, u32)]) -> Vec<(TopicId, Partition, Offset)> {
+        let (broker, node) = (&self.broker, self.broker.node());
+        let names = node.names(followed.iter().map(|(topic, _)| *topic));
+        // Subscribed before the ends are read, so that no record in between is missed.
+        self.progress.clear();
+        for name in names.values() {
+            if let Some(topic) = node.find_topic(name) {
+                self.progress.push(broker.progress_of(&topic));
+            }
+        }
+        let ends = broker.ends(followed, &names).await;
+        let topics = names.values().filter_map(|name| node.find_topic(name));
+        let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
+        self.is_incomplete = self.progress.len() < self.topics || ends.len() < partitions;
+        self.is_stale = false;
+        ends
+    }
+
+    /// After an empty [`acquire`](Self::acquire), returns when there may be messages. Safe to cancel.
+    pub(crate) async fn changed(&mut self) {
+        let _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)).await;
+        self.is_stale = true;
+    }
+}
+
+impl Broker {
+    /// As [`put_queue`](Self::put_queue), but creates no topic, and writes nothing if the queue has these settings.
+    pub(in crate::broker) async fn ensure_queue(
+        &self,
+        queue: &GroupName,
+        settings: Settings,
+        start: From,
+    ) -> Result<(), GroupError> {
+        let known = match self.queue_settings(queue).await {
+            Ok(current) if current == settings => return Ok(()),
+            Ok(current) => current.topics,
+            Err(error) if error.code() == Code::GroupNotFound => BTreeSet::new(),
+            Err(error) => return Err(error),
+        };
+        let mut starts = Vec::new();
+        for name in &settings.topics {
+            if known.contains(name) {
+                continue;
+            }
+            let topic = match self.node().existing_topic(name).await {
+                Err(TopicError::NotFound(_)) => continue,
+                topic => topic?,
+            };
+            for partition in (0..topic.partitions.len() as u32).map(Partition) {
+                starts.push(Position {
+                    topic: topic.entry.id,
+                    partition,
+                    offset: self.resolve(name, partition, start).await?,
+                });
+            }
+        }
+        let configure = Configure {
+            queue: queue.clone(),
+            settings,
+            starts,
+            only_make: false,
+        };
+        self.consult(queue, configure).await.map(drop)
+    }
+}

@@ -1,0 +1,46 @@
+//! A record's content type and headers as HTTP headers.
+
+use bytes::Bytes;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+
+use crate::api::v1::HEADER_PREFIX;
+use crate::record::Format;
+
+/// What an attribute may not hold as a header: CloudEvents over HTTP, 3.1.3.2.
+const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
+
+/// An attribute as it goes into a header.
+pub(crate) fn attribute_out(value: &[u8]) -> String {
+    percent_encode(value, &ENCODED).to_string()
+}
+
+/// The content type that the record was produced with, or else that of its format.
+pub(crate) fn content_type(headers: &[(String, Bytes)], format: Format) -> HeaderValue {
+    let own = headers
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+    let own = own.and_then(|(_, kind)| HeaderValue::from_bytes(kind).ok());
+    own.unwrap_or(HeaderValue::from_static(match format {
+        Format::Json => "application/json",
+        Format::Text => "text/plain; charset=utf-8",
+        Format::Binary => "application/octet-stream",
+    }))
+}
+
+/// Gives record headers back under names that mean nothing to HTTP; those that cannot be written
+/// as an HTTP header are left to the other forms.
+pub(crate) fn put_record_headers(headers: &mut HeaderMap, record: &[(String, Bytes)]) {
+    for (name, value) in record {
+        let (name, value) = match name.starts_with("ce-") {
+            true => (name.clone(), HeaderValue::from_str(&attribute_out(value))),
+            false => (
+                format!("{HEADER_PREFIX}{name}"),
+                HeaderValue::from_bytes(value),
+            ),
+        };
+        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name.as_bytes()), value) {
+            headers.append(name, value);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Which node runs a subscription, and what that node does before and after delivering.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::store::{self, Definition, StoredSecrets};
+use super::{Endpoint, SubscriptionError, SubscriptionStatus};
+use crate::broker::{Broker, GroupError};
+use crate::coordinator;
+use crate::group::REDRIVE;
+use crate::metadata::data_keys::STATE;
+use crate::metadata::{Catalog, NodeEntry, View};
+use crate::record::partition_for_key;
+use crate::types::{Code, GroupName, NodeId, Partition, TopicName};
+
+/// The node that coordinates the subscription's queue. An embedded broker runs none, and leaves its share to the
+/// first live server.
+pub(super) fn runner_of(view: &View, queue: &GroupName) -> Option<NodeId> {
+    let groups = view.topic(&TopicName::try_from(coordinator::TOPIC).ok()?)?;
+    let partition = partition_for_key(queue.as_str().as_bytes(), groups.settings.partitions);
+    let leader = view.partition(groups.id, Partition(partition))?.leader?;
+    let is_server = |node: &&Arc<NodeEntry>| !node.http.is_empty() && node.status.is_live();
+    let runner = view.node(leader).filter(is_server);
+    Some(runner.or_else(|| view.nodes().find(is_server))?.id)
+}
+
+/// A subscription that this node is to run.
+pub(crate) struct Assignment {
+    pub(crate) definition: Arc<Definition>,
+    /// Whether [`Broker::prepare_subscription`] has to change the definition.
+    pub(crate) needs_upkeep: bool,
+}
+
+/// Parsed definitions by name, each with its stored text.
+#[derive(Default)]
+pub(crate) struct Definitions {
+    revision: Option<Arc<str>>,
+    parsed: BTreeMap<String, (String, Arc<Definition>)>,
+}
+
+impl Definitions {
+    fn refresh(&mut self, catalog: &Catalog) {
+        let revision = catalog.get(Catalog::SUBSCRIPTIONS).cloned();
+        if std::mem::replace(&mut self.revision, revision) == self.revision {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.parsed);
+        for (name, text) in store::entries(catalog) {
+            let (name, entry) = match before.remove_entry(name) {
+                Some((name, entry)) if entry.0 == text => (name, entry),
+                _ => match store::parse(name, text) {
+                    Ok(definition) => (name.to_owned(), (text.to_owned(), Arc::new(definition))),
+                    Err(error) => {
+                        tracing::error!(%error, "a subscription does not run");
+                        continue;
+                    }
+                },
+            };
+            self.parsed.insert(name, entry);
+        }
+    }
+}
+
+impl Broker {
+    /// Changes with leaders, subscriptions, users and ACLs.
+    pub(crate) fn assignment_changes(&self) -> watch::Receiver<Arc<View>> {
+        self.node().store().view()
+    }
+
+    /// The subscriptions that this node is to run now, by their queues.
+    pub(crate) fn assignments(&self, known: &mut Definitions) -> BTreeMap<GroupName, Assignment> {
+        let view = self.node().view();
+        known.refresh(&view.catalog);
+        let all = known.parsed.values().map(|(_, definition)| definition);
+        let own = all.filter(|it| runner_of(&view, &it.queue) == Some(self.node().id()));
+        let own = own.map(|definition| {
+            let assignment = Assignment {
+                needs_upkeep: self.lost_permission(definition).is_some()
+                    || awaits_encryption(&view.catalog, definition),
+                definition: definition.clone(),
+            };
+            (definition.queue.clone(), assignment)
+        });
+        own.collect()
+    }
+
+    /// The subscriptions that this node runs, for its metrics.
+    pub(crate) async fn subscriptions_here(&self) -> Vec<SubscriptionStatus> {
+        let own = self.assignments(&mut Definitions::default()).into_values();
+        let own: Vec<_> = own.map(|it| Arc::unwrap_or_clone(it.definition)).collect();
+        self.subscription_statuses(own, false).await
+    }
+
+    fn lost_permission(&self, definition: &Definition) -> Option<String> {
+        match definition.paused {
+            Some(_) => None,
+            None => self.check_owner_of(definition).err(),
+        }
+    }
+
+    /// Brings the queue in line with the definition, and returns the endpoint. None if the subscription is paused,
+    /// or had to be changed first, which assigns it again.
+    pub(crate) async fn prepare_subscription(
+        &self,
+        definition: &Definition,
+    ) -> Result<Option<Endpoint>, SubscriptionError> {
+        if let Some(reason) = self.lost_permission(definition) {
+            self.suspend_subscription(definition, &reason).await?;
+            return Ok(None);
+        }
+        if awaits_encryption(&self.node().store().catalog(), definition) {
+            let encrypt = |catalog: &Catalog, stored: &mut Definition| {
+                let secrets = self.load_secrets(catalog, stored)?;
+                self.store_secrets(catalog, stored, secrets)
+            };
+            self.change_subscription(&definition.name, encrypt).await?;
+            return Ok(None);
+        }
+        self.configure_backing_queue(definition).await?;
+        match definition.paused {
+            Some(_) => Ok(None),
+            None => Endpoint::new(self, definition).map(Some),
+        }
+    }
+
+    /// Pauses a subscription for a reason of the runner's, unless it was changed meanwhile.
+    pub(crate) async fn suspend_subscription(
+        &self,
+        definition: &Definition,
+        reason: &str,
+    ) -> Result<(), SubscriptionError> {
+        let pause = |_: &Catalog, stored: &mut Definition| {
+            if stored.revision != definition.revision {
+                let detail = "the subscription has changed".to_owned();
+                return Err(SubscriptionError::Failed(Code::Conflict, detail));
+            }
+            stored.paused = Some(reason.to_owned());
+            // The write stops the runner that makes it.
+            tracing::warn!(subscription = %stored.name, reason, "pausing a subscription");
+            Ok(())
+        };
+        self.change_subscription(&definition.name, pause)
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn configure_backing_queue(
+        &self,
+        definition: &Definition,
+    ) -> Result<(), GroupError> {
+        let start = definition.start_at(self.node().now());
+        self.ensure_queue(&definition.queue, definition.queue_settings(), start)
+            .await
+    }
+
+    /// Deletes the queue of a subscription, and the group that tracks its redrives.
+    pub(super) async fn delete_backing_queue(&self, queue: &GroupName) {
+        // Either may not exist. What remains after a failure is found by `delete_orphaned_queues`.
+        let _ = self.delete_queue(queue).await;
+        if let Ok(group) = format!("{queue}{REDRIVE}").parse::<GroupName>() {
+            let _ = self.delete_group(&group, None).await;
+        }
+    }
+
+    /// Deletes what the coordinators on this node still hold of deleted subscriptions.
+    pub(crate) async fn delete_orphaned_queues(&self) {
+        let store = self.node().store();
+        if store.catalog().get(Catalog::SUBSCRIPTIONS).is_none() {
+            return;
+        }
+        let (hosted, mut held) = (self.parts.coordinators.hosted(), Vec::<GroupName>::new());
+        for (_, coordinator) in hosted.values() {
+            let names = coordinator.ask(|desk| {
+                let names = desk.groups().map(|(name, _)| name);
+                let names = names.filter(|name| name.subscription().is_some());
+                names.cloned().collect::<Vec<_>>()
+            });
+            held.extend(names.await.unwrap_or_default());
+        }
+        // A definition is stored before its queue, so the catalog after this barrier has those of all live queues.
+        if held.is_empty() || store.read_barrier().await.is_err() {
+            return;
+        }
+        let (catalog, mut live) = (store.catalog(), BTreeSet::<String>::new());
+        for (name, text) in store::entries(&catalog) {
+            let Ok(Definition { queue, .. }) = store::parse(name, text) else {
+                return;
+            };
+            live.extend([format!("{queue}{REDRIVE}"), queue.to_string()]);
+        }
+        held.retain(|name| !live.contains(name.as_str()));
+        for name in held {
+            if self.delete_queue(&name).await.is_err() {
+                let _ = self.delete_group(&name, None).await;
+            }
+        }
+    }
+}
+
+fn awaits_encryption(catalog: &Catalog, definition: &Definition) -> bool {
+    matches!(definition.secrets, StoredSecrets::Plain(_)) && catalog.get(STATE).is_some()
+}

@@ -1,0 +1,156 @@
+//! A subscription that is ready to send: it filters, renders, signs and posts.
+
+use std::time::{Duration, Instant};
+
+use hyper::header::{CONTENT_LENGTH, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
+use reqwest::Url;
+use uuid::Uuid;
+
+use super::SubscriptionError;
+use super::payload::Payload;
+use super::sender::{Outcome, parse_url};
+use super::settings::extra_headers;
+use super::signature::SigningKey;
+use super::store::{Definition, unreadable};
+use crate::api::v1::{DeliveryAttempt, HEADER_SUBSCRIPTION};
+use crate::broker::queues::dead_letters::REDRIVEN_FOR;
+use crate::broker::render::filter::Filter;
+use crate::broker::{Broker, Decoded, Message};
+use crate::record::Record;
+use crate::types::{GroupName, Secret, Timestamp};
+
+/// The longest wait for the response to a test, whose caller waits too.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Endpoint {
+    broker: Broker,
+    name: GroupName,
+    queue: GroupName,
+    url: Url,
+    headers: HeaderMap,
+    /// The keys that sign, each with its expiry.
+    keys: Vec<(SigningKey, Timestamp)>,
+    filter: Filter,
+    timeout: Duration,
+    is_batched: bool,
+}
+
+impl Endpoint {
+    pub(super) fn new(broker: &Broker, definition: &Definition) -> Result<Self, SubscriptionError> {
+        let (name, settings) = (&definition.name, &definition.settings);
+        let secrets = broker.load_secrets(&broker.node().store().catalog(), definition)?;
+        let key =
+            |secret: &Secret| SigningKey::new(secret).ok_or_else(|| unreadable(name.as_str()));
+        let mut keys = vec![(key(&secrets.signing)?, Timestamp(i64::MAX))];
+        let previous = secrets.previous_signing.as_ref();
+        if let Some((secret, until)) = previous.zip(definition.previous_secret_expires_at) {
+            keys.push((key(secret)?, until));
+        }
+        let mut headers = extra_headers(&secrets.headers)?;
+        if let Ok(name) = HeaderValue::from_str(name.as_str()) {
+            headers.insert(HEADER_SUBSCRIPTION, name);
+        }
+        Ok(Self {
+            broker: broker.clone(),
+            name: name.clone(),
+            queue: definition.queue.clone(),
+            url: parse_url(&secrets.url)?,
+            headers,
+            keys,
+            filter: settings.compiled_filter()?,
+            timeout: Duration::from_millis(settings.timeout_ms.into()),
+            is_batched: 1 < settings.batch,
+        })
+    }
+
+    /// Whether the record passes the filter, and was not redriven for another subscription.
+    pub(crate) fn wants(&self, record: &Record) -> bool {
+        let own = self.name.as_str().as_bytes();
+        let mut headers = record.headers.iter();
+        !headers.any(|(name, value)| name == REDRIVEN_FOR && value[..] != *own)
+            && self.filter.lets_through(record, &Decoded::default())
+    }
+
+    /// Sends one request with these messages.
+    pub(crate) async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
+        let payload = match messages {
+            [message] if !self.is_batched => Payload::single(&self.queue, message),
+            _ => Payload::batch(&self.queue, messages),
+        };
+        self.send(payload, messages, self.timeout).await
+    }
+
+    pub(super) async fn test(&self) -> DeliveryAttempt {
+        let payload = Payload::test(&self.name, &Uuid::new_v4().to_string());
+        self.send(payload, &[], self.timeout.min(TEST_TIMEOUT))
+            .await
+            .1
+    }
+
+    async fn send(
+        &self,
+        payload: Payload,
+        messages: &[Message],
+        timeout: Duration,
+    ) -> (Outcome, DeliveryAttempt) {
+        let Payload {
+            id,
+            mut headers,
+            body,
+        } = payload;
+        let (now, began) = (self.broker.node().now(), Instant::now());
+        let seconds = now.0 / 1000;
+        let keys = self.keys.iter().filter(|(_, until)| now < *until);
+        let signatures: Vec<String> = keys.map(|(key, _)| key.sign(&id, seconds, &body)).collect();
+        for (name, value) in [
+            ("webhook-id", &id),
+            ("webhook-signature", &signatures.join(" ")),
+        ] {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                headers.insert(name, value);
+            }
+        }
+        headers.insert("webhook-timestamp", seconds.into());
+        // The client leaves it out for an empty body, which some servers refuse.
+        headers.insert(CONTENT_LENGTH, body.len().into());
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
+        }
+        let sender = &self.broker.parts.subscriptions.sender;
+        let outcome = sender.post(&self.url, headers, body, timeout).await;
+        let (status, error) = match &outcome {
+            Outcome::Status(status @ 200..300, _) => (Some(*status), None),
+            Outcome::Status(status, _) => (Some(*status), Some(refusal(*status))),
+            Outcome::Unreachable(why) | Outcome::NoResponse(why) => (None, Some(why.clone())),
+        };
+        let first = messages.first();
+        let attempt = DeliveryAttempt {
+            timestamp: now.0,
+            id,
+            topic: first.map(|message| message.topic.to_string()),
+            partition: first.map(|message| message.partition.0),
+            offset: first.map(|message| message.record.offset.0),
+            records: messages.len() as u32,
+            attempt: messages.iter().map(|it| it.attempt).max().unwrap_or(1),
+            status,
+            error,
+            duration_ms: began.elapsed().as_millis() as u64,
+        };
+        (outcome, attempt)
+    }
+}
+
+/// Nothing else of a response is shown: a subscription must not be a way to read other servers.
+fn refusal(status: u16) -> String {
+    let known = StatusCode::from_u16(status).ok();
+    let reason = known.and_then(|status| status.canonical_reason());
+    let text = format!(
+        "the endpoint responded {status} {}",
+        reason.unwrap_or_default()
+    );
+    match status {
+        300..400 => format!("{}; redirects are not followed", text.trim_end()),
+        _ => text.trim_end().to_owned(),
+    }
+}

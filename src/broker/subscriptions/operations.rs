@@ -1,0 +1,465 @@
+//! What callers do with subscriptions. `user` is none on a node without authentication.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use reqwest::Url;
+use uuid::Uuid;
+
+use super::sender::{parse_url, shown};
+use super::settings::{Settings, extra_headers, millis};
+use super::store::{self, Definition, Secrets, StoredSecrets};
+use super::{Endpoint, SubscriptionError, SubscriptionStatus, signature};
+use crate::api::v1::{DeliveryAttempt, SubscriptionPatch};
+use crate::auth::{Operation, Resource};
+use crate::broker::{
+    Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, TopicError, UserBroker,
+};
+use crate::group::REDRIVE;
+use crate::metadata::Catalog;
+use crate::record::StoredRecord;
+use crate::record::seal::random;
+use crate::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
+
+/// Most subscriptions of a cluster.
+const SUBSCRIPTIONS: usize = 10_000;
+/// Leaves room for the names of the queue and the dead-letter topic.
+const NAME_BYTES: usize = 128;
+const OVERLAP_DEFAULT: &str = "24h";
+const OVERLAP_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long a change waits for its queue to follow. After that the runner sees to it.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Result<T> = std::result::Result<T, SubscriptionError>;
+
+/// A request to create or change a subscription.
+pub(crate) struct PutSubscription {
+    pub(crate) name: GroupName,
+    pub(crate) patch: SubscriptionPatch,
+    /// The parsed `start` of the patch.
+    pub(crate) start: Option<Start>,
+    /// Whether an existing subscription is an error.
+    pub(crate) only_create: bool,
+}
+
+fn invalid(detail: impl Into<String>) -> SubscriptionError {
+    SubscriptionError::Failed(Code::InvalidRequest, detail.into())
+}
+
+fn conflict(detail: impl Into<String>) -> SubscriptionError {
+    SubscriptionError::Failed(Code::Conflict, detail.into())
+}
+
+/// Checks a permission on the name, which ACLs treat as that of a group.
+async fn authorize(
+    user: Option<&UserBroker>,
+    operation: Operation,
+    name: &GroupName,
+) -> Result<()> {
+    if let Some(user) = user {
+        user.authorize(operation, &Resource::Group(name.clone()))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Checks that the caller owns the subscription, or has `operation` on its name.
+fn check_managing(user: Option<&UserBroker>, operation: Operation, of: &Definition) -> Result<()> {
+    if let Some(user) = user {
+        user.check_managing(operation, &of.name, of.owner.as_ref())?;
+    }
+    Ok(())
+}
+
+/// A subscription without settings, and its secrets.
+fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
+    if NAME_BYTES < name.as_str().len() || name.as_str().starts_with("__") {
+        let detail = format!(
+            "a subscription's name has at most {NAME_BYTES} characters, and does not start with \"__\""
+        );
+        return Err(SubscriptionError::Failed(Code::InvalidName, detail));
+    }
+    let secrets = Secrets {
+        url: "".into(),
+        headers: BTreeMap::new(),
+        signing: signature::secret(random()),
+        previous_signing: None,
+    };
+    let definition = Definition {
+        name: name.clone(),
+        queue: name.backing_queue(u64::from_le_bytes(random()))?,
+        revision: Uuid::nil(),
+        settings: Settings::default(),
+        shown_url: String::new(),
+        header_count: 0,
+        owner: None,
+        paused: None,
+        created_at: now,
+        previous_secret_expires_at: None,
+        start: (Start::Earliest, now),
+        secrets: StoredSecrets::Plain(secrets.clone()),
+    };
+    Ok((definition, secrets))
+}
+
+impl Broker {
+    /// Creates or changes a subscription. The signing secret is returned if it is new.
+    pub(crate) async fn put_subscription(
+        &self,
+        user: Option<&UserBroker>,
+        request: &PutSubscription,
+    ) -> Result<(SubscriptionStatus, Option<Secret>)> {
+        authorize(user, Operation::Describe, &request.name).await?;
+        // Validated once before anything is looked up or created for it, and again when it is stored.
+        let catalog = self.node().latest_catalog().await;
+        let (draft, _) = self.patched(user, request, &catalog)?;
+        if let Some(url) = &request.patch.url {
+            let url = parse_url(url)?;
+            self.parts.subscriptions.sender.check(&url).await?;
+        }
+        if request.patch.topics.is_some() {
+            for topic in &draft.settings.topics {
+                if let Some(user) = user {
+                    user.authorize_creation(self, topic).await?;
+                }
+                self.topic_for_produce(topic)
+                    .await
+                    .map_err(GroupError::from)?;
+            }
+        }
+        self.groups_topic().await?;
+        let stored = self.write_subscription(&request.name, |catalog, revision| {
+            let (mut definition, secret) = self.patched(user, request, catalog)?;
+            definition.revision = revision;
+            Ok((Some(definition.clone()), (definition, secret)))
+        });
+        let (definition, secret) = stored.await?;
+        Ok((self.after_change(definition).await?, secret))
+    }
+
+    /// The definition that `request` leads to, if the caller may make it, and the signing secret if it is new.
+    fn patched(
+        &self,
+        user: Option<&UserBroker>,
+        request: &PutSubscription,
+        catalog: &Catalog,
+    ) -> Result<(Definition, Option<Secret>)> {
+        let (name, patch, now) = (&request.name, &request.patch, self.node().now());
+        let existing = store::find(catalog, name)?;
+        let is_new = existing.is_none();
+        let (mut definition, mut secrets) = match existing {
+            Some(_) if request.only_create => {
+                return Err(conflict(format!("subscription {name} exists already")));
+            }
+            Some(definition) => {
+                check_managing(user, Operation::Alter, &definition)?;
+                let secrets = self.load_secrets(catalog, &definition)?;
+                (definition, secrets)
+            }
+            None => blank(name, now)?,
+        };
+        if is_new || patch.url.is_some() {
+            let dead_letter = definition.dead_letter_topic();
+            let owner = user.map(|user| user.to_owner(name, dead_letter.as_ref()));
+            definition.owner = owner.transpose()?;
+        }
+        if is_new && (patch.url.is_none() || patch.topics.is_none()) {
+            return Err(invalid("a new subscription needs topics and a url"));
+        }
+        if is_new && SUBSCRIPTIONS <= store::entries(catalog).count() {
+            let detail = format!("a cluster holds at most {SUBSCRIPTIONS} subscriptions");
+            return Err(SubscriptionError::Failed(Code::LimitReached, detail));
+        }
+        let settings = definition.settings.with(patch)?;
+        if let Some(user) = user {
+            user.check_reads(&settings.topics)?;
+        }
+        if !is_new && settings.key_ordered != definition.settings.key_ordered {
+            return Err(conflict(
+                "key_ordered cannot be changed after the subscription is created",
+            ));
+        }
+        if definition
+            .dead_letter_topic()
+            .is_some_and(|own| settings.topics.contains(&own))
+        {
+            return Err(invalid(
+                "a subscription cannot deliver its own dead letters",
+            ));
+        }
+        definition.settings = settings;
+        definition.start = (request.start.unwrap_or(definition.start.0), now);
+        if let Some(url) = patch_secrets(&mut secrets, patch)? {
+            definition.shown_url = shown(&url);
+        }
+        definition.header_count = secrets.headers.len() as u32;
+        let secret = is_new.then(|| secrets.signing.clone());
+        self.store_secrets(catalog, &mut definition, secrets)?;
+        Ok((definition, secret))
+    }
+
+    /// Stores what `change` makes of an existing subscription.
+    pub(super) async fn change_subscription(
+        &self,
+        name: &GroupName,
+        change: impl Fn(&Catalog, &mut Definition) -> Result<()>,
+    ) -> Result<Definition> {
+        let stored = self.write_subscription(name, |catalog, revision| {
+            let mut definition = store::existing(catalog, name)?;
+            change(catalog, &mut definition)?;
+            definition.revision = revision;
+            Ok((Some(definition.clone()), definition))
+        });
+        stored.await
+    }
+
+    /// Lets the queue follow a stored change, and describes the result. A failure of the queue must not fail the
+    /// request, whose response may have the only copy of a secret.
+    async fn after_change(&self, definition: Definition) -> Result<SubscriptionStatus> {
+        let follow = async {
+            let mut applied = definition.clone();
+            // A concurrent change may have reached the queue before this one.
+            while self.configure_backing_queue(&applied).await.is_ok() {
+                match store::find(&*self.node().latest_catalog().await, &applied.name) {
+                    Ok(Some(latest)) if latest.revision != applied.revision => applied = latest,
+                    _ => break,
+                }
+            }
+        };
+        let _ = tokio::time::timeout(QUEUE_TIMEOUT, follow).await;
+        self.status_of(definition).await
+    }
+
+    async fn status_of(&self, definition: Definition) -> Result<SubscriptionStatus> {
+        let name = definition.name.clone();
+        let status = self
+            .subscription_statuses(vec![definition], true)
+            .await
+            .pop();
+        status.ok_or_else(|| store::unreadable(name.as_str()))
+    }
+
+    /// The definition, for a caller with `operation` on its name.
+    async fn definition(
+        &self,
+        user: Option<&UserBroker>,
+        operation: Operation,
+        name: &GroupName,
+    ) -> Result<Definition> {
+        authorize(user, operation, name).await?;
+        store::existing(&*self.node().latest_catalog().await, name)
+    }
+
+    /// Says why the owner may not read what the subscription delivers.
+    pub(super) fn check_owner_of(&self, of: &Definition) -> std::result::Result<(), String> {
+        self.check_owner(of.owner.as_ref(), &of.name, &of.settings.topics)
+    }
+
+    pub(crate) async fn describe_subscription(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+    ) -> Result<SubscriptionStatus> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        self.status_of(definition).await
+    }
+
+    /// A page of the subscriptions that the caller may describe, and whether there are more.
+    pub(crate) async fn list_subscriptions(
+        &self,
+        user: Option<&UserBroker>,
+        page: &Page,
+    ) -> Result<(Vec<SubscriptionStatus>, bool)> {
+        let catalog = self.node().latest_catalog().await;
+        let (mut shown, mut more) = (Vec::new(), false);
+        for (name, text) in store::entries(&catalog) {
+            if page
+                .after
+                .as_ref()
+                .is_some_and(|after| name <= after.as_str())
+            {
+                continue;
+            }
+            let resource = Resource::Group(name.parse()?);
+            if user.is_some_and(|user| !user.may(Operation::Describe, &resource)) {
+                continue;
+            }
+            if page.limit == Some(shown.len()) {
+                more = true;
+                break;
+            }
+            shown.push(store::parse(name, text)?);
+        }
+        Ok((self.subscription_statuses(shown, false).await, more))
+    }
+
+    /// Pauses a subscription, or resumes it if its owner may read its topics.
+    pub(crate) async fn set_subscription_paused(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+        is_paused: bool,
+    ) -> Result<SubscriptionStatus> {
+        authorize(user, Operation::Describe, name).await?;
+        let changed = self.change_subscription(name, |_, definition| {
+            check_managing(user, Operation::Alter, definition)?;
+            if is_paused {
+                let by = user.map_or("request", UserBroker::name);
+                definition
+                    .paused
+                    .get_or_insert_with(|| format!("paused by {by}"));
+                return Ok(());
+            }
+            definition.paused = None;
+            self.check_owner_of(definition).map_err(|why| {
+                conflict(format!(
+                    "{why}; to take the subscription over, PUT it with its url"
+                ))
+            })
+        });
+        self.after_change(changed.await?).await
+    }
+
+    /// Generates a new signing secret. The current one signs too for `overlap`.
+    pub(crate) async fn rotate_subscription_secret(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+        overlap: Option<&str>,
+    ) -> Result<(SubscriptionStatus, Secret)> {
+        authorize(user, Operation::Describe, name).await?;
+        let overlap = millis("overlap", overlap.unwrap_or(OVERLAP_DEFAULT), OVERLAP_MAX)?;
+        let secret = signature::secret(random());
+        let changed = self.change_subscription(name, |catalog, definition| {
+            check_managing(user, Operation::Alter, definition)?;
+            let mut secrets = self.load_secrets(catalog, definition)?;
+            let previous = std::mem::replace(&mut secrets.signing, secret.clone());
+            secrets.previous_signing = (overlap != 0).then_some(previous);
+            let expires_at = Timestamp(self.node().now().0 + i64::from(overlap));
+            definition.previous_secret_expires_at = (overlap != 0).then_some(expires_at);
+            self.store_secrets(catalog, definition, secrets)
+        });
+        let definition = changed.await?;
+        Ok((self.status_of(definition).await?, secret))
+    }
+
+    /// Sends a signed request without a record, from this node.
+    pub(crate) async fn test_subscription(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+    ) -> Result<DeliveryAttempt> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        check_managing(user, Operation::Alter, &definition)?;
+        let endpoint = Endpoint::new(self, &definition)?;
+        Ok(endpoint.test().await)
+    }
+
+    /// Deletes a subscription with its queue. Its topics and its dead letters are kept.
+    pub(crate) async fn delete_subscription(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+    ) -> Result<()> {
+        authorize(user, Operation::Describe, name).await?;
+        let deleted = self.write_subscription(name, |catalog, _| {
+            let definition = store::existing(catalog, name)?;
+            check_managing(user, Operation::Delete, &definition)?;
+            Ok((None, definition))
+        });
+        let deleted = [deleted.await?];
+        // This request makes the runner's node catch up.
+        self.activities(&deleted, false).await;
+        self.delete_backing_queue(&deleted[0].queue).await;
+        Ok(())
+    }
+
+    /// The dead-letter topic, and the newest dead letters from the subscription's present topics that are not redriven yet.
+    pub(crate) async fn subscription_dead_letters(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+        limit: usize,
+    ) -> Result<(Option<TopicName>, Vec<(Partition, StoredRecord)>)> {
+        let definition = self.definition(user, Operation::Read, name).await?;
+        let topics = &definition.settings.topics;
+        if let Some(user) = user {
+            user.check_reads(topics)?;
+        }
+        let letters = self.dead_letters(&definition.queue, limit).await?;
+        let mut letters = letters.unwrap_or_default();
+        let redriven = self.redriven_up_to(&definition.queue).await?;
+        letters.retain(|(partition, letter)| {
+            if redriven
+                .get(partition)
+                .is_some_and(|end| letter.offset < *end)
+            {
+                return false;
+            }
+            let mut headers = letter.record.headers.iter();
+            let source = headers.find(|(name, _)| name == DEAD_LETTER_HEADERS[1]);
+            source.is_some_and(|(_, topic)| topics.contains(&*String::from_utf8_lossy(topic)))
+        });
+        Ok((definition.dead_letter_topic(), letters))
+    }
+
+    /// For each partition of the dead-letter topic, the offset below which all letters are redriven.
+    async fn redriven_up_to(&self, queue: &GroupName) -> Result<BTreeMap<Partition, Offset>> {
+        let group: GroupName = format!("{queue}{REDRIVE}").parse()?;
+        let partitions = match self.describe_group(&group).await {
+            Err(error) if error.code() == Code::GroupNotFound => Vec::new(),
+            described => described?.partitions,
+        };
+        let offsets = partitions
+            .iter()
+            .filter_map(|at| Some((at.partition, at.offset?)));
+        Ok(offsets.collect())
+    }
+
+    /// Appends up to `max` dead letters to their source topics again, marked for this subscription.
+    pub(crate) async fn redrive_subscription(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+        max: usize,
+    ) -> Result<usize> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        check_managing(user, Operation::Alter, &definition)?;
+        let topics = &definition.settings.topics;
+        if let Some(user) = user {
+            for topic in topics {
+                user.authorize(Operation::Write, &Resource::Topic(topic.clone()))
+                    .await?;
+            }
+        }
+        let is_own = |topic: &TopicName| topics.contains(topic);
+        match self.redrive_where(&definition.queue, max, &is_own).await {
+            Err(GroupError::Topic(TopicError::NotFound(topic))) if !is_own(&topic) => {
+                Err(conflict(format!(
+                    "the remaining dead letters name topic {topic}, which subscription {name} does not read"
+                )))
+            }
+            redriven => Ok(redriven?),
+        }
+    }
+}
+
+/// Applies `url` and `headers`, and returns the URL if it was given.
+fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<Option<Url>> {
+    let url = patch.url.as_ref().map(parse_url).transpose()?;
+    if let Some(url) = &url {
+        let is_moved = url.as_str() != secrets.url.expose();
+        // The caller may not know the stored headers, and must not learn them at an endpoint of its own.
+        if is_moved && !secrets.headers.is_empty() && patch.headers.is_none() {
+            return Err(invalid(
+                "stored headers are not sent to a new url: give headers again, or {} to remove them",
+            ));
+        }
+        secrets.url = url.as_str().into();
+    }
+    if let Some(headers) = &patch.headers {
+        extra_headers(headers)?;
+        secrets.headers = headers.clone();
+    }
+    Ok(url)
+}

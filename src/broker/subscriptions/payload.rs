@@ -1,0 +1,163 @@
+//! The id, headers and body of a delivery.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+
+use crate::api::v1::{
+    CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
+    HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
+};
+use crate::broker::render::headers::{attribute_out, content_type, put_record_headers};
+use crate::broker::render::json_out::{Layout, put, put_base64, put_stored};
+use crate::broker::{Decoded, Message};
+use crate::record::{Format, Record, hash_key};
+use crate::types::GroupName;
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const TRUE: HeaderValue = HeaderValue::from_static("true");
+
+/// A request before it is addressed and signed.
+pub(super) struct Payload {
+    pub(super) id: String,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+}
+
+fn id_of(text: &str) -> String {
+    format!(
+        "msg_{:032x}",
+        u128::from_be_bytes(hash_key(text.as_bytes()))
+    )
+}
+
+/// The same for every delivery of a record by one subscription, on any node.
+fn record_id(queue: &GroupName, message: &Message) -> String {
+    id_of(&format!("{queue}/{}", message.token.without_attempt()))
+}
+
+/// Whether the record was produced as a CloudEvent.
+pub(crate) fn is_event(record: &Record) -> bool {
+    record
+        .headers
+        .iter()
+        .any(|(name, _)| name == "ce-specversion")
+}
+
+impl Payload {
+    fn new(id: String, kind: HeaderValue, attempt: u32, body: Bytes) -> Self {
+        let mut headers = HeaderMap::with_capacity(16);
+        headers.insert(CONTENT_TYPE, kind);
+        headers.insert(HEADER_ATTEMPT, attempt.into());
+        Self { id, headers, body }
+    }
+
+    /// One record's value. What is not valid in an HTTP header is percent-encoded or left out.
+    pub(super) fn single(queue: &GroupName, message: &Message) -> Self {
+        let (stored, record) = (&message.record, &message.record.record);
+        let kind = content_type(&record.headers, record.format);
+        let body = record.value.clone().unwrap_or_default();
+        let mut payload = Self::new(record_id(queue, message), kind, message.attempt, body);
+        let headers = &mut payload.headers;
+        if let Ok(topic) = HeaderValue::from_str(message.topic.as_str()) {
+            headers.insert(HEADER_TOPIC, topic);
+        }
+        headers.insert(HEADER_PARTITION, message.partition.0.into());
+        headers.insert(HEADER_OFFSET, stored.offset.0.into());
+        headers.insert(HEADER_TIMESTAMP, stored.timestamp.0.into());
+        let key = record.key.as_deref().map(attribute_out);
+        if let Some(key) = key.and_then(|key| HeaderValue::try_from(key).ok()) {
+            headers.insert(HEADER_KEY, key);
+        }
+        if record.value.is_none() {
+            headers.insert(HEADER_TOMBSTONE, TRUE);
+        }
+        put_record_headers(headers, &record.headers);
+        payload
+    }
+
+    /// Several records as JSON; as a CloudEvents batch if all of them are events.
+    pub(super) fn batch(queue: &GroupName, messages: &[Message]) -> Self {
+        let ids: Vec<String> = messages.iter().map(|it| record_id(queue, it)).collect();
+        let are_events = messages.iter().all(|it| is_event(&it.record.record));
+        let (kind, start, end) = match are_events {
+            true => (HeaderValue::from_static(CLOUDEVENT_BATCH), "[", "]"),
+            false => (JSON, "{\"records\":[", "]}"),
+        };
+        let mut out = start.as_bytes().to_vec();
+        for (index, (message, id)) in messages.iter().zip(&ids).enumerate() {
+            if index != 0 {
+                out.push(b',');
+            }
+            match are_events {
+                true => put_event(&mut out, &message.record.record),
+                false => put_message(&mut out, message, id),
+            }
+        }
+        out.extend_from_slice(end.as_bytes());
+        let attempt = messages.iter().map(|it| it.attempt).max().unwrap_or(1);
+        Self::new(id_of(&ids.concat()), kind, attempt, out.into())
+    }
+
+    /// A delivery without a record. `nonce` makes its id.
+    pub(super) fn test(subscription: &GroupName, nonce: &str) -> Self {
+        // A name has neither quotes nor backslashes.
+        let body = format!(r#"{{"type":"test","subscription":"{subscription}"}}"#);
+        let mut payload = Self::new(id_of(nonce), JSON, 1, body.into());
+        payload.headers.insert(HEADER_TEST, TRUE);
+        payload
+    }
+}
+
+fn put_message(out: &mut Vec<u8>, message: &Message, id: &str) {
+    out.extend_from_slice(b"{\"id\":");
+    put(out, id);
+    out.extend_from_slice(b",\"topic\":");
+    put(out, message.topic.as_str());
+    out.extend_from_slice(b",\"attempt\":");
+    put(out, &message.attempt);
+    out.push(b',');
+    let stored = &message.record;
+    put_stored(
+        out,
+        message.partition,
+        stored,
+        &Decoded::default(),
+        Layout::Verbatim,
+    );
+}
+
+/// Writes an event in structured mode.
+fn put_event(out: &mut Vec<u8>, record: &Record) {
+    let attributes = record.headers.iter().filter_map(|(name, value)| {
+        let name = match name.eq_ignore_ascii_case("content-type") {
+            true => "datacontenttype",
+            false => name.strip_prefix("ce-")?,
+        };
+        (!matches!(name, "data" | "data_base64")).then(|| (name, String::from_utf8_lossy(value)))
+    });
+    put(out, &attributes.collect::<BTreeMap<_, _>>());
+    let Some(data) = record.value.as_deref().filter(|data| !data.is_empty()) else {
+        return;
+    };
+    // The object has `specversion` at least, so a comma can replace its brace.
+    out.pop();
+    match (record.format, std::str::from_utf8(data)) {
+        (Format::Json, Ok(_)) => {
+            out.extend_from_slice(b",\"data\":");
+            out.extend_from_slice(data);
+        }
+        (Format::Text, Ok(text)) => {
+            out.extend_from_slice(b",\"data\":");
+            put(out, text);
+        }
+        _ => {
+            out.extend_from_slice(b",\"data_base64\":\"");
+            put_base64(out, data);
+            out.push(b'"');
+        }
+    }
+    out.push(b'}');
+}

@@ -1,0 +1,201 @@
+//! The settings of a subscription, and their validation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, HeaderValue};
+use serde::{Deserialize, Serialize};
+
+use super::SubscriptionError;
+use crate::api::v1::{SubscriptionFilter, SubscriptionPatch};
+use crate::broker::render::filter::Filter;
+use crate::types::{Code, Secret, TopicName, limits, parse_span};
+
+const CONCURRENCY_MAX: u32 = 256;
+const RATE_LIMIT_MAX: u32 = 1_000_000;
+const TIMEOUT_MAX: Duration = Duration::from_secs(15 * 60);
+const DELIVERIES_MAX: u32 = 100;
+const BACKOFF_MAX: Duration = Duration::from_secs(12 * 3600);
+const BATCH_MAX: u32 = 1_000;
+const FILTER_BYTES: usize = 4 * 1024;
+const EXTRA_HEADERS: usize = 32;
+const EXTRA_HEADER_BYTES: usize = 8 * 1024;
+
+/// Headers that frame the request or describe the record.
+const RESERVED_HEADERS: [&str; 11] = [
+    "connection",
+    "content-encoding",
+    "content-length",
+    "content-type",
+    "expect",
+    "host",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const RESERVED_PREFIXES: [&str; 3] = ["ce-", "pilgrimage-", "webhook-"];
+
+/// The settings that are no secret; [`SubscriptionPatch`] explains them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    pub(crate) topics: BTreeSet<TopicName>,
+    pub(crate) filter: SubscriptionFilter,
+    pub(crate) concurrency: u32,
+    pub(crate) rate_limit: u32,
+    pub(crate) key_ordered: bool,
+    pub(crate) timeout_ms: u32,
+    pub(crate) max_deliveries: u32,
+    pub(crate) backoff_ms: u32,
+    pub(crate) max_backoff_ms: u32,
+    pub(crate) batch: u32,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            topics: BTreeSet::new(),
+            filter: SubscriptionFilter::default(),
+            concurrency: 16,
+            rate_limit: 0,
+            key_ordered: false,
+            timeout_ms: 30_000,
+            max_deliveries: 10,
+            backoff_ms: 1_000,
+            max_backoff_ms: 600_000,
+            batch: 1,
+        }
+    }
+}
+
+impl Settings {
+    /// These settings with the fields of `patch`.
+    pub(super) fn with(&self, patch: &SubscriptionPatch) -> Result<Self, SubscriptionError> {
+        let topics: Result<_, SubscriptionError> = match &patch.topics {
+            Some(names) => names.iter().map(|name| topic(name)).collect(),
+            None => Ok(self.topics.clone()),
+        };
+        let duration = |name, text: &Option<String>, current: u32, max| match text {
+            Some(text) => millis(name, text, max),
+            None => Ok(current),
+        };
+        let mut settings = Self {
+            topics: topics?,
+            filter: patch.filter.as_ref().unwrap_or(&self.filter).clone(),
+            concurrency: patch.concurrency.unwrap_or(self.concurrency),
+            rate_limit: patch.rate_limit.unwrap_or(self.rate_limit),
+            key_ordered: patch.key_ordered.unwrap_or(self.key_ordered),
+            timeout_ms: duration("timeout", &patch.timeout, self.timeout_ms, TIMEOUT_MAX)?,
+            max_deliveries: patch.max_deliveries.unwrap_or(self.max_deliveries),
+            backoff_ms: duration("backoff", &patch.backoff, self.backoff_ms, BACKOFF_MAX)?,
+            max_backoff_ms: duration(
+                "max_backoff",
+                &patch.max_backoff,
+                self.max_backoff_ms,
+                BACKOFF_MAX,
+            )?,
+            batch: patch.batch.unwrap_or(self.batch),
+        };
+        // The one that was not given yields.
+        match (&patch.backoff, &patch.max_backoff) {
+            _ if settings.backoff_ms <= settings.max_backoff_ms => {}
+            (None, _) => settings.backoff_ms = settings.max_backoff_ms,
+            (_, None) => settings.max_backoff_ms = settings.backoff_ms,
+            _ => return Err(invalid("backoff must not be longer than max_backoff")),
+        }
+        settings.check()?;
+        Ok(settings)
+    }
+
+    fn check(&self) -> Result<(), SubscriptionError> {
+        let (topics, max_topics) = (self.topics.len() as u32, limits::QUEUE_TOPICS as u32);
+        for (name, value, min, max) in [
+            ("the number of topics", topics, 1, max_topics),
+            ("concurrency", self.concurrency, 1, CONCURRENCY_MAX),
+            ("rate_limit", self.rate_limit, 0, RATE_LIMIT_MAX),
+            ("max_deliveries", self.max_deliveries, 1, DELIVERIES_MAX),
+            ("batch", self.batch, 1, BATCH_MAX),
+        ] {
+            if !(min..=max).contains(&value) {
+                return Err(invalid(format!(
+                    "{name} must be between {min} and {max}, not {value}"
+                )));
+            }
+        }
+        if self.timeout_ms == 0 {
+            return Err(invalid("timeout must be more than 0"));
+        }
+        self.compiled_filter().map(drop)
+    }
+
+    pub(super) fn compiled_filter(&self) -> Result<Filter, SubscriptionError> {
+        let filter = &self.filter;
+        let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
+        let (header, json) = (lines(&filter.header), lines(&filter.json));
+        let texts = [&filter.key, &header, &json, &filter.text];
+        if FILTER_BYTES < texts.into_iter().flatten().map(String::len).sum::<usize>() {
+            return Err(invalid(format!(
+                "a filter has at most {FILTER_BYTES} bytes"
+            )));
+        }
+        let key = filter.key.clone().map(Bytes::from);
+        let parsed = Filter::parse(key, header.as_deref().map(str::as_bytes), json.as_deref());
+        let parsed = parsed.map_err(|why| invalid(format!("filter: {why}")))?;
+        Ok(parsed.containing(filter.text.as_deref()))
+    }
+}
+
+fn invalid(detail: impl Into<String>) -> SubscriptionError {
+    SubscriptionError::Failed(Code::InvalidSettings, detail.into())
+}
+
+fn topic(name: &str) -> Result<TopicName, SubscriptionError> {
+    match TopicName::try_from(name) {
+        Ok(topic) if topic.is_internal() => Err(invalid(format!("topic {topic} is internal"))),
+        parsed => Ok(parsed?),
+    }
+}
+
+/// A duration of at most `max`, in milliseconds.
+pub(super) fn millis(name: &str, text: &str, max: Duration) -> Result<u32, SubscriptionError> {
+    let duration = parse_span(text).filter(|duration| *duration <= max);
+    let millis = duration.and_then(|duration| u32::try_from(duration.as_millis()).ok());
+    millis.ok_or_else(|| {
+        invalid(format!(
+            "{name} must be a duration such as 500ms or 10s, of at most {} s",
+            max.as_secs()
+        ))
+    })
+}
+
+/// Validates extra headers. An error quotes no value, and no name that could be a whole header line.
+pub(super) fn extra_headers(
+    given: &BTreeMap<String, Secret>,
+) -> Result<HeaderMap, SubscriptionError> {
+    let sizes = given.iter();
+    let bytes: usize = sizes
+        .map(|(name, value)| name.len() + value.expose().len())
+        .sum();
+    if EXTRA_HEADERS < given.len() || EXTRA_HEADER_BYTES < bytes {
+        return Err(invalid(format!(
+            "a subscription has at most {EXTRA_HEADERS} extra headers of {EXTRA_HEADER_BYTES} bytes in all"
+        )));
+    }
+    let mut headers = HeaderMap::new();
+    for (name, value) in given {
+        let name = HeaderName::from_bytes(name.trim().as_bytes())
+            .map_err(|_| invalid("the name of an extra header is not valid in HTTP"))?;
+        let has_prefix = |prefix: &&str| name.as_str().starts_with(prefix);
+        if RESERVED_HEADERS.contains(&name.as_str()) || RESERVED_PREFIXES.iter().any(has_prefix) {
+            return Err(invalid(format!("header {name} is set by the delivery")));
+        }
+        let mut value = HeaderValue::from_str(value.expose().trim())
+            .map_err(|_| invalid(format!("the value of header {name} has control characters")))?;
+        value.set_sensitive(true);
+        headers.append(name, value);
+    }
+    Ok(headers)
+}

@@ -1,0 +1,208 @@
+//! What subscriptions are doing: the counts of their queues, and the activity on the nodes that run them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::assignment::runner_of;
+use super::store::Definition;
+use crate::api::v1::DeliveryAttempt;
+use crate::broker::queues::DescribeQueue;
+use crate::broker::{Broker, Listed, ListedQueue};
+use crate::node::rpc::ask;
+use crate::types::{GroupName, NodeId, Timestamp};
+
+const RECENT_ATTEMPTS: usize = 20;
+/// The seconds over which the rate is measured.
+const RATE_SECONDS: i64 = 10;
+/// How long a description waits for other nodes.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Queues that are described at once.
+const AT_ONCE: usize = 32;
+
+/// What a subscription has done since it came to this node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    pub(crate) is_probing: bool,
+    pub(crate) delivered: u64,
+    pub(crate) failed: u64,
+    pub(crate) last_error: Option<DeliveryAttempt>,
+    /// Newest first.
+    pub(crate) recent: VecDeque<DeliveryAttempt>,
+    /// Accepted records by second since the epoch, newest first.
+    seconds: VecDeque<(i64, u64)>,
+}
+
+impl Activity {
+    pub(crate) fn record(&mut self, attempt: DeliveryAttempt) {
+        if attempt.error.is_some() {
+            self.failed += 1;
+            self.last_error = Some(attempt.clone());
+        } else {
+            let records = u64::from(attempt.records);
+            let second = (attempt.timestamp + attempt.duration_ms as i64) / 1000;
+            self.delivered += records;
+            match self.seconds.front_mut() {
+                Some((newest, count)) if second <= *newest => *count += records,
+                _ => self.seconds.push_front((second, records)),
+            }
+            self.seconds.truncate(RATE_SECONDS as usize);
+        }
+        self.recent.truncate(RECENT_ATTEMPTS - 1);
+        self.recent.push_front(attempt);
+    }
+
+    /// Accepted records per second.
+    fn rate(&self, now: Timestamp) -> f64 {
+        let first = now.0 / 1000 - (RATE_SECONDS - 1);
+        let counted = self.seconds.iter().filter(|(second, _)| first <= *second);
+        let records: u64 = counted.map(|(_, count)| count).sum();
+        (records as f64 * 1e4 / (now.0 - first * 1000) as f64).round() / 10.0
+    }
+}
+
+/// The activity of the subscriptions that run on a node, by their queues.
+pub(crate) type Activities = BTreeMap<GroupName, watch::Receiver<Activity>>;
+
+/// Returns the activity of those of these subscriptions that the node runs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct DescribeActivity {
+    queues: Vec<GroupName>,
+    with_attempts: bool,
+}
+
+ask!(
+    DescribeActivity,
+    "/subscription/activity",
+    Bulk,
+    Vec<(GroupName, Activity)>
+);
+
+/// A subscription with as much of its state as could be learned.
+pub(crate) struct SubscriptionStatus {
+    pub(crate) definition: Definition,
+    pub(crate) queue: Option<ListedQueue>,
+    /// The node that runs it.
+    pub(crate) node: Option<String>,
+    pub(crate) activity: Activity,
+    pub(crate) rate: f64,
+    /// The time of this description.
+    pub(crate) at: Timestamp,
+}
+
+impl Broker {
+    pub(crate) fn publish_activities(&self, activities: Activities) {
+        self.parts
+            .subscriptions
+            .activities
+            .store(Arc::new(activities));
+    }
+
+    /// Serves [`DescribeActivity`]. It catches up first, so a pause has reached the runner when its caller hears of it.
+    pub(in crate::broker) async fn serve_describe_activity(
+        &self,
+        request: DescribeActivity,
+    ) -> Vec<(GroupName, Activity)> {
+        self.node().latest_catalog().await;
+        self.local_activities(request)
+    }
+
+    fn local_activities(&self, request: DescribeActivity) -> Vec<(GroupName, Activity)> {
+        let all = self.parts.subscriptions.activities.load();
+        let with_attempts = request.with_attempts;
+        let found = request.queues.into_iter().filter_map(|queue| {
+            let mut activity = all.get(&queue)?.borrow().clone();
+            if !with_attempts {
+                activity.recent = VecDeque::new();
+            }
+            Some((queue, activity))
+        });
+        found.collect()
+    }
+
+    pub(super) async fn subscription_statuses(
+        &self,
+        definitions: Vec<Definition>,
+        with_attempts: bool,
+    ) -> Vec<SubscriptionStatus> {
+        let (mut queues, mut activities) = tokio::join!(
+            self.backing_queues(&definitions),
+            self.activities(&definitions, with_attempts)
+        );
+        let (at, view) = (self.node().now(), self.node().view());
+        let statuses = definitions.into_iter().map(|definition| {
+            let activity = activities.remove(&definition.queue).unwrap_or_default();
+            let runner =
+                runner_of(&view, &definition.queue).filter(|_| definition.paused.is_none());
+            SubscriptionStatus {
+                queue: queues.remove(&definition.queue),
+                node: runner.map(|node| self.node().name_of(node)),
+                rate: activity.rate(at),
+                activity,
+                definition,
+                at,
+            }
+        });
+        statuses.collect()
+    }
+
+    pub(super) async fn activities(
+        &self,
+        definitions: &[Definition],
+        with_attempts: bool,
+    ) -> BTreeMap<GroupName, Activity> {
+        let view = self.node().view();
+        let mut by_node = BTreeMap::<NodeId, Vec<GroupName>>::new();
+        for definition in definitions {
+            if let Some(node) = runner_of(&view, &definition.queue) {
+                by_node
+                    .entry(node)
+                    .or_default()
+                    .push(definition.queue.clone());
+            }
+        }
+        let each = by_node.into_iter().map(|(node, queues)| async move {
+            let request = DescribeActivity {
+                queues,
+                with_attempts,
+            };
+            if node == self.node().id() {
+                return Some(self.local_activities(request));
+            }
+            let response = self.node().peering().ask(node, &request, &[]);
+            Some(timeout(DESCRIBE_TIMEOUT, response).await.ok()?.ok()?.0)
+        });
+        join_all(each)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    async fn backing_queues(&self, definitions: &[Definition]) -> BTreeMap<GroupName, ListedQueue> {
+        let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+        let mut each = Vec::new();
+        for Definition { queue, .. } in definitions {
+            each.push(async move {
+                let described = self.consult(queue, DescribeQueue(queue.clone()));
+                let (_, standings) = timeout_at(deadline, described).await.ok()?.ok()?;
+                Some((queue.clone(), standings))
+            });
+        }
+        let described: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
+        let listed = Listed {
+            all: described.into_iter().flatten().collect(),
+            missing: None,
+            more: false,
+        };
+        let queues = self.with_bounds(listed).await.all.into_iter();
+        queues.map(|queue| (queue.name.clone(), queue)).collect()
+    }
+}

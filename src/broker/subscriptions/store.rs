@@ -1,0 +1,216 @@
+//! Subscriptions in the catalog. Their secrets are encrypted with a key that the master key wraps, so replacing the
+//! master key rewrites that one entry.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use zeroize::Zeroizing;
+
+use super::SubscriptionError;
+use super::settings::Settings;
+use crate::broker::auth::Owner;
+use crate::broker::{Broker, From as Start};
+use crate::metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
+use crate::metadata::{Catalog, MasterKeys};
+use crate::queue;
+use crate::types::{Code, GroupName, Secret, Timestamp, TopicName, limits};
+
+/// What the keys of the definitions start with.
+const PREFIX: &str = "subscription/name/";
+/// The lock on a record that is being delivered: how long it waits after its node has died.
+pub(crate) const LOCK: Duration = Duration::from_secs(6);
+/// How long after a request `latest` still means the end of the log, rather than the time of the request.
+const LATEST_MS: i64 = 5_000;
+
+/// A subscription as it is stored.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    pub(crate) name: GroupName,
+    /// The queue behind it. A later subscription of the same name has another.
+    pub(crate) queue: GroupName,
+    /// Changes with every write.
+    pub(crate) revision: Uuid,
+    pub(crate) settings: Settings,
+    /// The URL without its user name, password and query.
+    pub(crate) shown_url: String,
+    pub(crate) header_count: u32,
+    pub(crate) owner: Option<Owner>,
+    /// Why it is paused, if it is.
+    pub(crate) paused: Option<String>,
+    pub(crate) created_at: Timestamp,
+    pub(crate) previous_secret_expires_at: Option<Timestamp>,
+    /// Where it starts in new topics, and when that was requested.
+    pub(super) start: (Start, Timestamp),
+    pub(super) secrets: StoredSecrets,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Secrets {
+    pub(super) url: Secret,
+    pub(super) headers: BTreeMap<String, Secret>,
+    pub(super) signing: Secret,
+    pub(super) previous_signing: Option<Secret>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum StoredSecrets {
+    Plain(Secrets),
+    Encrypted(String),
+}
+
+impl Definition {
+    /// None for a name that no subscription has.
+    pub(crate) fn dead_letter_topic(&self) -> Option<TopicName> {
+        format!("{}.push-dead-letters", self.name).parse().ok()
+    }
+
+    /// The runner decides on backoff and on dead letters, so that a restart or a pause costs no record its life.
+    pub(super) fn queue_settings(&self) -> queue::Settings {
+        queue::Settings {
+            topics: self.settings.topics.clone(),
+            lock_ms: LOCK.as_millis() as u32,
+            max_deliveries: limits::QUEUE_DELIVERIES_MAX,
+            backoff_ms: 0,
+            key_ordered: self.settings.key_ordered,
+            dead_letter: self.dead_letter_topic(),
+            keep_unfinished: self.paused.is_none(),
+            ..queue::Settings::default()
+        }
+    }
+
+    /// Where the queue starts if it is configured at `now`, which a failure may have delayed.
+    pub(super) fn start_at(&self, now: Timestamp) -> Start {
+        match self.start {
+            (Start::Latest, at) if at.0 + LATEST_MS < now.0 => Start::Timestamp(at),
+            (start, _) => start,
+        }
+    }
+}
+
+/// The error never quotes the entry, which may hold secrets.
+pub(super) fn parse(name: &str, text: &str) -> Result<Definition, SubscriptionError> {
+    serde_json::from_str(text).map_err(|_| unreadable(name))
+}
+
+pub(super) fn unreadable(name: &str) -> SubscriptionError {
+    let detail = format!("subscription {name} cannot be read from the metadata");
+    SubscriptionError::Failed(Code::Internal, detail)
+}
+
+/// The names and stored texts of all subscriptions, by name.
+pub(super) fn entries(catalog: &Catalog) -> impl Iterator<Item = (&str, &str)> {
+    let entries = catalog.under(PREFIX);
+    entries.map(|(key, text)| (&key[PREFIX.len()..], text))
+}
+
+pub(super) fn find(
+    catalog: &Catalog,
+    name: &GroupName,
+) -> Result<Option<Definition>, SubscriptionError> {
+    let text = catalog.get(&format!("{PREFIX}{name}"));
+    text.map(|text| parse(name.as_str(), text)).transpose()
+}
+
+pub(super) fn existing(
+    catalog: &Catalog,
+    name: &GroupName,
+) -> Result<Definition, SubscriptionError> {
+    find(catalog, name)?.ok_or_else(|| {
+        let detail = format!("there is no subscription {name}");
+        SubscriptionError::Failed(Code::GroupNotFound, detail)
+    })
+}
+
+impl Broker {
+    /// Stores the definition that `decide` returns, or deletes the subscription if it returns none.
+    pub(super) async fn write_subscription<T>(
+        &self,
+        name: &GroupName,
+        decide: impl Fn(&Catalog, Uuid) -> Result<(Option<Definition>, T), SubscriptionError>,
+    ) -> Result<T, SubscriptionError> {
+        let _permit = self.parts.subscriptions.editing.acquire().await;
+        self.create_secrets_key().await?;
+        let edit = |catalog: &Catalog| -> Result<_, SubscriptionError> {
+            let revision = Uuid::new_v4();
+            let (definition, result) = decide(catalog, revision)?;
+            let text = definition.as_ref().map(serde_json::to_string).transpose();
+            let text = text.map_err(|_| unreadable(name.as_str()))?;
+            let guard = Arc::<str>::from(format!("\"{revision}\""));
+            let writes = vec![
+                (format!("{PREFIX}{name}"), text.map(Arc::<str>::from)),
+                (Catalog::SUBSCRIPTIONS.to_owned(), Some(guard)),
+            ];
+            Ok((writes, result))
+        };
+        let edit = |catalog: Arc<Catalog>| ready(edit(&catalog));
+        self.node().edit_catalog(Catalog::SUBSCRIPTIONS, edit).await
+    }
+
+    /// Does nothing while encryption is off.
+    async fn create_secrets_key(&self) -> Result<(), SubscriptionError> {
+        let is_due = |catalog: &Catalog| {
+            catalog.get(STATE).is_some() && catalog.get(SUBSCRIPTION_KEY).is_none()
+        };
+        if !is_due(&self.node().store().catalog()) {
+            return Ok(());
+        }
+        let edit = |catalog: &Catalog| -> Result<_, SubscriptionError> {
+            if !is_due(catalog) {
+                return Ok((Vec::new(), ()));
+            }
+            let (state, masters) = self.node().key_state(catalog)?;
+            let key = state.generate(&masters, SUBSCRIPTION_KEY.to_owned())?;
+            Ok((vec![key, state.write()], ()))
+        };
+        let edit = |catalog: Arc<Catalog>| ready(edit(&catalog));
+        self.node().edit_catalog(STATE, edit).await
+    }
+
+    fn secrets_key(&self, catalog: &Catalog) -> Option<MasterKeys> {
+        let masters = self.node().keyring().masters()?;
+        let key = masters.open(catalog.get(SUBSCRIPTION_KEY)?, SUBSCRIPTION_KEY)?;
+        Some(MasterKeys::from_bytes(key.as_slice().try_into().ok()?))
+    }
+
+    pub(super) fn load_secrets(
+        &self,
+        catalog: &Catalog,
+        definition: &Definition,
+    ) -> Result<Secrets, SubscriptionError> {
+        let decrypt = |text: &str| -> Option<Secrets> {
+            let json = self
+                .secrets_key(catalog)?
+                .open(text, definition.queue.as_str())?;
+            serde_json::from_slice(&json).ok()
+        };
+        match &definition.secrets {
+            StoredSecrets::Plain(secrets) => Ok(secrets.clone()),
+            StoredSecrets::Encrypted(text) => {
+                decrypt(text).ok_or_else(|| unreadable(definition.name.as_str()))
+            }
+        }
+    }
+
+    pub(super) fn store_secrets(
+        &self,
+        catalog: &Catalog,
+        definition: &mut Definition,
+        secrets: Secrets,
+    ) -> Result<(), SubscriptionError> {
+        if catalog.get(SUBSCRIPTION_KEY).is_none() {
+            definition.secrets = StoredSecrets::Plain(secrets);
+            return Ok(());
+        }
+        let json = serde_json::to_vec(&secrets).ok().map(Zeroizing::new);
+        let text = self.secrets_key(catalog).zip(json);
+        let text = text.and_then(|(key, json)| key.wrap(None, &json, definition.queue.as_str()));
+        let text = text.ok_or_else(|| unreadable(definition.name.as_str()))?;
+        definition.secrets = StoredSecrets::Encrypted(text);
+        Ok(())
+    }
+}

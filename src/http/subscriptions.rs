@@ -1,0 +1,360 @@
+//! Push subscriptions. Their permissions depend on who owns them, so the broker checks those, not the gate.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::App;
+use super::auth::caller::Caller;
+use super::conn::response_budget::Desk;
+use super::consume::groups::{PageParams, start};
+use super::consume::queues::{REDRIVEN, ROOM, counts_of};
+use super::error::ApiError;
+use super::extract::{Json, OptionalJson, Params, path_param, within};
+use crate::api::v1::{
+    DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
+    Subscription, SubscriptionList, SubscriptionPatch, SubscriptionState,
+};
+use crate::broker::Decoded;
+use crate::broker::render::json_out::{Layout, put, put_stored};
+use crate::broker::subscriptions::{PutSubscription, SubscriptionStatus};
+use crate::telemetry::{
+    SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
+    SUBSCRIPTION_STATE,
+};
+use crate::types::{GroupName, InvalidName, Secret, Timestamp, limits};
+
+/// The subscription of the path.
+pub(super) struct Name(GroupName);
+
+impl<S: Sync> FromRequestParts<S> for Name {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let name = path_param(parts, "name").await?.unwrap_or_default();
+        let what = "subscription name";
+        let name = GroupName::try_from(name).map_err(|error| InvalidName { what, ..error })?;
+        Ok(Self(name))
+    }
+}
+
+fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
+    let (definition, activity) = (status.definition, status.activity);
+    let dead_letter = definition.dead_letter_topic();
+    let counts = status.queue.as_ref().map(counts_of);
+    let previous_expiry = definition
+        .previous_secret_expires_at
+        .filter(|at| status.at < *at);
+    let settings = definition.settings;
+    Subscription {
+        name: definition.name.to_string(),
+        secret,
+        state: match definition.paused {
+            Some(_) => SubscriptionState::Paused,
+            None if activity.is_probing => SubscriptionState::Probing,
+            None => SubscriptionState::Active,
+        },
+        paused_reason: definition.paused,
+        topics: settings.topics.iter().map(ToString::to_string).collect(),
+        url: definition.shown_url,
+        filter: settings.filter,
+        concurrency: settings.concurrency,
+        rate_limit: settings.rate_limit,
+        key_ordered: settings.key_ordered,
+        timeout_ms: settings.timeout_ms,
+        max_deliveries: settings.max_deliveries,
+        backoff_ms: settings.backoff_ms,
+        max_backoff_ms: settings.max_backoff_ms,
+        header_count: definition.header_count,
+        batch: settings.batch,
+        dead_letter: dead_letter.map(String::from).unwrap_or_default(),
+        owner: definition.owner.map(|owner| owner.name),
+        created_at: definition.created_at.rfc3339(),
+        previous_secret_expires_at: previous_expiry.map(Timestamp::rfc3339),
+        backlog: counts.map(|counts| counts.ready + counts.in_flight + counts.delayed),
+        counts,
+        node: status.node,
+        delivered: activity.delivered,
+        failed: activity.failed,
+        rate: status.rate,
+        last_error: activity.last_error,
+        recent_attempts: activity.recent.into(),
+    }
+}
+
+/// Creates a push subscription or changes its settings; omitted settings keep their values.
+///
+/// Only the response that creates it has the signing `secret`. It needs `read` on its topics, and on its name as a
+/// group. To change another owner's subscription needs `alter` on the name.
+#[utoipa::path(put, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
+    params(
+        ("name" = String, Path, description = "Name of the subscription"),
+        ("If-None-Match" = Option<String>, Header, description = "With `*`, an existing subscription is not changed"),
+    ),
+    request_body = SubscriptionPatch,
+    responses(
+        (status = 200, description = "The subscription has these settings now", body = Subscription),
+        (status = 201, description = "The subscription is created", body = Subscription),
+        (status = 400, description = "A setting or the URL is not valid, or its address is not allowed", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It exists despite `If-None-Match`, or `key_ordered` would change", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn put_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+    headers: HeaderMap,
+    Json(patch): Json<SubscriptionPatch>,
+) -> Result<(StatusCode, axum::Json<Subscription>), ApiError> {
+    let request = PutSubscription {
+        name,
+        start: patch
+            .start
+            .as_deref()
+            .map(|text| start(Some(text)))
+            .transpose()?,
+        only_create: headers
+            .get(header::IF_NONE_MATCH)
+            .is_some_and(|tag| tag == "*"),
+        patch,
+    };
+    let (status, secret) = app.broker.put_subscription(caller.user(), &request).await?;
+    let code = match secret {
+        Some(_) => StatusCode::CREATED,
+        None => StatusCode::OK,
+    };
+    Ok((code, axum::Json(wire(status, secret))))
+}
+
+/// Describes a subscription: its settings, backlog, rate and recent attempts.
+#[utoipa::path(get, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    responses(
+        (status = 200, body = Subscription),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn get_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Subscription>, ApiError> {
+    let status = app
+        .broker
+        .describe_subscription(caller.user(), &name)
+        .await?;
+    Ok(axum::Json(wire(status, None)))
+}
+
+/// Lists subscriptions by name, page by page.
+#[utoipa::path(get, path = "/v1/subscriptions", tag = "Subscriptions", params(PageParams),
+    responses((status = 200, body = SubscriptionList)))]
+pub(super) async fn list_subscriptions(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    Params(params): Params<PageParams>,
+) -> Result<axum::Json<SubscriptionList>, ApiError> {
+    let page = params.page()?;
+    let (all, more) = app.broker.list_subscriptions(caller.user(), &page).await?;
+    let last = all.last().filter(|_| more);
+    Ok(axum::Json(SubscriptionList {
+        next_page_token: last.map(|last| last.definition.name.to_string()),
+        subscriptions: all.into_iter().map(|status| wire(status, None)).collect(),
+    }))
+}
+
+/// Deletes a subscription. Its topics and its dead-letter topic are kept.
+#[utoipa::path(delete, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    responses(
+        (status = 204, description = "The subscription is deleted"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn delete_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<StatusCode, ApiError> {
+    app.broker.delete_subscription(caller.user(), &name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Stops deliveries. A paused subscription keeps its position, and does not hold back retention.
+#[utoipa::path(post, path = "/v1/subscriptions/{name}/pause", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    responses(
+        (status = 200, body = Subscription),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn pause_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Subscription>, ApiError> {
+    let status = app
+        .broker
+        .set_subscription_paused(caller.user(), &name, true)
+        .await?;
+    Ok(axum::Json(wire(status, None)))
+}
+
+/// Resumes deliveries. An endpoint that is being probed is tried at once.
+#[utoipa::path(post, path = "/v1/subscriptions/{name}/resume", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    responses(
+        (status = 200, body = Subscription),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Its owner may not read its topics", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn resume_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Subscription>, ApiError> {
+    let status = app
+        .broker
+        .set_subscription_paused(caller.user(), &name, false)
+        .await?;
+    Ok(axum::Json(wire(status, None)))
+}
+
+/// Generates a new signing secret and returns it once. The previous one signs too until the overlap ends.
+#[utoipa::path(post, path = "/v1/subscriptions/{name}/rotate-secret", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    request_body(content = RotateSecretRequest, description = "Optional"),
+    responses(
+        (status = 200, body = Subscription),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn rotate_subscription_secret(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+    OptionalJson(request): OptionalJson<RotateSecretRequest>,
+) -> Result<axum::Json<Subscription>, ApiError> {
+    let overlap = request.overlap.as_deref();
+    let rotated = app
+        .broker
+        .rotate_subscription_secret(caller.user(), &name, overlap);
+    let (status, secret) = rotated.await?;
+    Ok(axum::Json(wire(status, Some(secret))))
+}
+
+/// Sends a signed test delivery from this node, and waits up to 30 s for the response.
+#[utoipa::path(post, path = "/v1/subscriptions/{name}/test", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    responses(
+        (status = 200, description = "The attempt, with `error` if it failed", body = DeliveryAttempt),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn test_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<DeliveryAttempt>, ApiError> {
+    Ok(axum::Json(
+        app.broker.test_subscription(caller.user(), &name).await?,
+    ))
+}
+
+/// How many dead letters to show.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeadLetterParams {
+    /// Maximum number of the newest dead letters, 1 to 100,000; absent = 100.
+    limit: Option<usize>,
+}
+
+/// Returns the newest dead letters of a subscription that are not redriven yet, oldest first, up to 16 MiB.
+#[utoipa::path(get, path = "/v1/subscriptions/{name}/dead-letters", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription"), DeadLetterParams),
+    responses(
+        (status = 200, body = DeadLetters),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn subscription_dead_letters(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    Params(params): Params<DeadLetterParams>,
+    caller: Caller,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
+    let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
+    let room = desk.take(ROOM).await?;
+    let letters = app
+        .broker
+        .subscription_dead_letters(caller.user(), &name, limit);
+    let (topic, letters) = letters.await?;
+    let mut out = b"{\"topic\":".to_vec();
+    put(&mut out, &topic);
+    out.extend_from_slice(b",\"records\":[");
+    for (index, (partition, letter)) in letters.iter().enumerate() {
+        out.extend_from_slice(if index == 0 { b"{" } else { b",{" });
+        put_stored(
+            &mut out,
+            *partition,
+            letter,
+            &Decoded::default(),
+            Layout::Verbatim,
+        );
+    }
+    out.extend_from_slice(b"]}");
+    let body = desk.hand_out(room, out.into())?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Appends dead letters to their source topics again, each once, which needs `write` there.
+///
+/// Other subscriptions skip them by their `redriven-for` header; other consumers receive them again.
+#[utoipa::path(post, path = "/v1/subscriptions/{name}/redrive", tag = "Subscriptions",
+    params(("name" = String, Path, description = "Name of the subscription")),
+    request_body(content = RedriveRequest, description = "Optional"),
+    responses(
+        (status = 200, body = Redriven),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The remaining dead letters are from other topics", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn redrive_subscription(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+    OptionalJson(request): OptionalJson<RedriveRequest>,
+) -> Result<axum::Json<Redriven>, ApiError> {
+    let max = request.max.unwrap_or(REDRIVEN);
+    let redriven = app
+        .broker
+        .redrive_subscription(caller.user(), &name, max)
+        .await?;
+    Ok(axum::Json(Redriven { redriven }))
+}
+
+/// Writes the metrics of the subscriptions that this node runs.
+pub(super) fn put_metrics(text: &mut String, statuses: Vec<SubscriptionStatus>) {
+    type Metric = (&'static str, &'static str, fn(&Subscription) -> Option<u64>);
+    let metrics: [Metric; 4] = [
+        (SUBSCRIPTION_BACKLOG, "gauge", |it| it.backlog),
+        (SUBSCRIPTION_DELIVERED, "counter", |it| Some(it.delivered)),
+        (SUBSCRIPTION_FAILED, "counter", |it| Some(it.failed)),
+        (SUBSCRIPTION_DEAD_LETTERS, "counter", |it| {
+            Some(it.counts?.dead)
+        }),
+    ];
+    let all: Vec<_> = statuses.into_iter().map(|it| wire(it, None)).collect();
+    // Writing into a text does not fail, and names have neither quotes nor backslashes.
+    for (metric, kind, value) in metrics {
+        let _ = writeln!(text, "\n# TYPE {metric} {kind}");
+        for (name, value) in all.iter().filter_map(|it| Some((&it.name, value(it)?))) {
+            let _ = writeln!(text, "{metric}{{subscription=\"{name}\"}} {value}");
+        }
+    }
+    let _ = writeln!(text, "\n# TYPE {SUBSCRIPTION_STATE} gauge");
+    for Subscription { name, state, .. } in &all {
+        let labels = format!("subscription=\"{name}\",state=\"{}\"", state.as_str());
+        let _ = writeln!(text, "{SUBSCRIPTION_STATE}{{{labels}}} 1");
+    }
+}
