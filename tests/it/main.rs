@@ -36,6 +36,7 @@ mod encryption;
 mod faces;
 mod followers;
 mod idempotence;
+mod journal;
 mod kubernetes;
 mod lag;
 mod local_cluster;

@@ -83,7 +83,12 @@ fn read_files(dir: &Path, texts: &mut Vec<(String, String)>) {
         if path.is_dir() {
             read_files(&path, texts);
         } else {
-            let content = String::from_utf8_lossy(&std::fs::read(&path).unwrap()).into_owned();
+            let bytes = match std::fs::read(&path) {
+                // A running node deletes its journal's files.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                bytes => bytes.unwrap(),
+            };
+            let content = String::from_utf8_lossy(&bytes).into_owned();
             texts.push((path.display().to_string(), content));
         }
     }

@@ -1,0 +1,110 @@
+//! The journal of a real node. A power loss is a `kill -9` after which the segments lack all that was journaled.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use pilgrimage::broker::MasterKeys;
+use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
+use pilgrimage::types::TopicName;
+use uuid::Uuid;
+
+use crate::support::{Node, command, wait_until};
+
+const TOPICS: [&str; 3] = ["one", "two", "three"];
+
+fn journal_files(storage: &Path) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(storage.join("journal")).into_iter();
+    files.flatten().map(|file| file.unwrap().path()).collect()
+}
+
+/// Zeroes what the journal's entries cover, by the layout in `log_format.md`. Returns their batches.
+fn lose_journaled_writes(storage: &Path) -> Vec<Vec<u8>> {
+    let mut lost = Vec::new();
+    for path in journal_files(storage) {
+        let journal = std::fs::read(path).unwrap();
+        let mut rest = journal.as_slice();
+        while rest.starts_with(b"PLJ\x01") {
+            let u32_at = |at: usize| u32::from_le_bytes(rest[at..at + 4].try_into().unwrap());
+            let u64_at = |at: usize| u64::from_le_bytes(rest[at..at + 8].try_into().unwrap());
+            let (len, topic) = (u32_at(8) as usize, Uuid::from_slice(&rest[16..32]).unwrap());
+            let segment = format!("topics/{topic}/{}/{:020}.log", u32_at(12), u64_at(48));
+            let segment = File::options().write(true).open(storage.join(segment));
+            let zeroed = segment.unwrap().write_all_at(&vec![0; len], u64_at(56));
+            zeroed.unwrap();
+            lost.push(rest[64..64 + len].to_vec());
+            rest = &rest[64 + len..];
+        }
+    }
+    lost
+}
+
+/// Publishes five more records to each topic.
+async fn publish(client: &Client, values: &mut Vec<String>) {
+    for _ in 0..5 {
+        let value = format!("classified-{}", values.len());
+        for topic in TOPICS.map(|name| name.parse::<TopicName>().unwrap()) {
+            let (record, options) = (Publish::new(value.clone()), ProduceOptions::default());
+            client.publish(&topic, &record, &options).await.unwrap();
+        }
+        values.push(value);
+    }
+}
+
+/// Returns whether the journal held plaintext.
+async fn survives_a_power_loss(storage: &Path, arguments: &[&str]) -> bool {
+    let (mut values, mut lost) = (Vec::new(), Vec::new());
+    // On a slow machine, the journal may have been discarded just before the kill.
+    while lost.is_empty() {
+        assert!(values.len() < 25, "nothing is journaled");
+        let mut node = Node::start_in(storage, arguments).await;
+        publish(&node.client(), &mut values).await;
+        node.kill();
+        lost = lose_journaled_writes(storage);
+    }
+
+    let mut dump = command(storage.parent().unwrap());
+    let dump = dump.args(["log", "dump"]).arg(storage).args(arguments);
+    let dump = String::from_utf8(dump.output().unwrap().stdout).unwrap();
+    let dumped = dump.matches("classified-").count();
+    assert_eq!(dumped, values.len() * TOPICS.len(), "{dump}");
+
+    let mut node = Node::start_in(storage, arguments).await;
+    publish(&node.client(), &mut values).await;
+    for topic in TOPICS.map(|name| name.parse::<TopicName>().unwrap()) {
+        let page = node.client().read(&topic, None, &Read::default()).await;
+        let records = page.unwrap().records.into_iter();
+        let read = records.map(|it| serde_json::from_str::<String>(it.value.unwrap().get()));
+        assert_eq!(read.map(Result::unwrap).collect::<Vec<_>>(), values);
+    }
+    assert!(node.terminate().success());
+    assert!(journal_files(storage).is_empty());
+    String::from_utf8_lossy(&lost.concat()).contains("classified")
+}
+
+#[tokio::test]
+async fn records_that_only_the_journal_holds_are_dumped_and_recovered() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(survives_a_power_loss(&dir.path().join("data"), &[]).await);
+}
+
+#[tokio::test]
+async fn the_journal_of_an_encrypted_node_holds_no_plaintext() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, MasterKeys::generate().to_text().expose()).unwrap();
+    let arguments = ["--master-key-file", key.path().to_str().unwrap()];
+    assert!(!survives_a_power_loss(&dir.path().join("data"), &arguments).await);
+}
+
+#[tokio::test]
+async fn an_idle_node_has_no_journal_file() {
+    let node = Node::start().await;
+    assert!(journal_files(node.storage()).is_empty());
+    publish(&node.client(), &mut Vec::new()).await;
+    assert!(node.storage().join("journal").is_dir());
+    wait_until("an empty journal", || async {
+        journal_files(node.storage()).is_empty()
+    })
+    .await;
+}
