@@ -10,9 +10,6 @@ use tokio::sync::watch;
 use crate::shell::{Ran, Shell};
 use crate::support::wait_until;
 
-/// The body of a receiver's refusals. It runs a script wherever it is taken for markup.
-pub(crate) const REFUSAL: &str = "<img src=x onerror=alert(1)>";
-
 /// An endpoint that responds with a chosen status, and records the requests that it accepts.
 pub(crate) struct Receiver {
     pub(crate) url: String,
@@ -30,10 +27,10 @@ impl Receiver {
         let receive = move |headers: HeaderMap, body: String| async move {
             let status = StatusCode::from_u16(chosen.load(Ordering::SeqCst)).unwrap();
             if !status.is_success() {
-                return (status, REFUSAL);
+                return status;
             }
             record.send_modify(|all| all.push((headers, body)));
-            (status, "")
+            status
         };
         let routes = axum::Router::new().route("/hook", axum::routing::post(receive));
         tokio::spawn(axum::serve(listener, routes).into_future());
@@ -108,7 +105,7 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     let extra = ["authorization", "x-team", "x-env"].map(|name| headers[name].to_str().unwrap());
     assert_eq!(extra, ["Bearer a:b", "billing", "test"]);
 
-    run(&format!("create billing {url} -t other")).failed(4, "already exists");
+    run(&format!("create billing {url} -t other")).failed(4, "subscription set");
     expected["batch"] = json!(20);
     assert_has(&run("set billing --batch 20 -o json").json(), &expected);
     expected["filter"] = json!({"key": "k", "header": ["a:b"], "text": "x"});
@@ -130,7 +127,7 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     run("set billing -H a:1 -H A:2").failed(2, "repeats");
     run("set billing -H @missing").failed(2, "read missing");
     run("set billing --concurrency 0").failed(4, "concurrency");
-    run("create other not-a-url -t orders").failed(4, "URL");
+    run("create other not-a-url -t orders").failed(4, "url is not valid");
     run(&format!("set biling --endpoint {url} -t orders")).failed(3, "subscription list");
     assert_eq!(run("list -o ndjson").text().lines().count(), 1);
 }

@@ -2,12 +2,16 @@
 
 use serde_json::json;
 
-use crate::cli_subscriptions::{REFUSAL, Receiver};
+use crate::cli_subscriptions::Receiver;
 use crate::console::produce;
 use crate::console_autoscaler::fill;
 use crate::console_cluster::{says, shows};
 use crate::support::Node;
 use crate::webdriver::Browser;
+
+/// Runs a script wherever it is taken for markup.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+const ERROR: &str = "the endpoint responded 500 Internal Server Error";
 
 /// Reads the secret from its dialog and closes that, which must take the secret off the page.
 async fn take_secret(browser: &Browser) -> String {
@@ -24,13 +28,13 @@ async fn shows_as_text(browser: &Browser, selector: &str) {
     let script = format!(
         "return document.querySelector({})?.textContent.includes({}) && !document.querySelector('main img')",
         json!(selector),
-        json!(REFUSAL),
+        json!(MARKUP),
     );
     browser.until(&script).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
+async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     let (node, receiver) = (Node::start().await, Receiver::start().await);
     let (client, name) = (node.client(), "billing".parse().unwrap());
     let browser = Browser::start().await;
@@ -46,7 +50,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
     fill(&browser, "topics", "orders").await;
     browser.click("dialog summary", None).await;
     fill(&browser, "max_deliveries", "1").await;
-    fill(&browser, "filter", "key=ada").await;
+    fill(&browser, "filter", &format!("key={MARKUP}")).await;
     fill(&browser, "headers", "X-Token: a:b").await;
     confirm("Create subscription").await;
     says(&browser, "dialog .notice p", "The request failed").await;
@@ -67,17 +71,14 @@ async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
     assert_eq!(receiver.accepted(1).await.0["x-token"], "a:b");
     receiver.respond_with(500);
     press("Send test").await;
-    shows_as_text(&browser, ".outcome").await;
+    shows(&browser, ".outcome p", &["The test delivery failed", ERROR]).await;
 
-    produce(&node, "orders", json!([{"key": "ada", "value": REFUSAL}])).await;
-    for part in [
-        ".last-error",
-        ".attempts td.failed",
-        ".letter-reason",
-        ".letters .record-value",
-    ] {
-        shows_as_text(&browser, part).await;
+    produce(&node, "orders", json!([{"key": MARKUP, "value": MARKUP}])).await;
+    for part in [".last-error p", ".attempts td.failed", ".letter-reason"] {
+        shows(&browser, part, &[ERROR]).await;
     }
+    shows_as_text(&browser, ".letters .record-value").await;
+    shows_as_text(&browser, ".settings").await;
     browser.resize(320, 640).await;
     browser
         .until("return document.documentElement.scrollWidth <= 320")
@@ -92,7 +93,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
     shows(&browser, ".letter-reason", &[]).await;
     shows(&browser, ".tile-value", &["1", "0", "1", "1"]).await;
     press("Resume").await;
-    assert_eq!(receiver.accepted(2).await.1, REFUSAL);
+    assert_eq!(receiver.accepted(2).await.1, MARKUP);
 
     // What the form does not show is kept.
     press("Change").await;
@@ -101,7 +102,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_errors_stay_text() {
     says(&browser, ".toast", "Settings saved").await;
     let saved = client.subscription(&name).await.unwrap();
     let saved = (saved.concurrency, saved.header_count, saved.filter.key);
-    assert_eq!(saved, (2, 1, Some("ada".to_owned())));
+    assert_eq!(saved, (2, 1, Some(MARKUP.to_owned())));
 
     press("Rotate secret").await;
     confirm("Rotate secret").await;
