@@ -34,7 +34,10 @@ use crate::membership::{Join, Latest};
 use crate::metadata::RaftRpc;
 use crate::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
 use crate::node::{CatchUp, KnowsCatalog, ListMasterKeys};
-use crate::replica::{AskExtent, Compare, FollowerEnds, Lacking, REPLICATE};
+use crate::replica::{
+    AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
+    REPLICATE,
+};
 use crate::types::limits;
 
 /// Bytes of a request that does not flow: the batches of one append, and their names.
@@ -107,6 +110,9 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         WasWiped::PATH => plain(bytes, |_: WasWiped| async { parts.controller.was_wiped() }).await,
         Lacking::PATH => on(bytes, |ask, _| replicas.lacking(ask)).await,
         Compare::PATH => plain(bytes, |ask: Compare| replicas.compare(ask)).await,
+        CompareRecords::PATH => plain(bytes, |ask| replicas.compare_records(ask)).await,
+        GetHorizon::PATH => plain(bytes, |ask| replicas.horizon(ask)).await,
+        CompactReplica::PATH => plain(bytes, |ask| replicas.compact_replica(ask)).await,
         AskExtent::PATH => plain(bytes, |ask: AskExtent| replicas.extent(ask)).await,
         FollowerEnds::PATH => {
             plain(bytes, |ask: FollowerEnds| {

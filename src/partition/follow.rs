@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::handle::{PartitionHandle, Request};
 use super::job::Job;
 use crate::replication::{EpochCache, Fetch, FetchAnswer, Follower, Step, TruncationRefused};
-use crate::storage::ReplicaBatches;
+use crate::storage::{Horizon, ReplicaBatches};
 use crate::types::{NodeId, Offset};
 
 /// Where requests to each node go. They outlive what a partition does: the streams between nodes
@@ -22,6 +22,8 @@ pub(super) struct Heard {
     pub(super) request: Fetch,
     pub(super) answer: FetchAnswer,
     pub(super) batches: ReplicaBatches,
+    /// How far the leader's log is compacted.
+    pub(super) horizon: Horizon,
     /// What the batches take of the memory for all that is copied.
     pub(super) room: Option<OwnedSemaphorePermit>,
 }
@@ -50,7 +52,7 @@ const DOUBLINGS: u32 = 5;
 /// What an answer asks of the log.
 pub(super) enum Next {
     Nothing,
-    Run(Job),
+    Run(Box<Job>),
     Stop(TruncationRefused),
 }
 
@@ -138,6 +140,7 @@ impl Follow {
             request,
             answer,
             batches,
+            horizon,
             room,
         } = heard;
         let reader = own.reader();
@@ -153,17 +156,18 @@ impl Follow {
                 if is_empty && log_start <= reader.log_start() {
                     return Next::Nothing;
                 }
-                Next::Run(Job::Copy {
+                Next::Run(Box::new(Job::Copy {
                     batches,
+                    horizon,
                     log_start,
                     room,
-                })
+                }))
             }
-            (Step::Truncate { to }, _) => Next::Run(Job::Truncate { to }),
-            (Step::Restart { start }, _) => Next::Run(Job::Restart {
+            (Step::Truncate { to }, _) => Next::Run(Box::new(Job::Truncate { to })),
+            (Step::Restart { start }, _) => Next::Run(Box::new(Job::Restart {
                 start,
                 producers: batches.producers,
-            }),
+            })),
             (Step::Stop(refused), _) => Next::Stop(refused),
             (Step::Wait, FetchAnswer::Unreadable) => {
                 self.retry();

@@ -12,7 +12,10 @@ use super::{AppendError, MaintainError};
 use crate::producer::Original;
 use crate::record::{Header, PartOf};
 use crate::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
-use crate::storage::{LogOptions, LogReader, Mended, ReadError, Recompressed, ReplicaBatches};
+use crate::storage::{
+    Horizon, LogOptions, LogReader, Mended, PartitionLog, ReadError, Recompressed, ReplicaBatches,
+    StorageError,
+};
 use crate::types::{
     Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
 };
@@ -168,6 +171,7 @@ pub(super) enum Message {
         request: Fetch,
         answer: FetchAnswer,
         batches: ReplicaBatches,
+        horizon: Horizon,
         room: Option<OwnedSemaphorePermit>,
     },
     AlterAnswered {
@@ -187,6 +191,8 @@ pub(super) enum Message {
         keep: Offset,
     },
     Recompressed(Result<Option<Recompressed>, String>),
+    /// Maintenance that sends its own reply.
+    WithLog(Box<dyn FnOnce(&mut PartitionLog) + Send>),
     Mended {
         done: Box<Mended>,
         reply: Reply<bool, MaintainError>,
@@ -283,10 +289,23 @@ impl PartitionHandle {
         batches: ReplicaBatches,
         room: Option<OwnedSemaphorePermit>,
     ) {
+        self.copied_from(Horizon::default(), request, answer, batches, room);
+    }
+
+    /// As [`copied`](Self::copied), from a leader whose log is compacted up to `horizon`.
+    pub(crate) fn copied_from(
+        &self,
+        horizon: Horizon,
+        request: Fetch,
+        answer: FetchAnswer,
+        batches: ReplicaBatches,
+        room: Option<OwnedSemaphorePermit>,
+    ) {
         self.tell(Message::Copied {
             request,
             answer,
             batches,
+            horizon,
             room,
         });
     }
@@ -515,6 +534,21 @@ impl PartitionHandle {
     pub async fn install(&self, done: Mended) -> Result<bool, MaintainError> {
         let done = Box::new(done);
         self.ask(|reply| Message::Mended { done, reply }).await
+    }
+
+    /// Runs `work` on the log between two writes. It must not move the log's ends.
+    pub(crate) async fn with_log<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut PartitionLog) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T, MaintainError> {
+        let name = self.shared.name.clone();
+        let failed = move |error| MaintainError::storage(&name, &error);
+        self.ask(|reply| {
+            Message::WithLog(Box::new(move |log| {
+                drop(reply.send(work(log).map_err(failed)))
+            }))
+        })
+        .await
     }
 
     /// Syncs the log and ends the task.

@@ -14,7 +14,7 @@ use super::sought::OVERTAKEN;
 use super::{AppendError, MaintainError, SequenceError, chain};
 use crate::producer::Draft;
 use crate::record::{Header, Mark};
-use crate::storage::{self, PartitionLog, ReplicaBatches, StorageError};
+use crate::storage::{self, Horizon, PartitionLog, ReplicaBatches, StorageError};
 use crate::telemetry::Stats;
 use crate::types::{Acks, Durability, LeaderEpoch, Offset, Timestamp, TopicPartition};
 
@@ -77,6 +77,7 @@ pub(super) enum Job {
     /// A follower's: batches as the leader wrote them, and the leader's log start.
     Copy {
         batches: ReplicaBatches,
+        horizon: Horizon,
         log_start: Offset,
         room: Option<OwnedSemaphorePermit>,
     },
@@ -163,9 +164,13 @@ impl Job {
             Self::Commit(commit) => commit.run(&mut log, &mut around, &mut bytes),
             Self::Copy {
                 batches,
+                horizon,
                 log_start,
                 room: _room,
-            } => {
+            } => 'copy: {
+                if let Some(refused) = refuse_copy(&mut log, &batches, horizon, &around.name) {
+                    break 'copy refused;
+                }
                 bytes = batches.batches.len();
                 let mut epochs = Vec::new();
                 let copied = copy(&mut log, batches, log_start, &mut around, &mut epochs);
@@ -204,6 +209,33 @@ impl Job {
             outcome,
             bytes,
         }
+    }
+}
+
+/// K4: a follower that may have missed a tombstone discards its log instead of appending.
+fn refuse_copy(
+    log: &mut PartitionLog,
+    batches: &ReplicaBatches,
+    leader: Horizon,
+    name: &TopicPartition,
+) -> Option<Outcome> {
+    if batches.batches.is_empty() {
+        return None;
+    }
+    match log.admit_copy(leader) {
+        Ok(true) => None,
+        Ok(false) => {
+            tracing::warn!(partition = %name, "the leader has removed tombstones that this replica missed: copying the partition again");
+            let reset = log.reset_to(Offset::ZERO, &[]);
+            Some(Outcome::Cut {
+                restarted: true,
+                result: reset.map_err(|error| chain(&error)),
+            })
+        }
+        Err(error) => Some(Outcome::Copied {
+            result: Err(chain(&error)),
+            epochs: Vec::new(),
+        }),
     }
 }
 
@@ -300,6 +332,7 @@ fn maintain(
                 .compression_saved_bytes
                 .fetch_add(saved, Ordering::Relaxed);
         }
+        Message::WithLog(work) => work(log),
         Message::Mended { done, reply } => {
             let installed = log.install_mended(*done);
             let _ = reply.send(installed.map_err(|error| MaintainError::storage(name, &error)));

@@ -156,6 +156,21 @@ impl Producers {
         self.order.iter().filter_map(known)
     }
 
+    /// The base offsets of the batches that are remembered, in order.
+    pub(crate) fn offsets(&self) -> Vec<Offset> {
+        let recent = self
+            .producers
+            .values()
+            .flat_map(|producer| &producer.recent);
+        let keyed = self.keys.values().map(|keyed| keyed.place.offset);
+        let mut offsets: Vec<_> = recent
+            .map(|batch| batch.place.offset)
+            .chain(keyed)
+            .collect();
+        offsets.sort_unstable();
+        offsets
+    }
+
     /// Takes in that the log goes on to `end` without a mark.
     pub fn pass(&mut self, end: Offset) {
         self.end = self.end.max(end);

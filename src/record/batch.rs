@@ -170,7 +170,7 @@ impl Batch {
         self.verify()?;
         let header = &self.header;
         if limits::BATCH_RECORDS < header.record_count as usize
-            || header.last_offset_delta != header.record_count - 1
+            || header.record_count.checked_sub(1) != Some(header.last_offset_delta)
             // What stands there is the node's to write.
             || header.extension_len != 0
         {
@@ -226,7 +226,7 @@ impl Batch {
 
     /// The extension, and in it what was sent, before the body's checksum changes: it is by that
     /// that a repetition is known.
-    fn extension(&self) -> Result<Extension, BatchError> {
+    pub(super) fn extension(&self) -> Result<Extension, BatchError> {
         let mut extension = self.stored_extension()?;
         if self.header.producer_id != 0 && extension.sent.is_none() {
             extension.sent = Some(Sent {
@@ -351,7 +351,7 @@ impl Batch {
                 && (header.producer_epoch, header.base_sequence) == (0, 0)
                 && header.extension_len == 0
                 && header.log_flags == 0
-                && header.last_offset_delta == header.record_count - 1
+                && header.record_count.checked_sub(1) == Some(header.last_offset_delta)
         };
         plain(&self.header)
             && plain(&next.header)

@@ -39,7 +39,8 @@ pub struct Header {
     pub batch_len: u32,
     /// CRC-32C over bytes 8 to 128: everything the leader assigned, and `body_crc`.
     pub header_crc: u32,
-    /// `header_crc` of the batch before this one in the log; 0 for the first.
+    /// `header_crc` of the batch before this one in the log; 0 for the first. Means something else in a
+    /// [rewritten](Self::is_rewritten) batch.
     pub prev_crc: u32,
     /// The topic whose log this batch belongs to.
     pub topic_id: TopicId,
@@ -49,7 +50,7 @@ pub struct Header {
     pub leader_epoch: LeaderEpoch,
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// Everything below this was on stable storage when the batch was written.
+    /// Everything below this was on stable storage when the batch was written; all ones in a rewritten batch.
     pub durable_at_append: Offset,
     /// When the leader appended the batch; never goes back within a partition.
     pub append_time: Timestamp,
@@ -59,7 +60,7 @@ pub struct Header {
     pub body_crc: u32,
     /// How the records are packed.
     pub codec: Codec,
-    /// Number of records.
+    /// Number of records; only a rewritten batch may have none.
     pub record_count: u32,
     /// Offset of the last record minus `base_offset`; greater than `record_count - 1` once compacted.
     pub last_offset_delta: u32,
@@ -177,7 +178,10 @@ impl Header {
                 "batch_len",
                 (header.batch_len as usize) < HEADER_LEN + header.extension_len as usize,
             ),
-            ("record_count", header.record_count == 0),
+            (
+                "record_count",
+                header.record_count == 0 && !header.is_rewritten(),
+            ),
             (
                 "last_offset_delta",
                 header.last_offset_delta < header.record_count.saturating_sub(1),

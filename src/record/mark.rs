@@ -153,7 +153,7 @@ pub struct Mark {
     pub part_of: Option<PartOf>,
     /// The time that was given to records that brought none.
     pub arrived: Timestamp,
-    /// How many records the batch has.
+    /// How many records the batch had when it was appended.
     pub count: u32,
 }
 
@@ -212,7 +212,8 @@ impl Mark {
                 coordinator,
                 transaction: u128::from_le_bytes(key.hash),
             }),
-            count: header.record_count,
+            // Compaction removes records, but keeps the span.
+            count: header.last_offset_delta.saturating_add(1),
         }
     }
 }

@@ -13,6 +13,7 @@ mod json;
 mod mark;
 mod partitioner;
 mod payload;
+mod rewrite;
 pub mod seal;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub(crate) use mark::has_sequence;
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
+pub(crate) use rewrite::Span;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

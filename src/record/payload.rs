@@ -83,6 +83,30 @@ impl<'a> RecordRef<'a> {
                 .sum::<usize>()
     }
 
+    /// Appends the record to another batch's payload.
+    pub(super) fn put(
+        &self,
+        to: &mut Vec<u8>,
+        scratch: &mut Vec<u8>,
+        offset_delta: u64,
+        time_delta: i64,
+    ) {
+        let len = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as u64 + 1);
+        scratch.clear();
+        scratch.put_u8(self.format as u8);
+        varint::put(scratch, offset_delta);
+        varint::put_signed(scratch, time_delta);
+        varint::put(scratch, len(self.key));
+        scratch.extend_from_slice(self.key.unwrap_or_default());
+        varint::put(scratch, self.header_count.into());
+        scratch.extend_from_slice(self.headers);
+        varint::put(scratch, len(self.value));
+        let value = self.value.unwrap_or_default();
+        varint::put(to, (scratch.len() + value.len()) as u64);
+        to.extend_from_slice(scratch);
+        to.extend_from_slice(value);
+    }
+
     /// A copy that owns its bytes.
     pub fn to_stored(&self) -> StoredRecord {
         StoredRecord {

@@ -1,7 +1,8 @@
 //! This node's replicas (layer 6): opened as the metadata says, replicated from their leaders, repaired,
-//! scrubbed and cut by retention.
+//! scrubbed, compacted and cut by retention.
 
 mod assignments;
+mod compaction;
 mod log_dirs;
 mod log_ends;
 mod nonempty_marker;
@@ -15,13 +16,14 @@ mod scrub;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use compaction::{CompactReplica, GetHorizon};
 pub(crate) use log_ends::{AskExtent, FollowerEnds};
 pub(crate) use repair::open_range;
 pub use repair::{DamageState, DamagedRange};
 pub(crate) use repair_source::Lacking;
 pub(crate) use replication_stream::REPLICATE;
 pub(crate) use retention::Needed;
-pub(crate) use scrub::Compare;
+pub(crate) use scrub::{Compare, CompareRecords};
 
 use std::path::Path;
 use std::sync::Arc;
@@ -60,6 +62,8 @@ pub(crate) struct Replicas {
     /// Whether producers wait for followers of partitions that are led here.
     live: Live,
     retention_floor: watch::Sender<Known>,
+    /// The one permit for compaction and recompression.
+    compressors: Arc<Semaphore>,
 }
 
 /// The start of the replicas, whose steps alternate with the node's registration.
@@ -104,6 +108,7 @@ impl Replicas {
             copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
             live: Live::default(),
             retention_floor: watch::Sender::default(),
+            compressors: Arc::new(Semaphore::new(1)),
         });
         let storage = &node.options().storage;
         let host = Arc::new(Host {
@@ -118,7 +123,7 @@ impl Replicas {
                 clock: node.clock().clone(),
                 stats: node.stats().clone(),
                 writers: Arc::new(Semaphore::new(WRITERS)),
-                compressors: Arc::new(Semaphore::new(1)),
+                compressors: replicas.compressors.clone(),
                 proposals,
                 discoveries,
             },
@@ -216,6 +221,7 @@ impl Startup {
             repair::run(replicas.clone(), self.discovered, proposals, self.damaged),
         );
         tasks.spawn("scrub", scrub::run(replicas.clone()));
+        tasks.spawn("compaction", compaction::run(replicas.clone()));
         let floor = replicas.retention_floor.subscribe();
         tasks.spawn("maintenance", retention::run(node.clone(), floor));
     }

@@ -17,11 +17,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Replicas;
-use super::repair_source::Lacking;
+use super::repair_source::gather;
 use crate::node::Node;
 use crate::node::rpc::PartitionKey;
 use crate::partition::{self, PartitionHandle, Proposal};
-use crate::record::Header;
 use crate::storage::{Damage, Gap, ReadError, Survey};
 use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
 
@@ -105,8 +104,6 @@ const FILE: &str = "damage.json";
 const REMEMBERED: usize = 200;
 /// Bytes of other copies that are held at once. What is missing beyond them has its turn next.
 const FOUND_BYTES: usize = 64 * 1024 * 1024;
-/// How long another node may take to send what it has.
-const PATIENCE: Duration = Duration::from_secs(10);
 /// How long until the other copies are asked again; doubled each time.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
@@ -353,11 +350,12 @@ impl Ledger {
 
     /// Does what can be done about the segment in which `at` lies.
     async fn mend(&mut self, replicas: &Replicas, partition: &PartitionHandle, at: Offset) {
-        let name = partition.name();
+        let (name, mut retries) = (partition.name(), 0..2);
         loop {
             let seen = match look_and_mend(replicas, partition, at).await {
                 Ok(Some(seen)) => seen,
-                // The log has changed meanwhile: if it is still damaged, that is found again.
+                Ok(None) if retries.next().is_some() => continue,
+                // The log keeps changing: if it is still damaged, that is found again.
                 Ok(None) => return,
                 Err(reason) => {
                     tracing::error!(partition = %name, reason, "cannot inspect corrupt records");
@@ -484,16 +482,24 @@ async fn look_and_mend(
         more: false,
         unwritten: false,
     };
-    let mut room = FOUND_BYTES;
+    let (mut room, mut sources) = (FOUND_BYTES, Vec::new());
     for damage in survey.damages() {
-        let unheard = gather(&replicas.node, key, &others, damage, room).await;
+        let unheard = gather(
+            &replicas.node,
+            partition,
+            &others,
+            damage,
+            room,
+            &mut sources,
+        )
+        .await;
         seen.unheard.extend(unheard);
         seen.more |= !damage.wanted().is_empty();
         room = room.saturating_sub(damage.found());
     }
     // Nobody was asked for the rest yet.
     seen.lost = !seen.more && are_given_up(&replicas.node, &seen.unheard);
-    let mended = match blocking(move || Survey::mend(survey)).await {
+    let mut mended = match blocking(move || Survey::mend(survey)).await {
         Ok(Some(mended)) => mended,
         Ok(None) => return Ok(Some(seen)),
         Err(reason) => {
@@ -503,6 +509,7 @@ async fn look_and_mend(
         }
     };
     let left = mended.left().to_vec();
+    mended.sources = sources;
     let installed = partition.install(mended).await;
     if !installed.map_err(|error| error.to_string())? {
         return Ok(None);
@@ -543,40 +550,4 @@ fn others(local: &Node, key: PartitionKey) -> Vec<NodeId> {
     let mut others: Vec<NodeId> = nodes.filter(|node| *node != local.id()).collect();
     others.sort_by_key(|node| (record.leader != Some(*node), !record.isr.contains(node)));
     others
-}
-
-/// Asks one copy after the other for what is missing. Returns those that did not say whether they have it.
-async fn gather(
-    local: &Node,
-    key: PartitionKey,
-    others: &[NodeId],
-    damage: &mut Damage,
-    room: usize,
-) -> BTreeSet<NodeId> {
-    let mut unheard = BTreeSet::new();
-    'missing: while !damage.wanted().is_empty() && damage.found() < room {
-        let wanted = damage.wanted();
-        let lacking = Lacking {
-            key,
-            offsets: wanted.clone(),
-        };
-        let mut later = wanted.end;
-        for node in others {
-            let asked = local.peering().ask(*node, &lacking, &[]);
-            let Ok(Ok((true, batches))) = tokio::time::timeout(PATIENCE, asked).await else {
-                unheard.insert(*node);
-                continue;
-            };
-            if damage.offer(batches.clone()) {
-                continue 'missing;
-            }
-            if let Ok(first) = Header::parse(&batches)
-                && wanted.start < first.base_offset
-            {
-                later = later.min(first.base_offset);
-            }
-        }
-        damage.pass(later);
-    }
-    unheard
 }

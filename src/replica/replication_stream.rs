@@ -22,7 +22,7 @@ use crate::node::Space;
 use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::partition::{PartitionHandle, Ready, Request, Upstream};
 use crate::replication::{Fetch, FetchAnswer};
-use crate::storage::{Gap, ReadError, ReplicaBatches};
+use crate::storage::{Gap, Horizon, ReadError, ReplicaBatches};
 use crate::types::NodeId;
 
 /// Bytes of records in one answer.
@@ -60,6 +60,9 @@ struct FetchResponse {
     /// In the place of batches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gap: Option<Gap>,
+    /// Present if compaction may have changed the batches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    horizon: Option<Horizon>,
 }
 
 /// Which partitions follow a leader on which node. Published by the task that owns the topics.
@@ -202,7 +205,8 @@ async fn stream(
                             begins_chain: response.begins_chain,
                             gap: response.gap,
                         };
-                        handle.copied(response.fetch, response.answer, batches, room);
+                        let horizon = response.horizon.unwrap_or_default();
+                        handle.copied_from(horizon, response.fetch, response.answer, batches, room);
                     }
                 }
                 Ok(None) => break false,
@@ -268,6 +272,7 @@ async fn hear(
             begins_chain: false,
             producers: 0,
             gap: None,
+            horizon: None,
         };
         if let (true, Ok(message)) = (wants, frame(&response, &[]))
             && outgoing.send(message).await.is_err()
@@ -299,7 +304,9 @@ async fn tell(
         else {
             return;
         };
+        let horizon = from.reader().horizon();
         let (answer, batches) = replicas.read_for(&from, &fetch, answer).await;
+        let horizon = horizon.during(from.reader().horizon());
         // Read while another took the lead, the batches may be another reign's.
         let role = from.role();
         let (answer, batches) = match role.leads && role.epoch == fetch.leader_epoch {
@@ -313,6 +320,7 @@ async fn tell(
             begins_chain: batches.begins_chain,
             producers: batches.producers.len() as u32,
             gap: batches.gap,
+            horizon: (fetch.fetch_offset < horizon.reach).then_some(horizon),
         };
         let has_records = !batches.batches.is_empty();
         let message = match batches.producers.is_empty() {

@@ -2,7 +2,7 @@
 //! corruption in records that are never read would show only when the other replicas are gone.
 //!
 //! The leader reads its partition piece by piece, and each follower returns a digest of the same piece,
-//! so every replica is read once.
+//! so every replica is read once. Where the bytes differ because of a rewrite, the records are compared.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use super::repair::{DamageState, Discovery};
 use crate::node::Scrub;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
-use crate::storage::{Digest, ReadError};
+use crate::storage::{Digest, ReadError, RecordDigest};
 use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
 
 /// What these records of a follower's copy come to.
@@ -30,6 +30,17 @@ pub(crate) struct Compare {
 }
 
 ask!(Compare, "/partition/compare", Bulk, Option<Digest>);
+
+/// Requests a digest of the records instead of the bytes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CompareRecords(Compare);
+
+ask!(
+    CompareRecords,
+    "/partition/compare-records",
+    Bulk,
+    Option<RecordDigest>
+);
 
 /// Bytes that are read at once.
 const PIECE: usize = 1024 * 1024;
@@ -225,9 +236,9 @@ impl Replicas {
         let asks = followers.iter().map(|node| async {
             let asked = self.node.peering().ask(*node, &compare, &[]);
             let told = tokio::time::timeout(PATIENCE, asked).await;
-            // Who has not heard yet that all of it is committed has nothing to compare.
-            let told = told.ok()?.ok()?.0.filter(|told| told.end == own.end)?;
-            (told != own).then_some(*node)
+            let told = told.ok()?.ok()?.0.filter(|told| *told != own)?;
+            let differs = self.differs(*node, &compare, told.end == own.end).await;
+            differs?.then_some(*node)
         });
         let differ = futures_util::future::join_all(asks).await;
         let read = own.bytes * (1 + followers.len() as u64);
@@ -250,6 +261,26 @@ impl Replicas {
             let _ = self.discoveries.send(found).await;
         }
         (own.end, read)
+    }
+
+    /// Whether a follower whose digest differs has other records. None if they cannot be compared, because they
+    /// may be compacted or the follower does not know yet that they are committed.
+    async fn differs(&self, node: NodeId, compare: &Compare, has_same_end: bool) -> Option<bool> {
+        let request = CompareRecords(compare.clone());
+        let own = self.compare_records(request.clone()).await?;
+        let response = tokio::time::timeout(PATIENCE, self.node.peering().ask(node, &request, &[]));
+        let theirs = response.await.ok()?.ok()?.0?;
+        Some(match own.is_rewritten || theirs.is_rewritten {
+            true => own.hash != theirs.hash,
+            false => has_same_end,
+        })
+    }
+
+    pub(crate) async fn compare_records(&self, request: CompareRecords) -> Option<RecordDigest> {
+        let Compare { key, offsets } = request.0;
+        let reader = self.node.hosted(key)?.reader().clone();
+        let digest = tokio::task::spawn_blocking(move || reader.digest_records(offsets));
+        digest.await.ok()?.ok()?
     }
 
     /// What records of this node's copy come to.

@@ -69,6 +69,7 @@ impl PartitionLog {
         if batches.is_empty() {
             return Ok(Vec::new());
         }
+        self.admit_append().map_err(AppendError::NotWritten)?;
         self.expect_marks(&marks);
         let headers = self.all_or_none(now, |log| log.append_all(batches, epoch, now))?;
         self.note_epochs(&headers);
@@ -127,6 +128,14 @@ impl PartitionLog {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<Vec<Header>, Failure> {
+        // The last batch is a rewritten one without a link, and a chain can start only with a segment.
+        let has_batches = self
+            .active
+            .as_ref()
+            .is_some_and(|active| FIRST < active.len);
+        if has_batches && self.tail.prev_crc.is_none() {
+            self.seal()?;
+        }
         let mut headers: Vec<Header> = Vec::with_capacity(batches.len());
         while headers.len() < batches.len() {
             let first = headers.len();
@@ -406,6 +415,9 @@ impl PartitionLog {
 fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
     let header = Header::parse(bytes)?;
     let want = header.batch_len as usize;
+    if header.record_count == 0 {
+        return Err(BatchError::Malformed);
+    }
     if header.is_too_long() {
         return Err(BatchError::TooLarge);
     }

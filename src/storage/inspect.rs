@@ -241,7 +241,7 @@ impl<'a> Scan<'a> {
             .as_ref()
             .filter(|header| header.recompressed)
         {
-            tail.prev_crc = Some(header.last_crc);
+            tail.prev_crc = Some(header.last_crc).filter(|crc| *crc != 0);
         }
         tail
     }

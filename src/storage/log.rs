@@ -35,8 +35,7 @@ pub struct LogOptions {
     pub compression: Compression,
     /// Whether records carry the time at which they were appended instead of their own.
     pub use_append_time: bool,
-    /// Whether other nodes hold copies of the log. Then sealed segments are not rewritten, so that
-    /// all copies have the same bytes; a start shows no more than the high watermark that was
+    /// Whether other nodes hold copies of the log. Then a start shows no more than the high watermark that was
     /// noted, because what lies beyond may not be committed; and what batches tell of durability
     /// is not believed of this disk, because another one's leader wrote it.
     pub replicated: bool,

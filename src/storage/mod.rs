@@ -9,6 +9,7 @@
 
 mod append;
 mod checkpoint;
+mod compaction;
 mod disk;
 mod encryption;
 mod epochs;
@@ -30,10 +31,12 @@ mod recovery;
 mod repair;
 mod replicate;
 mod retention;
+mod rewrite;
 mod segment;
 mod truncate;
 mod walk;
 
+pub(crate) use compaction::{CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner};
 pub(crate) use disk::create_dirs;
 pub use disk::{Disk, DiskDir, DiskFile, OpenMode, StdDisk};
 pub(crate) use encryption::KeySource;
@@ -44,11 +47,13 @@ pub use keys::KnownKeys;
 pub use log::{LogOptions, PartitionLog};
 pub use loss::loss_is_known;
 pub use reader::{HighWatermark, LogReader, LogStats};
-pub use recompress::{Recompressed, Recompression};
+pub use recompress::Recompression;
 pub use recovery::Recovery;
 pub use repair::{Damage, Mended, Survey};
 pub use replicate::{Digest, Gap, ReplicaBatches};
 pub use retention::{Deleted, destroy};
+pub use rewrite::Recompressed;
+pub(crate) use rewrite::RecordDigest;
 pub use segment::SegmentHeader;
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::compaction::StateFile;
 use super::disk::read_readable;
 use super::encryption::KeySource;
 use super::error::{Attempt, ReadError};
@@ -29,6 +30,7 @@ pub(super) struct Shared {
     pub(super) high_watermark: AtomicU64,
     pub(super) log_end: AtomicU64,
     pub(super) parts: OpenParts,
+    pub(super) compaction: StateFile,
     /// In order of base offset; the last one may be growing.
     pub(super) segments: ArcSwap<Vec<Arc<Segment>>>,
     /// Raised by two with every change of `segments`; odd while a file is being replaced.
@@ -55,6 +57,7 @@ impl Shared {
             high_watermark: AtomicU64::new(high_watermark.0),
             log_end: AtomicU64::new(log_end.0),
             parts: OpenParts::default(),
+            compaction: StateFile::default(),
             segments: ArcSwap::from_pointee(segments),
             version: AtomicU64::new(0),
             ended: AtomicBool::new(false),
@@ -225,7 +228,8 @@ impl LogReader {
     /// Whole batches without a gap between them, beginning with the one that *contains* `from`;
     /// about `max_bytes` of them, but at least one. Empty only when `from` is the [last stable
     /// offset](LogReader::last_stable_offset), or between that and the high watermark. All of them
-    /// match their checksums, and are decrypted. Blocking.
+    /// match their checksums, and are decrypted. After compaction a batch may have fewer records than offsets,
+    /// or none: continue at the last one's [`end_offset`](Header::end_offset). Blocking.
     ///
     /// # Errors
     /// When there is no answer at `from`, see [`ReadError`].

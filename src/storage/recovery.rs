@@ -19,6 +19,7 @@ use super::loss;
 use super::producers::Marks;
 use super::quarantine;
 use super::reader::Shared;
+use super::rewrite::remove_if_merged;
 use super::segment::{FIRST, Place, Points4k, SEGMENT_HEADER_LEN, Segment, SegmentHeader};
 use super::truncate::remove_segments;
 use super::walk::{Expect, SECTOR, Walk};
@@ -98,7 +99,9 @@ pub(super) fn open(
         },
         Some((last, sealed)) => {
             for base in sealed {
-                segments.push(Arc::new(open_sealed(&place, *base)?));
+                if !remove_if_merged(&place, segments.last(), *base)? {
+                    segments.push(Arc::new(open_sealed(&place, *base)?));
+                }
             }
             let before = segments.last().cloned();
             recover_last(
@@ -164,6 +167,7 @@ pub(super) fn open(
             None => !fresh && place.read_inherited(log_end).is_some(),
         };
     let shared = Shared::new(place, log_start, high_watermark, log_end, segments);
+    shared.compaction.load(&shared.place)?;
     if marked {
         shared.find_parts(noted.max(log_start))?;
     }
@@ -284,7 +288,7 @@ fn recover_last(
                 });
             }
             // A follower's batches tell what was durable on their leader's disk.
-            if !replicated {
+            if !replicated && !batch.is_rewritten() {
                 evidence = evidence.max(batch.durable_at_append);
             }
             marked |= batch.is_marked();

@@ -4,7 +4,7 @@
 //! Both are done beside the log's writer, for as long as they take; only the last step, which gives
 //! the new file the old one's name, is the writer's. What another copy has counts only if it
 //! continues the chain of batches before the damage and is continued by the one behind it: then it
-//! is, byte for byte, what stood there.
+//! is, byte for byte, what stood there. Rewritten batches are outside the chain, and need only cover the offsets.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::compaction::Horizon;
 use super::disk::{DiskFile, OpenMode, copy_range};
 use super::error::{Attempt, ReadError, StorageError};
 use super::index::{self, Entry};
@@ -81,9 +82,8 @@ impl Damage {
             expect.advance(header);
             fitting.extend_from_slice(batch.bytes());
         }
-        let closes = self
-            .after
-            .is_none_or(|after| expect.prev_crc == Some(after));
+        let ends = self.after.zip(expect.prev_crc);
+        let closes = ends.is_none_or(|(after, link)| after == link);
         if fitting.is_empty() || (expect.offset == end && !closes) {
             return false;
         }
@@ -166,7 +166,10 @@ fn look(
     while seen.tail.offset < until {
         let next = walk.next_intact(seen.position, &seen.tail)?;
         let (at, resumes, after) = match &next {
-            Some((at, header)) => (*at, header.base_offset.min(until), Some(header.prev_crc)),
+            Some((at, header)) => {
+                let after = (!header.is_rewritten()).then_some(header.prev_crc);
+                (*at, header.base_offset.min(until), after)
+            }
             None => (len.max(seen.position), until, after),
         };
         if seen.tail.offset < resumes {
@@ -270,9 +273,11 @@ impl LogReader {
             before.prev_crc.filter(|_| before.offset == base_offset),
             first,
         ) {
-            (Some(told), first) if first.as_ref().is_none_or(|f| f.prev_crc == told) => Some(told),
+            (Some(told), first) if first.as_ref().is_none_or(|f| f.continues(Some(told))) => {
+                Some(told)
+            }
             (Some(_), _) => None,
-            (None, Some(first)) => Some(first.prev_crc),
+            (None, Some(first)) => (!first.is_rewritten()).then_some(first.prev_crc),
             (None, None) => return Ok(None),
         };
         let (after_gap, prev_crc) = (prev_crc.is_none(), prev_crc.unwrap_or(0));
@@ -304,7 +309,7 @@ impl LogReader {
         while from < wanted.end {
             let offset = match self.read_replica(from, max_bytes) {
                 Err(ReadError::Corrupt { offset }) => offset,
-                read => return Ok(read?.batches),
+                read => return self.clip(read?.batches, wanted),
             };
             let survey = self.survey(from)?;
             let behind = survey.and_then(|survey| survey.behind(from));
@@ -417,6 +422,7 @@ impl Survey {
             points: seen.points,
             tail: seen.tail,
             left: seen.damages,
+            sources: Vec::new(),
         })
     }
 }
@@ -432,6 +438,8 @@ pub struct Mended {
     points: Points4k,
     tail: Expect,
     left: Vec<Damage>,
+    /// Where each piece from another replica starts, and that replica's horizon.
+    pub(crate) sources: Vec<(Offset, Horizon)>,
 }
 
 impl Mended {
@@ -466,8 +474,15 @@ impl PartitionLog {
                 (Some(mended), Some(known)) => mended == known,
                 _ => true,
             };
-        let Some(old) = old.filter(|old| fits(old) && same_end) else {
+        let fitting = old.filter(|old| fits(old) && same_end);
+        let is_admitted = fitting.is_some() && self.admit_repair(&done.sources)?;
+        let Some(old) = fitting.filter(|_| is_admitted) else {
             remove_if_there(self.place().disk.as_ref(), &done.path)?;
+            // Rewritten batches have another length, which only a sealed segment can take: the caller retries.
+            let is_resized = done.upto < done.len || done.left.is_empty();
+            if same_end && is_resized && old.is_some_and(|old| !old.is_sealed() && !fits(&old)) {
+                self.roll()?;
+            }
             return Ok(false);
         };
         if !old.is_sealed() {

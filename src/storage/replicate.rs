@@ -1,6 +1,7 @@
 //! Copying a log: what a leader reads for its followers, and what they append (PROTOCOL 2.5).
 
 use std::io::IoSlice;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use super::append::Failure;
 use super::error::{AppendError, ReadError, ReplicateError, StorageError};
 use super::log::{PartitionLog, remove_if_there};
 use super::reader::LogReader;
-use super::segment::FIRST;
+use super::segment::{FIRST, Segment};
 use crate::record::{Batch, Header, Mark};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
@@ -19,7 +20,7 @@ pub struct ReplicaBatches {
     /// The batches.
     pub batches: Bytes,
     /// Whether the first of them is not chained to the batch before it as that stands in the log:
-    /// records between are missing, or the segment before was rewritten when the log had no copies.
+    /// records between are missing, or an earlier version recompressed the segment before.
     pub begins_chain: bool,
     /// For a log that begins with these batches, or goes on behind the gap: what is remembered of producers there
     /// ([`LogReader::producers_at`]).
@@ -97,13 +98,19 @@ impl LogReader {
             let before = at
                 .and_then(|at| at.checked_sub(1))
                 .and_then(|at| segments.get(at));
-            let rewritten = before
-                .and_then(|before| before.header.as_ref())
-                .is_some_and(|header| header.recompressed);
+            let is_unchained = |before: &Arc<Segment>| {
+                before.header.as_ref().is_some_and(|h| h.recompressed)
+                    && self.chain_is_broken(before, segment)
+            };
             let after_gap = segment.header.as_ref().is_none_or(|h| h.after_gap);
+            let mut batches = self.read_segment(segment, from, until, max_bytes)?;
+            if Header::parse(&batches).is_ok_and(|first| first.base_offset < from) {
+                batches = self.clip(batches, from..end)?;
+            }
             Ok(ReplicaBatches {
-                batches: self.read_segment(segment, from, until, max_bytes)?,
-                begins_chain: from == segment.base && (rewritten || after_gap),
+                batches,
+                begins_chain: from == segment.base
+                    && (after_gap || before.is_some_and(is_unchained)),
                 ..ReplicaBatches::default()
             })
         })
@@ -116,6 +123,10 @@ impl LogReader {
     /// As [`LogReader::read`]. [`ReadError::Corrupt`] also where a batch is sound and does not
     /// continue the one before, and where the header of a segment is damaged.
     pub fn digest(&self, from: Offset, to: Offset, max_bytes: usize) -> Result<Digest, ReadError> {
+        self.attempt(|| self.digest_once(from, to, max_bytes))
+    }
+
+    fn digest_once(&self, from: Offset, to: Offset, max_bytes: usize) -> Result<Digest, ReadError> {
         const PIECE: usize = 1024 * 1024;
         let mut digest = Digest {
             end: from,
@@ -150,8 +161,7 @@ impl LogReader {
                     // What it is chained to may have been rewritten since.
                     Some(segment) => segment.header_is_sound(&self.shared.place)?,
                     None => before.is_none_or(|before| {
-                        before.end_offset() != header.base_offset
-                            || before.header_crc == header.prev_crc
+                        before.end_offset() != header.base_offset || header.continues(before.link())
                     }),
                 };
                 if !sound {

@@ -155,7 +155,7 @@ impl PartitionLog {
     }
 
     /// Seals the active segment if it holds records, and begins the next one.
-    fn roll(&mut self) -> Result<(), StorageError> {
+    pub(super) fn roll(&mut self) -> Result<(), StorageError> {
         if self
             .active
             .as_ref()

@@ -48,7 +48,7 @@ pub struct SegmentHeader {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: Partition,
-    /// Whether the segment was rewritten with stronger compression after it was sealed.
+    /// Whether compaction or recompression rewrote the segment after it was sealed.
     pub recompressed: bool,
     /// Whether records before this segment are missing, so that the chain of batches begins anew.
     pub after_gap: bool,
@@ -428,7 +428,7 @@ impl Segment {
             position = at + u64::from(header.batch_len);
         }
         if let Some(header) = self.header.as_ref().filter(|header| header.recompressed) {
-            expect.prev_crc = Some(header.last_crc);
+            expect.prev_crc = Some(header.last_crc).filter(|crc| *crc != 0);
         }
         Ok(expect)
     }

@@ -35,7 +35,8 @@ impl PartitionLog {
     /// go: whether they may is the caller's to judge (PROTOCOL T3). All of it is durable when this
     /// returns (T2), and the log goes on in a new segment.
     ///
-    /// Cut to where it begins or further, the log is [reset](PartitionLog::reset_to).
+    /// Cut to where it begins or further, the log is [reset](PartitionLog::reset_to). So it is, to offset 0, if
+    /// compaction has removed records for the sake of those that go (K6).
     ///
     /// # Errors
     /// When the disk fails. The log is then either as it was, or poisoned: opened anew it is whole,
@@ -44,6 +45,9 @@ impl PartitionLog {
         self.check_poison()?;
         if self.tail.offset <= to {
             return Ok(self.tail.offset);
+        }
+        if !self.admit_truncation(to)? {
+            return self.reset_to(Offset::ZERO, &[]).map(|()| Offset::ZERO);
         }
         // A checkpoint tells of nothing that is not durable.
         self.sync()?;
@@ -135,6 +139,7 @@ impl PartitionLog {
         }
         self.or_poison(|log| {
             remove_segments(log.place())?;
+            log.forget_compaction_from(Offset::ZERO)?;
             log.inherit_marks(producers);
             log.note_emptied()
         })
@@ -237,7 +242,7 @@ impl PartitionLog {
             if position == segment.len()
                 && let Some(header) = segment.header.as_ref().filter(|h| h.recompressed)
             {
-                tail.prev_crc = Some(header.last_crc);
+                tail.prev_crc = Some(header.last_crc).filter(|crc| *crc != 0);
             }
             return Ok(Some(Cut {
                 segment: at,

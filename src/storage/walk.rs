@@ -51,8 +51,9 @@ impl Expect {
         header.topic_id == self.topic_id
             && header.partition == self.partition
             && self.epoch <= header.leader_epoch
-            && self.append_time <= header.append_time
-            && header.durable_at_append <= header.base_offset
+            && (header.is_rewritten()
+                || self.append_time <= header.append_time
+                    && header.durable_at_append <= header.base_offset)
             && !header.is_too_long()
             && header.base_offset < header.end_offset()
     }
@@ -61,7 +62,7 @@ impl Expect {
     pub(super) fn is_next(&self, header: &Header) -> bool {
         self.may_follow(header)
             && header.base_offset == self.offset
-            && self.prev_crc.is_none_or(|crc| crc == header.prev_crc)
+            && header.continues(self.prev_crc)
     }
 
     /// Whether `header` may stand after a damaged batch that began at the expected offset.
@@ -71,9 +72,9 @@ impl Expect {
 
     pub(super) fn advance(&mut self, header: &Header) {
         self.offset = header.end_offset();
-        self.prev_crc = Some(header.header_crc);
+        self.prev_crc = header.link();
         self.epoch = header.leader_epoch;
-        self.append_time = header.append_time;
+        self.append_time = self.append_time.max(header.append_time);
     }
 }
 

@@ -156,6 +156,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("src/broker/auth/user_broker.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("src/storage/segment.rs", 2),
+    // The compaction state: a run stores it beside the writer, which changes it when old records change.
+    ("src/storage/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
     ("src/storage/journal/lease.rs", 1),
 ];

@@ -74,6 +74,7 @@ impl Task {
                 request,
                 answer,
                 batches,
+                horizon,
                 room,
             } => {
                 if let Role::Follow(follow) = &mut self.role {
@@ -81,6 +82,7 @@ impl Task {
                         request,
                         answer,
                         batches,
+                        horizon,
                         room,
                     });
                 }

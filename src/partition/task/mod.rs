@@ -283,7 +283,7 @@ impl Task {
                 let next = own.as_ref().map(|own| follow.next(own, &self.epochs));
                 committed = Some(follow.high_watermark());
                 match next {
-                    Some(Next::Run(job)) => Some(job),
+                    Some(Next::Run(job)) => Some(*job),
                     Some(Next::Stop(refused)) => {
                         metrics::counter!(crate::telemetry::INVARIANT_VIOLATIONS).increment(1);
                         self.offline(&refused.to_string());

@@ -2,6 +2,7 @@
 
 mod basics;
 mod clocks;
+pub(crate) mod compaction;
 mod crash;
 mod damage;
 mod faults;

@@ -1,0 +1,278 @@
+//! Schedules key compaction, and agrees with the other replicas on removing tombstones (PROTOCOL 2.19).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Replicas;
+use crate::node::rpc::{PartitionKey, ask};
+use crate::partition::{MaintainError, PartitionHandle, chain};
+use crate::storage::{
+    CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
+    StorageError,
+};
+use crate::types::{CleanupSettings, Clock, NodeId, Offset, Timestamp};
+
+/// How long a replica may take to report its horizon.
+const HORIZON_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a requested run waits for the records of the segment that it sealed to become stable.
+const STABLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest backoff after a failed background run.
+const RETRY_BACKOFF: Duration = Duration::from_secs(30);
+/// Attempts of a run that is interrupted or meets corrupt records.
+const ATTEMPTS: usize = 3;
+
+/// Requests a replica's horizon.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetHorizon {
+    key: PartitionKey,
+}
+
+ask!(GetHorizon, "/partition/horizon", Bulk, Option<Horizon>);
+
+/// Has a follower compact now. Carries the settings, because its metadata may lag.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CompactReplica {
+    key: PartitionKey,
+    settings: CleanupSettings,
+    seals: bool,
+}
+
+ask!(CompactReplica, "/partition/compact-replica", Bulk, ());
+
+/// Compacts the replicas on this node that are due, one at a time.
+pub(super) async fn run(replicas: Arc<Replicas>) {
+    let stop = replicas.node.tasks().stopping();
+    stop.run_until_cancelled(schedule(&replicas)).await;
+}
+
+async fn schedule(replicas: &Replicas) {
+    let mut ticks = tokio::time::interval(replicas.node.options().maintenance);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut failed = BTreeMap::new();
+    loop {
+        ticks.tick().await;
+        failed.retain(|_, retry_at| Instant::now() < *retry_at);
+        let topics = replicas.node.topics();
+        let compacted = topics.values().filter(|topic| topic.cleanup.compacts());
+        let partitions: Vec<_> = compacted
+            .flat_map(|topic| topic.hosted().cloned())
+            .collect();
+        drop(topics);
+        for partition in partitions {
+            let key = PartitionKey::of(&partition);
+            let skips = failed.contains_key(&key) || partition.reader().stats().bytes == 0;
+            // Read now: earlier partitions may have taken long.
+            let Some(settings) = replicas.compaction_settings(&partition).filter(|_| !skips) else {
+                continue;
+            };
+            let started = Instant::now();
+            if let Err(error @ MaintainError::Storage { .. }) =
+                replicas.compact(&partition, settings, false).await
+            {
+                tracing::warn!(%error, "compaction failed");
+                let backoff = RETRY_BACKOFF.max(10 * started.elapsed());
+                failed.insert(key, Instant::now() + backoff);
+            }
+        }
+    }
+}
+
+impl Replicas {
+    /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
+    pub(crate) async fn compact_now(
+        &self,
+        partition: &PartitionHandle,
+    ) -> Result<CompactionStats, MaintainError> {
+        let key = PartitionKey::of(partition);
+        if let Some(settings) = self.compaction_settings(partition) {
+            self.seal(partition).await?;
+            // Tombstones can go only after every replica has compacted, which takes a second round.
+            for seals in [true, false] {
+                let request = CompactReplica {
+                    key,
+                    settings,
+                    seals,
+                };
+                let view = self.node.view();
+                let record = view.partition(key.topic, key.partition);
+                let in_sync = record.iter().flat_map(|record| record.isr.iter().copied());
+                let followers: Vec<_> = in_sync.filter(|node| *node != self.node.id()).collect();
+                // A follower that fails or is slow catches up in the background.
+                let requests = followers.into_iter();
+                let requests = requests.map(|node| self.node.peering().ask(node, &request, &[]));
+                let own = self.compact(partition, settings, true);
+                tokio::join!(own, join_all(requests)).0?;
+            }
+        }
+        Ok(partition.reader().compaction_stats())
+    }
+
+    pub(crate) async fn compact_replica(&self, request: CompactReplica) {
+        let Some(partition) = self.node.hosted(request.key) else {
+            return;
+        };
+        let compacted = async {
+            if request.seals {
+                self.seal(&partition).await?;
+            }
+            self.compact(&partition, request.settings, true).await
+        };
+        if let Err(error) = compacted.await {
+            tracing::warn!(%error, "compaction failed");
+        }
+    }
+
+    pub(crate) async fn horizon(&self, request: GetHorizon) -> Option<Horizon> {
+        Some(self.node.hosted(request.key)?.reader().horizon())
+    }
+
+    /// The settings of the partition's topic, if it is compacted.
+    fn compaction_settings(&self, partition: &PartitionHandle) -> Option<CleanupSettings> {
+        let topic = self.node.find_topic(&partition.name().topic)?;
+        let is_same = topic.entry.id == partition.reader().topic_id();
+        Some(topic.cleanup).filter(|settings| is_same && settings.compacts())
+    }
+
+    async fn seal(&self, partition: &PartitionHandle) -> Result<(), MaintainError> {
+        let end = partition.with_log(|log| log.seal_now()).await?;
+        if let Some(topic) = self.node.find_topic(&partition.name().topic) {
+            let mut progress = topic.progress.subscribe();
+            let is_stable = progress.wait_for(|_| end <= partition.reader().last_stable_offset());
+            // What is not stable by then is left for a later run.
+            let _ = timeout(STABLE_TIMEOUT, is_stable).await;
+        }
+        Ok(())
+    }
+
+    /// Compacts this node's replica, if that is requested or due.
+    async fn compact(
+        &self,
+        partition: &PartitionHandle,
+        settings: CleanupSettings,
+        is_requested: bool,
+    ) -> Result<(), MaintainError> {
+        let mut failure = ReadError::Closed;
+        for _ in 0..ATTEMPTS {
+            failure = match self.attempt(partition, settings, is_requested).await? {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            };
+            match failure {
+                ReadError::Closed => {}
+                ReadError::Corrupt { offset } => drop(self.see_to(partition, offset).await),
+                _ => break,
+            }
+        }
+        let partition = partition.name().clone();
+        Err(match failure {
+            ReadError::Closed => MaintainError::Closed(partition),
+            error => MaintainError::Storage {
+                partition,
+                reason: chain(&error),
+            },
+        })
+    }
+
+    async fn attempt(
+        &self,
+        partition: &PartitionHandle,
+        settings: CleanupSettings,
+        is_requested: bool,
+    ) -> Result<Result<(), ReadError>, MaintainError> {
+        // C3: while the clock cannot be trusted, nothing has reached any age but 0.
+        let now = self.node.cluster_time().deletes_by();
+        let aged = |ms: u64| match (ms, now) {
+            (0, _) => Timestamp(i64::MAX),
+            (ms, Some(now)) => Timestamp(now.0.saturating_sub_unsigned(ms)),
+            (_, None) => Timestamp(i64::MIN),
+        };
+        let appended_until = aged(settings.min_compaction_lag_ms);
+        let compaction = partition.with_log(move |log| log.compaction(now)).await?;
+        if !is_requested && !compaction.is_due(appended_until, self.node.now()) {
+            return Ok(Ok(()));
+        }
+        // One rewrite per node at a time, which also bounds the memory of key indexes.
+        let permit = self.compressors.clone().acquire_owned().await;
+        let expired = compaction.tombstones_compacted_by(aged(settings.tombstone_retention_ms));
+        let purge_below = match expired {
+            Some(expired) => expired.min(self.purge_limit(partition).await.unwrap_or(Offset::ZERO)),
+            None => Offset::ZERO,
+        };
+        let rules = CompactionRules {
+            appended_until,
+            tombstone_retention_ms: settings.tombstone_retention_ms,
+            purge_below,
+            index_bytes: INDEX_BYTES,
+            is_requested,
+        };
+        let owner = Owner {
+            partition: partition.clone(),
+            clock: self.node.clock().clone(),
+            stop: self.node.tasks().stopping(),
+            runtime: tokio::runtime::Handle::current(),
+        };
+        let run = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            compaction.run(rules, &owner)
+        });
+        Ok(run.await.unwrap_or(Err(ReadError::Closed)))
+    }
+
+    /// K3: the offset below which the other replicas allow removing tombstones; none if they allow nothing.
+    async fn purge_limit(&self, partition: &PartitionHandle) -> Option<Offset> {
+        let (key, view) = (PartitionKey::of(partition), self.node.view());
+        // In a topic that grew, a key's older records may be in another partition.
+        let mut partitions = view.partitions_of(key.topic);
+        if partitions.any(|(_, record)| record.added_at.is_some()) {
+            return None;
+        }
+        let record = view.partition(key.topic, key.partition)?;
+        let compacted_on = |node: NodeId| {
+            let is_complete = record.isr.contains(&node) || record.elr.contains(&node);
+            let is_live = view.node(node).is_some_and(|node| node.status.is_live());
+            async move {
+                let request = GetHorizon { key };
+                let response = self.node.peering().ask(node, &request, &[]);
+                if is_live && let Ok(Ok((Some(of), _))) = timeout(HORIZON_TIMEOUT, response).await {
+                    return of.compacted;
+                }
+                Offset(if is_complete { 0 } else { u64::MAX })
+            }
+        };
+        let others = record.replicas.iter().map(|replica| replica.node);
+        let others: Vec<_> = others.filter(|node| *node != self.node.id()).collect();
+        let compacted = join_all(others.into_iter().map(compacted_on)).await;
+        Some(compacted.into_iter().min().unwrap_or(Offset(u64::MAX)))
+    }
+}
+
+/// Connects a run on a blocking thread to the partition's task.
+struct Owner {
+    partition: PartitionHandle,
+    clock: Arc<dyn Clock>,
+    stop: CancellationToken,
+    runtime: tokio::runtime::Handle,
+}
+
+impl LogOwner for Owner {
+    fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
+    fn install(&self, segment: Recompressed) -> Result<bool, StorageError> {
+        let installed = self
+            .partition
+            .with_log(|log| Ok(log.install_rewritten(segment)));
+        self.runtime.block_on(installed).unwrap_or(Ok(false))
+    }
+}

@@ -1,0 +1,165 @@
+//! The latest offset of each key, in bounded memory. Whole keys are stored, so hash collisions lose nothing.
+
+use std::hash::BuildHasher;
+
+use foldhash::fast::RandomState;
+
+use crate::storage::segment::u32_at;
+use crate::types::Offset;
+
+/// Bits of a slot that hold its entry's position plus one. The others hold part of the hash.
+const POSITION_BITS: u32 = 26;
+const POSITION_MASK: u32 = (1 << POSITION_BITS) - 1;
+/// The greatest memory budget: 64 MiB.
+pub(crate) const INDEX_BYTES: usize = 1 << POSITION_BITS;
+/// Bytes before an entry's key: the offset relative to the base (4) and the key's length (3).
+const ENTRY_HEADER: usize = 7;
+const MIN_SLOTS: usize = 16;
+
+/// A hash table with linear probing, whose slots point into one buffer of entries.
+pub(super) struct KeyIndex<S = RandomState> {
+    base: Offset,
+    budget: usize,
+    hasher: S,
+    /// 0 is a free slot. The length is a power of two.
+    slots: Vec<u32>,
+    entries: Vec<u8>,
+    keys: usize,
+}
+
+impl<S: BuildHasher + Default> KeyIndex<S> {
+    /// An index of at most `budget` bytes. Offsets must be inserted in order.
+    pub(super) fn new(budget: usize) -> Self {
+        let budget = budget.min(INDEX_BYTES);
+        Self {
+            base: Offset::ZERO,
+            budget,
+            hasher: S::default(),
+            slots: vec![0; MIN_SLOTS],
+            // Untouched pages cost no memory, and growing would briefly need twice as much.
+            entries: Vec::with_capacity(budget),
+            keys: 0,
+        }
+    }
+
+    /// Records the latest offset of `key`. Returns false if the index is full; an empty one never is.
+    pub(super) fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
+        if self.keys == 0 {
+            self.base = offset;
+        }
+        let Ok(delta) = u32::try_from(offset.0 - self.base.0) else {
+            return false;
+        };
+        let (mut slot, tag) = match self.find(key) {
+            Ok(at) => {
+                self.entries[at..at + 4].copy_from_slice(&delta.to_le_bytes());
+                return true;
+            }
+            Err(free) => free,
+        };
+        let grows = self.slots.len() / 4 * 3 <= self.keys;
+        let slots = self.slots.len() << u32::from(grows);
+        let at = self.entries.len();
+        if self.budget < 4 * slots + at + ENTRY_HEADER + key.len() && self.keys != 0 {
+            return false;
+        }
+        if grows {
+            self.rebuild(slots);
+            slot = self.find(key).err().map_or(slot, |(slot, _)| slot);
+        }
+        self.slots[slot] = tag | (at as u32 + 1);
+        self.entries.extend_from_slice(&delta.to_le_bytes());
+        (self.entries).extend_from_slice(&(key.len() as u32).to_le_bytes()[..3]);
+        self.entries.extend_from_slice(key);
+        self.keys += 1;
+        true
+    }
+
+    pub(super) fn latest(&self, key: &[u8]) -> Option<Offset> {
+        let delta = u32_at(&self.entries, self.find(key).ok()?);
+        Some(Offset(self.base.0 + u64::from(delta)))
+    }
+
+    fn key_at(&self, at: usize) -> &[u8] {
+        let len = (u32_at(&self.entries, at + 3) >> 8) as usize;
+        &self.entries[at + ENTRY_HEADER..][..len]
+    }
+
+    /// The first slot to try for `key`, and its tag.
+    fn home(&self, key: &[u8]) -> (usize, u32) {
+        let hash = self.hasher.hash_one(key);
+        let tag = (hash >> 32) as u32 & !POSITION_MASK;
+        (hash as usize & (self.slots.len() - 1), tag)
+    }
+
+    /// The position of the key's entry, or else a free slot and the tag for it.
+    fn find(&self, key: &[u8]) -> Result<usize, (usize, u32)> {
+        let (mut slot, tag) = self.home(key);
+        loop {
+            let value = self.slots[slot];
+            let Some(at) = ((value & POSITION_MASK) as usize).checked_sub(1) else {
+                return Err((slot, tag));
+            };
+            if value & !POSITION_MASK == tag && self.key_at(at) == key {
+                return Ok(at);
+            }
+            slot = (slot + 1) & (self.slots.len() - 1);
+        }
+    }
+
+    fn rebuild(&mut self, slots: usize) {
+        // Frees the old table first, to stay within the budget.
+        self.slots = Vec::new();
+        self.slots.resize(slots, 0);
+        let mut at = 0;
+        while at < self.entries.len() {
+            let key = self.key_at(at);
+            let ((mut slot, tag), len) = (self.home(key), key.len());
+            while self.slots[slot] != 0 {
+                slot = (slot + 1) & (slots - 1);
+            }
+            self.slots[slot] = tag | (at as u32 + 1);
+            at += ENTRY_HEADER + len;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasherDefault, Hasher};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Constant;
+
+    impl Hasher for Constant {
+        fn finish(&self) -> u64 {
+            u64::MAX
+        }
+
+        fn write(&mut self, _: &[u8]) {}
+    }
+
+    #[test]
+    fn keys_with_the_same_hash_stay_apart() {
+        let mut index = KeyIndex::<BuildHasherDefault<Constant>>::new(INDEX_BYTES);
+        let key = |n: u64| "k".repeat(n as usize % 100);
+        assert!((0..200).all(|n| index.insert(key(n).as_bytes(), Offset(n))));
+        for n in 100..200 {
+            assert_eq!(index.latest(key(n).as_bytes()), Some(Offset(n)));
+        }
+        assert_eq!(index.latest(b"other"), None);
+    }
+
+    #[test]
+    fn a_full_index_stays_within_its_budget_and_still_updates_its_keys() {
+        let mut index: KeyIndex = KeyIndex::new(10_000);
+        let full = (0..).find(|n: &u64| !index.insert(&n.to_le_bytes(), Offset(*n)));
+        assert!(300 < full.unwrap());
+        assert!(4 * index.slots.len() + index.entries.len() <= 10_000);
+        assert!(index.insert(&[0; 8], Offset(5_000)));
+        assert!(!index.insert(&[0; 8], Offset(1 << 32)));
+        assert_eq!(index.latest(&[0; 8]), Some(Offset(5_000)));
+    }
+}
