@@ -171,6 +171,14 @@ pub const RETENTION_PAUSED: &str = "pilgrimage_time_retention_paused";
 /// What was refused from other nodes, by what it was: handshakes and frames of connections,
 /// datagrams of gossip.
 pub const PEER_REFUSED: &str = "pilgrimage_peer_refused_total";
+/// When the last compaction of a topic ended on this node.
+pub const COMPACTION_LAST_RUN: &str = "pilgrimage_compaction_last_run_timestamp_seconds";
+/// Duration of the last compaction of a partition of a topic on this node.
+pub const COMPACTION_LAST_RUN_SECONDS: &str = "pilgrimage_compaction_last_run_duration_seconds";
+/// Records that compaction removed from this node's replicas of a topic.
+pub const COMPACTION_REMOVED_RECORDS: &str = "pilgrimage_compaction_removed_records_total";
+/// Bytes that compaction removed from this node's replicas of a topic.
+pub const COMPACTION_SAVED_BYTES: &str = "pilgrimage_compaction_saved_bytes_total";
 /// Bytes of this node's replicas of a topic.
 pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
 /// Records that were ever committed to this node's replicas of a topic.

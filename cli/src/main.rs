@@ -7,6 +7,7 @@ mod autoscaler;
 mod bench;
 mod brokers;
 mod cluster;
+mod compaction;
 mod completions;
 mod config_file;
 mod consume;

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use pilgrimage::client::Client;
-use pilgrimage::types::{TopicName, limits};
+use pilgrimage::types::{CleanupPatch, TopicName, limits};
 
 use crate::failure::Failure;
 use crate::output;
@@ -33,6 +33,19 @@ pub(crate) fn check(max: Option<MaxPartitions>, partitions: Option<u32>) -> Resu
         (Some(max), Some(partitions)) if max < partitions => Err(Failure::usage(format!(
             "--max-partitions {max} is below --partitions {partitions}"
         ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a maximum together with compaction, before either is applied.
+pub(crate) fn check_cleanup(
+    max: Option<MaxPartitions>,
+    patch: &CleanupPatch,
+) -> Result<(), Failure> {
+    match (max.and_then(|max| max.0), patch.cleanup) {
+        (Some(_), Some(policy)) if policy.compacts() => Err(Failure::usage(
+            "--max-partitions does not apply: a compacted topic cannot grow",
+        )),
         _ => Ok(()),
     }
 }

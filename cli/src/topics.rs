@@ -1,23 +1,23 @@
-//! Topics: `topic create|list|describe|alter|delete|trim|recover`.
+//! Topics: `topic create|list|describe|alter|delete|compact|trim|recover`.
 
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{PartitionInfo, Topic, TopicEncryption, TopicSummary};
-use pilgrimage::client::Creation;
+use pilgrimage::api::v1::{PartitionInfo, TopicDetails, TopicEncryption, TopicSummary};
 use pilgrimage::types::{
-    Compression, Durability, Offset, Partition, TimestampType, TopicName, TopicPatch,
+    CleanupPatch, Compression, Durability, Offset, Partition, TimestampType, TopicName, TopicPatch,
     UncleanElection, limits,
 };
 use serde::Serialize;
 
+use crate::compaction::{self, CleanupArgs};
 use crate::failure::Failure;
 use crate::output::{self, Output, bytes, millis};
 use crate::target::Target;
 use crate::topic_growth::{self, MaxPartitions};
 use crate::{input, keys, node};
 
-/// Create, list, describe, alter, delete, trim and recover topics.
+/// Create, list, describe, alter, delete, compact, trim and recover topics.
 #[derive(Debug, Args)]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
@@ -58,6 +58,11 @@ enum Action {
         /// Do not ask for confirmation.
         #[arg(long, short)]
         yes: bool,
+    },
+    /// Seal the active segments of a compacted topic and compact it now.
+    Compact {
+        /// The topic's name.
+        name: TopicName,
     },
     /// Delete the records of a partition below an offset.
     Trim {
@@ -100,6 +105,8 @@ struct Settings {
     /// Retention size per partition: 10GiB, 500MB, none.
     #[arg(long, value_name = "SIZE", value_parser = optional(input::size))]
     retention_bytes: Option<Bound>,
+    #[command(flatten)]
+    cleanup: CleanupArgs,
     /// Size at which a segment is sealed.
     #[arg(long, value_name = "SIZE", value_parser = input::size)]
     segment_bytes: Option<u64>,
@@ -161,6 +168,7 @@ fn optional(
 impl Settings {
     fn patch(self) -> Result<TopicPatch, Failure> {
         topic_growth::check(self.max_partitions, self.partitions)?;
+        topic_growth::check_cleanup(self.max_partitions, &self.cleanup.patch())?;
         let max_record_bytes = self
             .max_record_bytes
             .map(|n| {
@@ -212,7 +220,7 @@ impl Settings {
 #[derive(Debug, Serialize)]
 struct Described<'a> {
     #[serde(flatten)]
-    topic: &'a Topic,
+    topic: &'a TopicDetails,
     partition_list: &'a [PartitionInfo],
     #[serde(skip_serializing_if = "Option::is_none")]
     max_partitions: Option<u32>,
@@ -231,9 +239,13 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
     match args.action {
         Action::Create { name, settings } => {
             let max_partitions = settings.max_partitions;
-            let (topic, verb) = match client.create_topic(&name, &settings.patch()?).await? {
-                Creation::Created(topic) => (topic, "created"),
-                Creation::Existed(topic) => (topic, "already exists with the same settings:"),
+            let (cleanup, patch) = (settings.cleanup.patch(), settings.patch()?);
+            let (topic, verb) = match client
+                .create_topic_with_cleanup(&name, &patch, &cleanup)
+                .await?
+            {
+                (true, topic) => (topic, "created"),
+                (false, topic) => (topic, "already exists with the same settings:"),
             };
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
@@ -245,7 +257,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             output.many(&topics, || list(&topics))
         }
         Action::Describe { name } => {
-            let topic = client.topic(&name).await?;
+            let topic = client.topic_details(&name).await?;
             let partitions = client.partitions(&name).await?.partitions;
             let nodes = match client.nodes().await {
                 // Corrupt ranges are shown only to a caller who may describe the cluster.
@@ -265,20 +277,25 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 || {
                     let partitions = list_partitions(&partitions)
                         + &topic_growth::describe(max_partitions)
-                        + &keys::describe(encryption.as_ref(), topic.partitions);
+                        + &keys::describe(encryption.as_ref(), topic.topic.partitions);
                     format!("{}\n\n{partitions}{damage}", describe(&topic))
                 },
             )
         }
         Action::Alter { name, settings } => {
             let max_partitions = settings.max_partitions;
-            let patch = settings.patch()?;
-            if patch == TopicPatch::default() && max_partitions.is_none() {
+            let (cleanup, patch) = (settings.cleanup.patch(), settings.patch()?);
+            if patch == TopicPatch::default()
+                && cleanup == CleanupPatch::default()
+                && max_partitions.is_none()
+            {
                 return Err(Failure::usage(
                     "nothing to alter: name at least one setting",
                 ));
             }
-            let topic = client.alter_topic(&name, &patch).await?;
+            let topic = client
+                .alter_topic_with_cleanup(&name, &patch, &cleanup)
+                .await?;
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} altered\n{}", describe(&topic))
@@ -297,6 +314,10 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             output.one(&Deleted { deleted: &name }, || {
                 format!("topic {name} deleted")
             })
+        }
+        Action::Compact { name } => {
+            let result = client.compact_topic(&name).await?;
+            output.one(&result, || compaction::report(&name, &result))
         }
         Action::Trim {
             name,
@@ -333,7 +354,8 @@ fn kept(bound: Option<u64>, show: impl Fn(u64) -> String) -> String {
     bound.map_or_else(|| "unbounded".to_owned(), show)
 }
 
-fn describe(t: &Topic) -> String {
+fn describe(details: &TopicDetails) -> String {
+    let t = &details.topic;
     let replication = format!(
         "{}{} (at least {} in sync)",
         t.replication_factor,
@@ -360,7 +382,7 @@ fn describe(t: &Topic) -> String {
         TimestampType::Create => "set by the producer",
         TimestampType::Append => "time of the append",
     };
-    output::fields(&[
+    let mut fields = vec![
         ("Topic", t.name.to_string()),
         ("Id", t.id.clone()),
         ("Created", t.created_at.clone()),
@@ -383,7 +405,9 @@ fn describe(t: &Topic) -> String {
         ("Max record size", bytes(t.max_record_bytes.into())),
         ("Durability", durability.into()),
         ("Unclean election", unclean.into()),
-    ])
+    ];
+    fields.extend(compaction::fields(details));
+    output::fields(&fields)
 }
 
 fn list(topics: &[TopicSummary]) -> String {

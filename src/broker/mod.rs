@@ -4,6 +4,7 @@
 mod admin;
 mod auth;
 mod brokers;
+mod compaction;
 mod coordinator_host;
 mod coordinators;
 mod embedded;

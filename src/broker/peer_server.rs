@@ -11,6 +11,7 @@ use super::admin::autoscaler::usage::MeasureUsage;
 use super::admin::consumers;
 use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
+use super::compaction::{CompactPartition, DescribeCompaction};
 use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
 use super::encryption::DescribeEncryption;
@@ -134,6 +135,8 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         DescribeEncryption::PATH => plain(bytes, |ask| broker.serve_describe_encryption(ask)).await,
         #[cfg(feature = "server")]
         DescribeActivity::PATH => plain(bytes, |ask| broker.serve_describe_activity(ask)).await,
+        CompactPartition::PATH => plain(bytes, |ask| broker.serve_compact(ask)).await,
+        DescribeCompaction::PATH => plain(bytes, |ask| broker.serve_describe_compaction(ask)).await,
         Greet::PATH => plain(bytes, |_: Greet| async {}).await,
         path => match serve_coordinator(broker, path, bytes).await {
             Some(response) => response,

@@ -4,8 +4,8 @@ use reqwest::Method;
 use serde::Serialize;
 
 use super::{Client, ClientError};
-use crate::api::v1::TopicDetails;
-use crate::types::{CleanupPatch, TopicName, TopicPatch};
+use crate::api::v1::{Compacted, TopicDetails};
+use crate::types::{CleanupPatch, TopicName, TopicPatch, limits};
 
 #[derive(Serialize)]
 struct TopicChange<'a> {
@@ -56,5 +56,17 @@ impl Client {
     pub async fn topic_details(&self, topic: &TopicName) -> Result<TopicDetails, ClientError> {
         let path = format!("/v1/topics/{topic}");
         self.request(Method::GET, &path).json().await
+    }
+
+    /// Seals the active segments of a compacted topic and compacts it. Waits up to an hour for that.
+    ///
+    /// # Errors
+    /// `topic_not_found`; `invalid_settings` if the topic is not compacted; any [`ClientError`].
+    pub async fn compact_topic(&self, topic: &TopicName) -> Result<Compacted, ClientError> {
+        let call = self.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
+        call.repeatable(true)
+            .waiting(limits::COMPACTION_TIMEOUT)
+            .json()
+            .await
     }
 }

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::App;
 use super::admin::{
-    autoscaler, cluster, encryption, lag, legacy, node, overview, topic_schemas, topics,
+    autoscaler, cluster, compaction, encryption, lag, legacy, node, overview, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
@@ -73,6 +73,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Describe, On::Topic), routes!(topics::get_topic))
         .on(on(Alter, On::Topic), routes!(topics::patch_topic))
         .on(on(Delete, On::Topic), routes!(topics::delete_topic))
+        .on(on(Alter, On::Topic), routes!(compaction::compact_topic))
         .on_list(on(Describe, On::Topic), routes!(topics::list_partitions))
         .on(
             on(Describe, On::Topic),

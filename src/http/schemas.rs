@@ -5,10 +5,10 @@
 )]
 
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type};
-use utoipa::openapi::{OpenApi, RefOr};
+use utoipa::openapi::{OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use crate::api::v1::{Ack, Produced, ProducedBatches, StreamAck};
+use crate::api::v1::{Ack, CompactionStatus, Produced, ProducedBatches, StreamAck};
 
 use crate::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
 
@@ -93,7 +93,13 @@ pub(super) struct ValuesHeader {
 pub(super) fn add_cleanup_settings(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
+    schemas.insert(CompactionStatus::name().into(), CompactionStatus::schema());
+    let status = ObjectBuilder::new().property(
+        "compaction",
+        Ref::from_schema_name(CompactionStatus::name()),
+    );
     for (name, more) in [
+        ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
         ("TopicPatch", CleanupPatch::schema()),
     ] {

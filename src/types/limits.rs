@@ -132,3 +132,6 @@ pub const QUEUE_DELAY_MS_MAX: u64 = 7 * 24 * 3_600_000;
 pub const QUEUE_DELIVERIES_MAX: u32 = 1_000;
 /// Longest reason for which a message is rejected, in bytes; what is longer is cut.
 pub const QUEUE_REASON_BYTES: usize = 1_024;
+
+/// Longest wait for a compaction that was requested. The compaction itself continues.
+pub const COMPACTION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3_600);

@@ -21,6 +21,7 @@ const ROWS: &[(&str, u8)] = &[
     ("admin", 7),
     ("auth", TOP),
     ("brokers", TOP),
+    ("compaction", TOP),
     ("coordinator_host", TOP),
     ("embedded", TOP),
     ("encryption", TOP),

@@ -80,6 +80,16 @@ impl Maker {
         self.place(record, None, number)
     }
 
+    /// A record without a value, with the key and the headers that are given for all records.
+    pub(super) fn tombstone(&self) -> Result<(u32, Record), Failure> {
+        let record = Record {
+            key: self.key.clone(),
+            headers: self.headers.clone(),
+            ..Record::default()
+        };
+        self.place(record, None, 1)
+    }
+
     /// The record and its partition: its own, the one that is given for all, that of its key, or any.
     fn place(
         &self,

@@ -69,6 +69,9 @@ pub(crate) struct ProduceArgs {
     /// Key of every record.
     #[arg(long, short)]
     key: Option<String>,
+    /// Write one tombstone, which deletes --key from a compacted topic.
+    #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "format", "key_separator", "key_field"])]
+    tombstone: bool,
     /// Split each line into key and value at the first occurrence of this separator.
     #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
@@ -323,6 +326,10 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
 }
 
 async fn feed(args: &ProduceArgs, made: &Maker, sender: &mut Sender) -> Result<(), Failure> {
+    if args.tombstone {
+        sender.push(made.tombstone()?).await?;
+        return sender.finish().await;
+    }
     if !args.values.is_empty() {
         for (i, value) in args.values.iter().enumerate() {
             sender

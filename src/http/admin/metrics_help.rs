@@ -23,6 +23,22 @@ const HELP: &[(&str, &str)] = &[
     (BYTES_IN, "Batch bytes appended."),
     (BYTES_OUT, "Batch bytes returned to readers."),
     (
+        COMPACTION_LAST_RUN,
+        "When the last compaction of a topic ended on this node.",
+    ),
+    (
+        COMPACTION_LAST_RUN_SECONDS,
+        "Duration of the last compaction of a partition of a topic on this node.",
+    ),
+    (
+        COMPACTION_REMOVED_RECORDS,
+        "Records that compaction removed from this node's replicas of a topic.",
+    ),
+    (
+        COMPACTION_SAVED_BYTES,
+        "Bytes that compaction removed from this node's replicas of a topic.",
+    ),
+    (
         COMPRESSION_SAVED_BYTES,
         "Bytes saved by recompressing segments.",
     ),

@@ -2,6 +2,7 @@
 
 pub(super) mod autoscaler;
 pub(super) mod cluster;
+pub(super) mod compaction;
 pub(super) mod encryption;
 pub(super) mod lag;
 pub(super) mod legacy;

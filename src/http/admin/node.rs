@@ -144,6 +144,9 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>, caller: Caller) -> impl
     let mut topics = app.broker.local_topic_sizes();
     topics.retain(|(topic, ..)| sees_topic(topic));
     put_topics(&mut text, topics);
+    let mut compacted = app.broker.local_compaction_stats();
+    compacted.retain(|(topic, _)| sees_topic(topic));
+    super::compaction::put_metrics(&mut text, compacted, TOPICS);
     let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
     // A scrape does not wait for nodes that are away; the next one may have it all.
     let (standings, subscriptions) = tokio::join!(

@@ -36,6 +36,7 @@ fn details(broker: &Broker, topic: TopicDescription) -> axum::Json<TopicDetails>
     axum::Json(TopicDetails {
         cleanup: broker.cleanup_settings(&topic),
         topic: wire(topic),
+        compaction: None,
     })
 }
 
@@ -152,7 +153,7 @@ pub(crate) async fn put_topic(
     Ok((status, details(&app.broker, topic)))
 }
 
-/// Describes a topic and its effective settings.
+/// Describes a topic, its effective settings and, if it is compacted, what compaction has done.
 #[utoipa::path(get, path = "/v1/topics/{topic}", tag = "Topics",
     params(("topic" = String, Path, description = "Name of the topic")),
     responses(
@@ -163,7 +164,11 @@ pub(crate) async fn get_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
 ) -> Result<axum::Json<TopicDetails>, ApiError> {
-    Ok(details(&app.broker, app.broker.topic(&name).await?))
+    let (topic, compaction) =
+        tokio::try_join!(app.broker.topic(&name), app.broker.compaction_status(&name))?;
+    let mut response = details(&app.broker, topic);
+    response.compaction = compaction;
+    Ok(response)
 }
 
 /// Changes settings of a topic; omitted settings keep their values.

@@ -49,6 +49,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("PUT /v1/topics/{topic}", &["create topic"], OK),
     ("PATCH /v1/topics/{topic}", &["alter topic"], OK),
     ("DELETE /v1/topics/{topic}", &["delete topic"], 404),
+    ("POST /v1/topics/{topic}/compact", &["alter topic"], 400),
     ("GET /v1/topics/{topic}/partitions", &["describe topic"], OK),
     ("GET /v1/topics/{topic}/encryption", &["describe topic"], OK),
     ("GET /v1/topics/{topic}/schema", &["describe topic"], OK),

@@ -1,5 +1,6 @@
 //! Key compaction: settings, writes, rewrites and readers.
 
+mod interfaces;
 mod settings;
 mod writes;
 
@@ -97,6 +98,12 @@ impl Api {
         self.post(&path, records.iter().map(record).collect())
             .await
             .ok();
+    }
+
+    /// Seals and compacts now, and returns the result.
+    pub(crate) async fn compact(&self, topic: &str) -> Value {
+        let path = format!("/v1/topics/{topic}/compact");
+        self.send(Method::POST, &path, &[], "").await.ok()
     }
 
     /// The first 1,000 records of a partition, as a list of `[offset, key, value]`.
