@@ -102,7 +102,8 @@ impl Client {
     }
 
     /// Reads the batches of one partition as they stand in the log, each checked against its
-    /// checksums and its place. The first holds `read.from` and may begin before it.
+    /// checksums and its place. The first holds `read.from` and may begin before it. In a compacted
+    /// topic a batch may have fewer records than offsets, or none.
     pub fn batches(&self, topic: &TopicName, partition: Partition, read: ReadBatches) -> Batches {
         Batches {
             client: self.clone(),

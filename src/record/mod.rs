@@ -15,6 +15,8 @@ mod partitioner;
 mod payload;
 mod rewrite;
 pub mod seal;
+#[cfg(feature = "server")]
+mod seamless;
 #[cfg(test)]
 mod tests;
 mod varint;
@@ -33,6 +35,8 @@ pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_mar
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
 pub(crate) use rewrite::Span;
+#[cfg(feature = "server")]
+pub(crate) use seamless::seamless;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

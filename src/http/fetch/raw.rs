@@ -22,7 +22,7 @@ use crate::api::v1::{
 };
 use crate::broker::render::filter::Filter;
 use crate::broker::render::headers::{content_type, put_record_headers};
-use crate::broker::{Decoded, Source};
+use crate::broker::{Decoded, FetchError, Fetched, Source};
 use crate::http::App;
 use crate::http::codec::body::flowing;
 use crate::http::codec::decoded::DecodeParams;
@@ -30,7 +30,7 @@ use crate::http::conn::response_budget::{Desk, Room};
 use crate::http::error::ApiError;
 use crate::http::extract::{Params, PathOffset, PathPartition, Topic};
 use crate::http::schemas::Binary;
-use crate::record::{Header, RecordRef, StoredRecord};
+use crate::record::{Header, RecordRef, StoredRecord, count_records, seamless};
 use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
 
 /// Takes the first record that comes.
@@ -270,11 +270,35 @@ struct Batches {
     desk: Desk,
     stop: CancellationToken,
     follow: bool,
+    /// Whether the reader waits for records, and so needs no batch for a gap at the end of the log.
+    waits: bool,
 }
 
 impl Batches {
     fn is_full(&self) -> bool {
         self.bytes_left == 0 || self.records_left == 0
+    }
+
+    /// Batches that continue at the reader's position. Older clients refuse a batch without records, so there is
+    /// one only where nothing else can say that the log ends with a gap.
+    async fn fetch(&self, max_bytes: usize) -> Result<Fetched, FetchError> {
+        let mut fetched = self.source.fetch_records(self.at, max_bytes).await?;
+        if fetched.batches.is_empty() {
+            if self.waits || fetched.next.offset <= self.at.offset {
+                return Ok(fetched);
+            }
+            fetched.batches = self.source.fetch(self.at, 1).await?.batches;
+        } else if fetched.next.offset < fetched.high_watermark
+            && Header::parse(&fetched.batches).is_ok_and(|first| first.is_rewritten())
+            && let Ok(rest) = self.source.fetch_records(fetched.next, 1).await
+            && rest.batches.is_empty()
+        {
+            fetched.next = rest.next;
+        }
+        match seamless(fetched.batches, self.at.offset, fetched.next) {
+            Some(batches) => Ok(Fetched { batches, ..fetched }),
+            None => self.source.fetch(self.at, max_bytes).await,
+        }
     }
 
     /// The next batches; empty at the end of what readers may see, or when all is read.
@@ -285,7 +309,7 @@ impl Batches {
         self.progress.borrow_and_update();
         let want = self.bytes_left.min(CHUNK);
         let room = self.desk.take(want).await?;
-        let fetched = match self.source.fetch(self.at, want).await {
+        let fetched = match self.fetch(want).await {
             Err(error) if self.follow && error.leaves_end_open() => return Ok(Bytes::new()),
             fetched => fetched?,
         };
@@ -295,10 +319,18 @@ impl Batches {
             if self.records_left == 0 {
                 break;
             }
-            let before = self.at.offset.0.saturating_sub(header.base_offset.0);
-            self.records_left = self
-                .records_left
-                .saturating_sub(u64::from(header.record_count).saturating_sub(before));
+            let records = match self.at.offset <= header.base_offset {
+                true => u64::from(header.record_count),
+                false => {
+                    count_records(
+                        &batches.slice(kept..kept + header.batch_len as usize),
+                        self.at.offset,
+                        u64::MAX,
+                    )
+                    .0
+                }
+            };
+            self.records_left = self.records_left.saturating_sub(records);
             self.at = FetchPosition {
                 offset: header.end_offset(),
                 epoch: Some(header.leader_epoch),
@@ -341,7 +373,7 @@ impl Batches {
     }
 }
 
-/// Batches as they stand in the log. The first may begin below the offset that was asked for. The
+/// Batches as they stand in the log, except at the gaps of a compacted one. The first may begin below the offset that was asked for. The
 /// answer says where the next read begins, unless it is longer than one chunk: then the last batch does.
 pub(crate) async fn batches(
     app: Arc<App>,
@@ -373,6 +405,7 @@ pub(crate) async fn batches(
         desk,
         stop: app.stop.clone(),
         follow: wanted.follow,
+        waits: wanted.follow || !wanted.wait.is_zero(),
     };
     let until = Instant::now() + wanted.wait;
     let mut first = Bytes::new();
