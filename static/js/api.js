@@ -133,6 +133,25 @@ export async function deleteTopic(name) {
   await json("DELETE", topicPath(name));
 }
 
+/** Seals and compacts a topic; returns what was removed. */
+export async function compactTopic(name) {
+  return (await json("POST", `${topicPath(name)}/compact`)).body;
+}
+
+/** The partition and offset of a key's latest value; null if it has none. */
+export async function keyPosition(name, key, partition, signal) {
+  // Not through `query`, which would drop the empty key.
+  const path = `${topicPath(name)}/keys?key=${encodeURIComponent(key)}${partition === null ? "" : `&partition=${partition}`}`;
+  try {
+    const response = await request("GET", path, { signal });
+    await response.body?.cancel();
+    return { partition: response.headers.get("pilgrimage-partition"), offset: response.headers.get("pilgrimage-offset") };
+  } catch (error) {
+    if (error.code === "record_not_found") return null;
+    throw error;
+  }
+}
+
 /** What is encrypted of a topic. */
 export async function topicEncryption(name, signal) {
   return (await json("GET", `${topicPath(name)}/encryption`, { signal })).body;

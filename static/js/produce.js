@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { announce, field, h, iconButton, notice, select, button } from "./dom.js";
 import { time } from "./format.js";
 import { partitionChoice } from "./partition.js";
+import { compacts } from "./settings.js";
 
 const KEPT = 5;
 const DURABILITY = {
@@ -49,7 +50,7 @@ function valueFields(kind, text) {
 
 /** The form; `close` is called when it is no longer wanted. */
 export function produceForm(topic, close) {
-  const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: "none" });
+  const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: compacts(topic) ? "required" : "none" });
   const kind = select([["text", "Text"], ["json", "JSON"], ["encoded", "JSON, encoded with the schema"], ["base64", "Bytes (base64)"], ["tombstone", "None (tombstone)"]], "text", { name: "kind" });
   const value = h("textarea", { name: "value", rows: 6, spellcheck: "false", autocapitalize: "off" });
   const partition = partitionChoice(topic.partitions, "By key");

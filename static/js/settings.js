@@ -11,12 +11,21 @@ const UNCLEAN = {
   balanced: "Elect the most complete replica once all are online",
   aggressive: "Elect the most complete online replica after 10 s",
 };
+const CLEANUP = {
+  delete: "Delete by retention",
+  compact: "Compact by key, no retention",
+  "compact,delete": "Compact, and delete by retention",
+};
 const TIMESTAMP = { create: "Create time, set by the producer", append: "Append time, set by the leader" };
+
+/** Whether a topic, or a change of settings, has a cleanup policy that compacts. */
+export const compacts = (settings) => settings.cleanup?.includes("compact") ?? false;
 
 /** The setting in words, for tables. */
 export function retention(topic) {
+  if (topic.cleanup === "compact") return "Compacted";
   const age = topic.retention_ms === null ? "Forever" : exactSpan(topic.retention_ms);
-  return topic.retention_bytes === null ? age : `${age}, ${bytes(topic.retention_bytes)}`;
+  return [compacts(topic) && "Compacted", age, topic.retention_bytes !== null && bytes(topic.retention_bytes)].filter(Boolean).join(", ");
 }
 
 /** Settings as a list: rows of label, value, and the setting's name. */
@@ -31,6 +40,11 @@ export function settingsList(topic) {
     ["Partitions", count(topic.partitions), "partitions"],
     ["Replication factor", count(topic.replication_factor) + (topic.auto_replication ? " (automatic: one per node, up to 3)" : ""), "replication_factor"],
     ["Minimum in-sync replicas", count(topic.min_insync_replicas), "min_insync_replicas"],
+    ["Cleanup policy", CLEANUP[topic.cleanup] ?? topic.cleanup, "cleanup"],
+    ...(compacts(topic) ? [
+      ["Tombstone retention", exactSpan(topic.tombstone_retention_ms), "tombstone_retention_ms"],
+      ["Minimum compaction lag", exactSpan(topic.min_compaction_lag_ms), "min_compaction_lag_ms"],
+    ] : []),
     ["Retention time", topic.retention_ms === null ? "Forever" : exactSpan(topic.retention_ms), "retention_ms"],
     ["Retention size per partition", topic.retention_bytes === null ? "Unlimited" : exactBytes(topic.retention_bytes), "retention_bytes"],
     ["Compression", COMPRESSION[topic.compression] ?? topic.compression, "compression"],
@@ -53,6 +67,7 @@ const orLifted = (read, word) => (text) => (text.toLowerCase() === word ? null :
 
 const FIELDS = [
   { name: "partitions", label: "Partitions", hint: "More partitions allow more parallel consumers. The number can only grow.", read: readCount, write: String, mode: "numeric" },
+  { name: "cleanup", label: "Cleanup policy", hint: "Compaction keeps only the latest record of each key, and every record needs a key.", options: CLEANUP, unset: "Default (delete)" },
   { name: "retention_ms", label: "Retention time", hint: "Such as 12 h or 7 d; “forever” sets no limit.", read: orLifted(parseSpan, "forever"), write: (v) => (v === null ? "forever" : exactSpan(v)) },
   { name: "retention_bytes", label: "Retention size per partition", hint: "Such as 10 GiB; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
   { name: "compression", label: "Compression", options: COMPRESSION },
@@ -61,6 +76,8 @@ const FIELDS = [
   { name: "replication_factor", label: "Replication factor", hint: "Replicas of each partition, at most one per node.", read: readCount, write: String, mode: "numeric", advanced: true },
   { name: "min_insync_replicas", label: "Minimum in-sync replicas", hint: "With fewer, writes with acks=all are refused.", read: readCount, write: String, mode: "numeric", advanced: true },
   { name: "unclean_election", label: "Unclean leader election", options: UNCLEAN, advanced: true },
+  { name: "tombstone_retention_ms", label: "Tombstone retention", hint: "How long compaction keeps a tombstone, such as 1 d.", read: parseSpan, write: exactSpan, advanced: true },
+  { name: "min_compaction_lag_ms", label: "Minimum compaction lag", hint: "Compaction removes no record that is younger.", read: parseSpan, write: exactSpan, advanced: true },
   { name: "max_record_bytes", label: "Maximum record size", hint: "Key, value and headers together; at most 16 MiB.", read: parseSize, write: exactBytes, advanced: true },
   { name: "segment_bytes", label: "Segment size", hint: "A segment file of this size is sealed.", read: parseSize, write: exactBytes, advanced: true },
   { name: "segment_ms", label: "Segment age", hint: "A segment whose first record is this old is sealed.", read: parseSpan, write: exactSpan, advanced: true },

@@ -1,9 +1,10 @@
 // One topic: its figures, and the tabs with messages, partitions, schema and settings.
 
 import * as api from "./api.js";
+import { compactionTab } from "./compaction.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
-import { formDialog } from "./dialog.js";
+import { FormError, formDialog } from "./dialog.js";
 import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setText, toast } from "./dom.js";
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
@@ -11,12 +12,12 @@ import { isDenied } from "./monitor.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
 import { recordPage } from "./record_page.js";
 import { isAdmin } from "./session.js";
-import { settingsForm, settingsList } from "./settings.js";
+import { compacts, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["settings", "Settings"]];
+const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["compaction", "Compaction"], ["settings", "Settings"]];
 
 const isOnline = (partition) => partition.state === "online";
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
@@ -60,13 +61,19 @@ function partitionsTab(root, topic, nodes, encryption, reload) {
 function settingsTab(root, topic, reload) {
   const edit = () => {
     const form = settingsForm(topic);
+    const consent = h("input", { type: "checkbox", name: "consent" });
+    const warning = h("label", { class: "check consent", hidden: true }, consent, "Permanently remove all but the latest record of each key");
+    form.element.addEventListener("change", ({ target }) => {
+      if (target.name === "cleanup") warning.hidden = compacts(topic) || !compacts({ cleanup: target.value });
+    });
     formDialog({
       title: `Settings of ${topic.name}`,
-      content: form.element,
+      content: [form.element, warning],
       action: "Save",
       async submit() {
         const patch = form.read();
         if (Object.keys(patch).length === 0) return;
+        if (!warning.hidden && !consent.checked) throw new FormError("Confirm that compaction may remove the older records of each key.", consent);
         await api.changeTopic(topic.name, patch);
         toast("Settings saved.");
         reload();
@@ -117,7 +124,9 @@ export async function topic(root, signal, name, tab, position = []) {
     return;
   }
 
-  const figures = Object.fromEntries(["Records", "Rate", "Size", "Saved", "Partitions", "Encryption", "Created"].map((label) => [label, figure(label)]));
+  // In a compacted topic, many offsets have no record, and the Compaction tab shows a second saving.
+  const labels = compacts(found) ? { Records: "Offsets", Saved: "Saved by compression" } : {};
+  const figures = Object.fromEntries(["Records", "Rate", "Size", "Saved", "Partitions", "Encryption", "Created"].map((id) => [id, figure(labels[id] ?? id)]));
   figures.Created.set(time(Date.parse(found.created_at)).slice(0, 16));
   const errors = h("div", {});
   const panel = h("div", {});
@@ -127,7 +136,7 @@ export async function topic(root, signal, name, tab, position = []) {
   body.replaceChildren(
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),
     errors,
-    h("nav", { class: "tabs", "aria-label": `Topic ${name}` }, TABS.map(([id, label]) =>
+    h("nav", { class: "tabs", "aria-label": `Topic ${name}` }, TABS.filter(([id]) => id !== "compaction" || compacts(found)).map(([id, label]) =>
       h("a", { href: topicHref(name, id), "aria-current": id === tab ? "page" : undefined }, label))),
     panel);
 
@@ -137,6 +146,7 @@ export async function topic(root, signal, name, tab, position = []) {
   else if (tab === "consumers") consumersTab(panel, signal, name);
   else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, encryption, refresh);
   else if (tab === "schema") schemaTab(panel, signal, name);
+  else if (tab === "compaction") compactionTab(panel, signal, found);
   else if (tab === "settings") {
     settingsTab(panel, found, () => {
       if (signal.aborted) return;

@@ -25,6 +25,7 @@ mod console;
 mod console_auth;
 mod console_autoscaler;
 mod console_cluster;
+mod console_compaction;
 mod console_data;
 mod console_groups;
 mod console_schemas;
