@@ -181,7 +181,8 @@ fn every_setting_is_documented_and_no_other() {
     node.extend(fields("src/config/node_config.rs", "NodeOptions"));
     node.remove("base");
     assert_eq!(documented_settings("## Node settings"), node);
-    let topic = fields("src/types/settings.rs", "TopicSettings");
+    let mut topic = fields("src/types/settings.rs", "TopicSettings");
+    topic.extend(fields("src/types/cleanup.rs", "CleanupSettings"));
     assert_eq!(documented_settings("## Topic settings"), topic);
 }
 

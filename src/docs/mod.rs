@@ -30,6 +30,9 @@ pub mod push {}
 #[doc = include_str!("transactions.md")]
 pub mod transactions {}
 
+#[doc = include_str!("compaction.md")]
+pub mod compaction {}
+
 #[doc = include_str!("schemas.md")]
 pub mod schemas {}
 
