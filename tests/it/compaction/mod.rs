@@ -1,6 +1,8 @@
 //! Key compaction: settings, writes, rewrites and readers.
 
 mod interfaces;
+mod keys;
+mod readers;
 mod settings;
 mod writes;
 
