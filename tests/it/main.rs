@@ -49,6 +49,7 @@ mod moves;
 mod nodes;
 mod operations;
 mod passing_conditions;
+mod push;
 mod queues;
 mod real_input;
 mod recover;

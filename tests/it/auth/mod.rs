@@ -2,7 +2,7 @@
 
 mod accounts;
 mod acls;
-mod audit;
+pub mod audit;
 mod bodies;
 pub mod caller;
 mod cluster;
@@ -12,6 +12,6 @@ mod loopholes;
 mod matrix;
 mod oidc;
 mod secrets;
-mod server;
+pub mod server;
 mod subjects;
 mod tokens;

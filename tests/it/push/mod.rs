@@ -1,0 +1,63 @@
+//! Push subscriptions, as real endpoints on loopback see them.
+
+mod access;
+mod cluster;
+mod delivery;
+mod failures;
+pub(crate) mod receiver;
+
+use serde_json::{Value, json};
+
+use self::receiver::{Receiver, Request};
+use crate::auth::caller::{Caller, Reply};
+use crate::support::wait_for;
+
+fn path(name: &str) -> String {
+    format!("/v1/subscriptions/{name}")
+}
+
+impl Caller {
+    /// Requests a subscription to the receiver's path `/NAME`, of the topic `NAME` unless `settings` say otherwise.
+    async fn subscribe(&self, name: &str, receiver: &Receiver, settings: Value) -> Reply {
+        let mut body = json!({"topics": [name], "url": format!("{}/{name}", receiver.url)});
+        let settings = settings.as_object().unwrap().clone();
+        body.as_object_mut().unwrap().extend(settings);
+        self.put(&path(name), body).await
+    }
+
+    /// Posts to `/v1/subscriptions/NAME/ACTION`.
+    async fn act_on(&self, name: &str, action: &str) -> Reply {
+        self.post(&format!("{}/{action}", path(name)), json!({}))
+            .await
+    }
+
+    async fn append(&self, topic: &str, records: impl IntoIterator<Item = Value>) {
+        let body = json!({"records": Vec::from_iter(records)});
+        self.post(&format!("/v1/topics/{topic}/records"), body)
+            .await
+            .success();
+    }
+
+    /// The description, once it has `value` at `pointer`.
+    async fn subscription_with(&self, name: &str, pointer: &str, value: Value) -> Value {
+        wait_for(&format!("{value} at {pointer} of {name}"), || async {
+            let described = self.get(&path(name)).await.json();
+            (described.pointer(pointer) == Some(&value)).then_some(described)
+        })
+        .await
+    }
+
+    /// The description, once it has no backlog.
+    async fn drained(&self, name: &str) -> Value {
+        self.subscription_with(name, "/backlog", json!(0)).await
+    }
+}
+
+/// Records whose values are these numbers.
+fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = Value> {
+    numbers.map(|number| json!({"value": number}))
+}
+
+fn bodies(requests: &[Request]) -> Vec<&str> {
+    requests.iter().map(Request::text).collect()
+}
