@@ -3,41 +3,29 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use axum::http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
-use tokio::sync::watch;
 
+use crate::push::receiver::{self, Receiver, Request};
 use crate::shell::{Ran, Shell};
 use crate::support::wait_until;
 
-/// An endpoint that responds with a chosen status, and records the requests that it accepts.
-pub(crate) struct Receiver {
+/// A receiver whose status a test can change.
+pub(crate) struct Endpoint {
     pub(crate) url: String,
     status: Arc<AtomicU16>,
-    accepted: watch::Receiver<Vec<(HeaderMap, String)>>,
+    receiver: Receiver,
 }
 
-impl Receiver {
-    pub(crate) async fn start() -> Self {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}/hook", listener.local_addr().unwrap());
+impl Endpoint {
+    pub(crate) fn start() -> Self {
         let status = Arc::new(AtomicU16::new(200));
-        let (record, accepted) = watch::channel(Vec::new());
         let chosen = status.clone();
-        let receive = move |headers: HeaderMap, body: String| async move {
-            let status = StatusCode::from_u16(chosen.load(Ordering::SeqCst)).unwrap();
-            if !status.is_success() {
-                return status;
-            }
-            record.send_modify(|all| all.push((headers, body)));
-            status
-        };
-        let routes = axum::Router::new().route("/hook", axum::routing::post(receive));
-        tokio::spawn(axum::serve(listener, routes).into_future());
+        let receiver = Receiver::start(move |_| receiver::status(chosen.load(Ordering::SeqCst)));
+        let url = format!("{}/hook", receiver.url);
         Self {
             url,
             status,
-            accepted,
+            receiver,
         }
     }
 
@@ -45,13 +33,9 @@ impl Receiver {
         self.status.store(status, Ordering::SeqCst);
     }
 
-    /// Waits for the `number`th accepted request, counted from 1, and returns its headers and body.
-    pub(crate) async fn accepted(&self, number: usize) -> (HeaderMap, String) {
-        wait_until("a delivery", || async {
-            number <= self.accepted.borrow().len()
-        })
-        .await;
-        self.accepted.borrow()[number - 1].clone()
+    /// Waits for the `number`th request, counted from 1.
+    pub(crate) async fn request(&self, number: usize) -> Request {
+        self.receiver.wait("/hook", number).await.remove(number - 1)
     }
 }
 
@@ -74,9 +58,9 @@ fn assert_has(found: &Value, expected: &Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn create_sends_every_option_and_set_changes_only_what_is_named() {
-    let (shell, receiver) = (Shell::start(&[]).await, Receiver::start().await);
+    let (shell, endpoint) = (Shell::start(&[]).await, Endpoint::start());
     let run = |arguments: &str| subscription(&shell, arguments);
-    let url = &receiver.url;
+    let url = &endpoint.url;
     let headers = "\u{feff}Authorization: Bearer a:b \r\n\r\nX-Team: billing\r\n";
     std::fs::write(shell.dir.path().join("headers"), headers).unwrap();
     shell
@@ -100,9 +84,10 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     shell
         .run(&["produce", "orders", r#"{"city":"Graz","n":1}"#, bern])
         .ok();
-    let (headers, body) = receiver.accepted(1).await;
-    assert_eq!(body, bern);
-    let extra = ["authorization", "x-team", "x-env"].map(|name| headers[name].to_str().unwrap());
+    let request = endpoint.request(1).await;
+    assert_eq!(request.text(), bern);
+    assert!(request.is_signed_with(created.text()));
+    let extra = ["authorization", "x-team", "x-env"].map(|name| request.header(name));
     assert_eq!(extra, ["Bearer a:b", "billing", "test"]);
 
     run(&format!("create billing {url} -t other")).failed(4, "subscription set");
@@ -134,9 +119,9 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_is_tested_paused_redriven_and_deleted() {
-    let (shell, receiver) = (Shell::start(&[]).await, Receiver::start().await);
+    let (shell, endpoint) = (Shell::start(&[]).await, Endpoint::start());
     let run = |arguments: &str| subscription(&shell, arguments);
-    let url = &receiver.url;
+    let url = &endpoint.url;
     run(&format!(
         "create billing {url} -t orders --max-deliveries 1"
     ))
@@ -146,9 +131,9 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
             .text()
             .contains("accepted the test delivery: status 200")
     );
-    assert_eq!(receiver.accepted(1).await.0["pilgrimage-test"], "true");
+    assert_eq!(endpoint.request(1).await.header("pilgrimage-test"), "true");
 
-    receiver.respond_with(500);
+    endpoint.respond_with(500);
     run("test billing").failed(1, "500");
     let tested = run("test billing -o json");
     let attempt: Value = serde_json::from_slice(&tested.out).unwrap();
@@ -173,7 +158,7 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
     );
 
     assert_eq!(run("pause billing").text(), "subscription billing paused");
-    receiver.respond_with(200);
+    endpoint.respond_with(200);
     assert_eq!(run("redrive billing").text(), "1 dead letters redriven");
     assert_eq!(run("dead-letters billing -o json").json(), json!([]));
     let row = format!("billing paused orders 1 0.0 1 {url}");
@@ -182,7 +167,8 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
         ["NAME STATE TOPICS BACKLOG RECORDS/S DEAD ENDPOINT", &row]
     );
     assert_eq!(run("resume billing").text(), "subscription billing resumed");
-    assert_eq!(receiver.accepted(2).await.1, "first");
+    // After three tests and the failed delivery.
+    assert_eq!(endpoint.request(5).await.text(), "first");
 
     assert_eq!(run("delete billing").text(), "subscription billing deleted");
     assert_eq!(run("list -o json").json(), json!([]));

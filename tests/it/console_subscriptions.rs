@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cli_subscriptions::Receiver;
+use crate::cli_subscriptions::Endpoint;
 use crate::console::produce;
 use crate::console_autoscaler::fill;
 use crate::console_cluster::{says, shows};
@@ -35,7 +35,7 @@ async fn shows_as_text(browser: &Browser, selector: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
-    let (node, receiver) = (Node::start().await, Receiver::start().await);
+    let (node, endpoint) = (Node::start().await, Endpoint::start());
     let (client, name) = (node.client(), "billing".parse().unwrap());
     let browser = Browser::start().await;
     let press = async |label| browser.click("main button", Some(label)).await;
@@ -54,7 +54,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     fill(&browser, "headers", "X-Token: a:b").await;
     confirm("Create subscription").await;
     says(&browser, "dialog .notice p", "The request failed").await;
-    fill(&browser, "url", &format!("{}?token=t", receiver.url)).await;
+    fill(&browser, "url", &format!("{}?token=t", endpoint.url)).await;
     confirm("Create subscription").await;
     let secret = take_secret(&browser).await;
     // The browser logs the 400 for the invalid URL.
@@ -68,8 +68,10 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
 
     press("Send test").await;
     says(&browser, ".toast", "The endpoint accepted").await;
-    assert_eq!(receiver.accepted(1).await.0["x-token"], "a:b");
-    receiver.respond_with(500);
+    let request = endpoint.request(1).await;
+    assert!(request.is_signed_with(&secret));
+    assert_eq!(request.header("x-token"), "a:b");
+    endpoint.respond_with(500);
     press("Send test").await;
     shows(&browser, ".outcome p", &["The test delivery failed", ERROR]).await;
 
@@ -87,13 +89,15 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
 
     press("Pause").await;
     shows(&browser, ".page-head .state", &["Paused"]).await;
-    receiver.respond_with(200);
+    endpoint.respond_with(200);
     press("Redrive").await;
     confirm("Redrive").await;
     shows(&browser, ".letter-reason", &[]).await;
     shows(&browser, ".tile-value", &["1", "0", "1", "1"]).await;
     press("Resume").await;
-    assert_eq!(receiver.accepted(2).await.1, MARKUP);
+    // After two tests and the failed delivery.
+    let redriven = endpoint.request(4).await;
+    assert_eq!(redriven.text(), MARKUP);
 
     // What the form does not show is kept.
     press("Change").await;
@@ -109,7 +113,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     assert_ne!(take_secret(&browser).await, secret);
 
     browser.click("nav a", Some("Subscriptions")).await;
-    browser.find("td", Some(&receiver.url)).await;
+    browser.find("td", Some(&endpoint.url)).await;
     browser.click("td a", Some("billing")).await;
     press("Delete").await;
     fill(&browser, "confirm", "billing").await;
