@@ -22,6 +22,7 @@ mod network;
 mod nodes;
 mod pause;
 mod queues;
+mod rewriting;
 mod rolling;
 mod run;
 
