@@ -153,7 +153,8 @@ impl Compaction {
         }
         let rest = state.last_run_ms.saturating_mul(REST_FACTOR);
         let has_rested = state.last_run.is_none_or(|at| rest <= now.0.abs_diff(at.0));
-        clean + dirty != 0 && (has_rested || clean <= dirty)
+        let has_tombstones = state.first_tombstone < state.horizon.compacted.min(self.stable);
+        (dirty != 0 && clean <= dirty) || (has_rested && (dirty != 0 || has_tombstones))
     }
 
     /// The offset below which the log was compacted at `time`, if there may be tombstones below it.

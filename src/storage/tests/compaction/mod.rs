@@ -342,6 +342,24 @@ fn tombstone_retention_counts_from_the_compaction_and_waits_for_other_replicas()
 }
 
 #[test]
+fn a_background_run_is_due_only_when_there_is_something_to_remove() {
+    let mut log = reopen(&SimDisk::default(), options());
+    let is_due = |log: &mut PartitionLog, now, appended_until| {
+        let compaction = log.compaction(Some(Timestamp(now))).unwrap();
+        compaction.is_due(Timestamp(appended_until), Timestamp(now))
+    };
+    write(&mut log, &[put("a", "1"), delete("a")]);
+    let sealed_at = options().segment_ms as i64;
+    assert!(!is_due(&mut log, sealed_at - 1, 0));
+    assert!(!is_due(&mut log, sealed_at, -1));
+    for _ in ["the value", "the tombstone"] {
+        assert!(is_due(&mut log, sealed_at, 0));
+        run(&mut log, RULES, sealed_at).unwrap();
+    }
+    assert!(!is_due(&mut log, sealed_at, 0));
+}
+
+#[test]
 fn young_uncommitted_and_open_records_supersede_nothing() {
     let mut log = reopen(&SimDisk::default(), replicated(1 << 20));
     write(&mut log, &[put("a", "1"), put("b", "1"), put("c", "1")]);
