@@ -305,7 +305,12 @@ impl Task {
             None => self.upkeep.pop_front().map(Job::Maintain),
         };
         match &job {
-            Some(Job::Maintain(_)) => self.commits = 0,
+            Some(Job::Maintain(_)) => {
+                self.commits = 0;
+                // Maintenance is periodic, so an idle partition gives its queues' memory back.
+                self.upkeep.shrink_to_fit();
+                self.appends.shrink_to_fit();
+            }
             Some(_) => self.commits = self.commits.saturating_add(1),
             None => {}
         }
