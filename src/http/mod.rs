@@ -2,7 +2,7 @@
 //!
 //! A request passes [`serve`] (connections), `conn::middleware` (browser guard, panics, headers) and
 //! `router` (access rule and metrics of each route). Its handler parses it, calls the broker and builds
-//! the response.
+//! the response. Most requests to `/publish` take `produce::shortcut` instead of the router.
 
 mod admin;
 mod assets;
@@ -70,6 +70,8 @@ pub(crate) struct App {
     /// Fires when the node begins to shut down: long answers end.
     stop: CancellationToken,
     prometheus: Option<PrometheusHandle>,
+    /// Counts the requests that bypass the router.
+    publish_meter: router::Meter,
     /// Requests answered so far.
     requests: AtomicU64,
     /// Connections open now.
@@ -108,6 +110,7 @@ impl App {
             sockets: tcp_acks::Sockets::default(),
             stop,
             prometheus,
+            publish_meter: router::Meter::new(produce::shortcut::ROUTE.to_owned()),
             requests: AtomicU64::new(0),
             connections: AtomicUsize::new(0),
         })

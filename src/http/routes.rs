@@ -87,6 +87,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
             on(Alter, On::Topic),
             routes!(topic_schemas::delete_topic_schema),
         )
+        // `produce::shortcut` repeats this rule.
         .on(on(Write, On::Topic), routes!(publish::publish))
         .on(on(Write, On::Topic), routes!(produce::records::produce))
         .on(on(Write, On::Any), routes!(idempotency::new_producer))

@@ -16,7 +16,7 @@ use crate::http::router::known_peer;
 use crate::types::{Code, TopicName};
 
 /// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
-pub(super) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
+pub(in crate::http) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
 
 /// The name space of the request's idempotency key or producer id; none without authentication.
 pub(crate) fn scope(headers: &HeaderMap) -> Option<Scope<'_>> {
@@ -24,7 +24,7 @@ pub(crate) fn scope(headers: &HeaderMap) -> Option<Scope<'_>> {
 }
 
 /// Checks a caller of a node without authentication.
-pub(super) fn check_anonymous(
+pub(in crate::http) fn check_anonymous(
     peer: &Peer,
     operation: Operation,
     resource: &Resource,

@@ -26,6 +26,7 @@ use crate::auth::{Policy, Principal};
 use crate::http::codec::body::{Pace, PacedBody};
 use crate::http::error::ApiError;
 use crate::http::extract::records_type;
+use crate::http::produce::shortcut::Shortcut;
 use crate::http::{App, assets, registry};
 use crate::types::Code;
 
@@ -70,7 +71,7 @@ impl hyper::body::Body for Answer {
 
 /// Answers one request. Never fails and never panics.
 pub(crate) async fn answer(
-    app: &App,
+    app: &Arc<App>,
     mut router: Router,
     peer: Arc<Peer>,
     request: Request<Incoming>,
@@ -88,11 +89,19 @@ pub(crate) async fn answer(
         Err(refused) => refused.into_response(),
         Ok(()) if origin.is_some() && is_preflight(&request) => preflight(&request),
         Ok(()) => {
-            let mut request = with_paced_body(request, peer);
-            if is_registry {
-                registry::protocol::normalize_path(&mut request);
-            }
-            match AssertUnwindSafe(router.call(request)).catch_unwind().await {
+            let mut request = with_paced_body(request);
+            let handled = match Shortcut::of(app, &peer, &request) {
+                // Boxed, because every connection keeps the memory of this function's future.
+                Some(shortcut) => Box::pin(shortcut.serve(app, request)).map(Ok).left_future(),
+                None => {
+                    request.extensions_mut().insert(peer);
+                    if is_registry {
+                        registry::protocol::normalize_path(&mut request);
+                    }
+                    router.call(request).right_future()
+                }
+            };
+            match AssertUnwindSafe(handled).catch_unwind().await {
                 Ok(Ok(response)) => response,
                 Ok(Err(never)) => match never {},
                 Err(_) => {
@@ -202,9 +211,8 @@ fn admit(peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
         .map_err(|refusal| ApiError::new(refusal.code(), refusal.to_string()))
 }
 
-fn with_paced_body(request: Request<Incoming>, peer: Arc<Peer>) -> Request<Body> {
-    let (mut parts, body) = request.into_parts();
-    parts.extensions.insert(peer);
+fn with_paced_body(request: Request<Incoming>) -> Request<Body> {
+    let (parts, body) = request.into_parts();
     let body = if hyper::body::Body::is_end_stream(&body) {
         Body::empty()
     } else {
