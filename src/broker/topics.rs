@@ -32,7 +32,7 @@ pub struct TopicDescription {
     pub created_at: Timestamp,
     /// Its effective settings.
     pub settings: TopicSettings,
-    /// Records that readers can see, over all partitions.
+    /// Records that readers can see, over all partitions. In a compacted topic, removed records count too.
     pub records: u64,
     /// Bytes on disk, over all partitions.
     pub bytes: u64,

@@ -100,13 +100,23 @@ export function settingsForm(current, fields = FIELDS) {
     .map(({ setting, control }) => field(setting.label, control, setting.hint));
   const more = h("details", { class: "more" }, h("summary", {}, "More settings"), h("div", { class: "fields" }, place(true)));
 
+  const element = h("div", {}, h("div", { class: "fields" }, place(false)), more);
+  const cleanup = controls.find(({ setting }) => setting.name === "cleanup")?.control;
+  function showRetention() {
+    for (const { setting, control } of controls) {
+      if (setting.name.startsWith("retention_")) control.parentElement.hidden = cleanup?.value === "compact";
+    }
+  }
+  cleanup?.addEventListener("change", showRetention);
+  showRetention();
+
   return {
-    element: h("div", {}, h("div", { class: "fields" }, place(false)), more),
+    element,
     read() {
       const patch = {};
       for (const { setting, control, was } of controls) {
         const text = control.value.trim();
-        if (text === was || text === "") continue;
+        if (text === was || text === "" || control.parentElement.hidden) continue;
         try {
           patch[setting.name] = setting.read ? setting.read(text) : text;
         } catch (error) {

@@ -5,7 +5,7 @@ import { FormError, deletionDialog, formDialog } from "./dialog.js";
 import { announce, button, curlHint, field, h, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
 import { isAdmin } from "./session.js";
-import { retention, settingsForm } from "./settings.js";
+import { compacts, retention, settingsForm } from "./settings.js";
 
 const PAGE = 100;
 /** The most that one list answers. */
@@ -82,7 +82,7 @@ export function topics(root, signal) {
     { label: "Health", paint: painted(() => stateDot(healthOf)) },
     { label: "Partitions", align: "end", text: (row) => count(row.partitions) },
     { label: "Replication", align: "end", text: (row) => count(row.replication_factor) },
-    { label: "Records", align: "end", text: (row) => (row.unknown_partitions === 0 ? count(row.records) : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
+    { label: "Records", align: "end", text: (row) => (row.unknown_partitions === 0 ? `${compacts(row) && 0 < row.records ? "≤ " : ""}${count(row.records)}` : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
     { label: "Rate", align: "end", text: (row) => (rateOf(row) === null ? "–" : `${compact(rateOf(row))}/s`) },
     { label: "Size", align: "end", text: (row) => bytes(row.bytes) },
     { label: "Retention", text: retention },

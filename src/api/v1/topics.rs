@@ -90,7 +90,7 @@ pub struct TopicSummary {
     /// The topic and its settings.
     #[serde(flatten)]
     pub topic: Topic,
-    /// Records that readers can see, over all partitions.
+    /// Records that readers can see, over all partitions. In a compacted topic, removed records count too.
     pub records: u64,
     /// Bytes on disk, over all partitions.
     pub bytes: u64,

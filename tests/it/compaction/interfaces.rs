@@ -106,6 +106,10 @@ async fn an_embedded_broker_requires_keys_and_compacts() {
     let (_, description) = created.await.unwrap();
     assert!(broker.cleanup_settings(&description).compacts());
 
+    let internal = "__audit".parse().unwrap();
+    let altered = broker.alter_topic_with_cleanup(&internal, &settings, &cleanup);
+    assert_eq!(altered.await.unwrap_err().code(), Code::InvalidSettings);
+
     let refused = broker.send_message("t", "keyless").await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidRecord);
     for record in [

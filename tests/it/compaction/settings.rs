@@ -103,7 +103,7 @@ async fn invalid_cleanup_settings_are_refused_and_change_nothing() {
         .await
         .ok();
     let internal = api.alter("__groups", json!({"cleanup": "compact"})).await;
-    assert_eq!(internal.status, 400, "{internal:?}");
+    internal.failed(403, "internal");
     assert_eq!(
         api.get("/v1/topics/__groups").await.ok()["cleanup"],
         "delete"
