@@ -23,7 +23,7 @@ impl Client {
     /// Creates a push subscription. Only this response has its signing secret.
     ///
     /// # Errors
-    /// `conflict` if it exists; `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`].
+    /// `conflict` if it exists; status 400 for an invalid setting or a forbidden address; any [`ClientError`].
     /// If the outcome is unknown, the subscription may exist:
     /// [`rotate_subscription_secret`](Self::rotate_subscription_secret) then returns a secret for it.
     pub async fn create_subscription(
@@ -39,7 +39,7 @@ impl Client {
     /// Changes the settings that `patch` has, or creates the subscription if it is missing.
     ///
     /// # Errors
-    /// `invalid_request` for an invalid setting or a forbidden address; any [`ClientError`].
+    /// Status 400 for an invalid setting or a forbidden address; any [`ClientError`].
     pub async fn put_subscription(
         &self,
         name: &GroupName,

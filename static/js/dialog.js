@@ -29,6 +29,8 @@ export function formDialog({ title, intro, content, action, kind = "primary", ca
       close();
     } catch (error) {
       errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "The request failed", error.message));
+      // In a long form it would be below the visible part.
+      errors.scrollIntoView({ block: "center" });
       error.control?.focus();
       // Browsers let who insists out all the same.
       if (!dialog.open) toast(error.message);

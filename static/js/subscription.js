@@ -25,9 +25,9 @@ const LETTER_DELAY_MS = 5000;
 const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
 
 /** @param {Subscription} subscription */
-function findingsOf({ state, paused_reason: reason, backlog }) {
+function findingsOf({ state, paused_reason: reason = "paused", backlog }) {
   const found = [];
-  if (state === "paused") found.push({ severity: "warning", text: `deliveries are paused: ${reason ?? "no reason given"}` });
+  if (state === "paused") found.push({ severity: "warning", text: /^paused\b/.test(reason) ? `deliveries were ${reason}` : `deliveries are paused: ${reason}` });
   if (state === "probing") {
     found.push({ severity: "critical", text: "the endpoint seems to be down", hint: "it gets one request at a time, and deliveries resume when it accepts one" });
   }
@@ -142,6 +142,8 @@ export function subscription(root, signal, name) {
         await work().catch((error) => outcome.replaceChildren(notice("error", error.denied ? "Not allowed" : "The request failed", error.message)));
         await load();
         control.disabled = false;
+        // A disabled or hidden button loses the keyboard focus.
+        if (document.activeElement === document.body) [control, pause, resume].find((one) => !one.hidden)?.focus();
       },
     });
     return control;
@@ -164,10 +166,9 @@ export function subscription(root, signal, name) {
     pause.hidden = current.state === "paused";
     resume.hidden = current.state !== "paused";
     health.update(findingsOf(current));
-    const since = current.node === undefined ? "no node runs it" : `since it started on ${current.node}`;
     backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `${count(current.counts.delayed)} of them due later` : "records to deliver");
-    rate.set(compact(current.rate), "over the last 10 s");
-    failed.set(amount(current.failed), since);
+    rate.set(compact(current.rate), "last 10 seconds");
+    failed.set(amount(current.failed), `since it started on ${current.node ?? "its node"}`);
     dead.set(current.counts ? amount(current.counts.dead) : "?", "including those redriven");
     lastErrorCard.hidden = current.last_error === undefined;
     if (current.last_error) {
