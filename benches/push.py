@@ -1,0 +1,229 @@
+#!/usr/bin/env -S python3 -B
+"""Measures push subscriptions: the delivery rate, the latency, and the cost of idle subscriptions.
+
+usage: benches/push.py PILGRIMAGE [rate] [latency] [idle] [--rounds N] [--seconds S] [--storage DIR]
+
+Needs wrk. Each measurement starts its own node on loopback. The receiver is a process of this script: an epoll loop
+that reads each request whole and responds with 204.
+"""
+
+import argparse
+import ctypes
+import http.client
+import json
+import multiprocessing
+import os
+import re
+import resource
+import select
+import shutil
+import socket
+import statistics
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+from security import node
+
+VALUE = "x" * 100
+CONCURRENCY = 64
+BACKLOG = 500_000
+WARMUP_SECONDS = 0.3
+LATENCY_SAMPLES = 500
+IDLE_SUBSCRIPTIONS = 1000
+IDLE_SECONDS = 8
+CONTENT_LENGTH = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: *(\d+)")
+
+
+class Receiver:
+    """An HTTP endpoint in its own process. It shares its request count and the time of the last request."""
+
+    def __init__(self) -> None:
+        self.requests = multiprocessing.RawValue(ctypes.c_uint64)
+        self.last_at = multiprocessing.RawValue(ctypes.c_double)
+        self.listener = socket.create_server(("127.0.0.1", 0), backlog=4096)
+        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}/"
+        multiprocessing.get_context("fork").Process(target=self.serve, daemon=True).start()
+
+    def serve(self) -> None:
+        poll = select.epoll()
+        poll.register(self.listener, select.EPOLLIN)
+        unread: dict[int, bytes] = {}
+        while True:
+            for fd, _ in poll.poll():
+                if fd not in unread:
+                    accepted = self.listener.accept()[0].detach()
+                    poll.register(accepted, select.EPOLLIN)
+                    unread[accepted] = b""
+                    continue
+                try:
+                    if not (data := os.read(fd, 65536)):
+                        raise ConnectionError
+                    data = unread[fd] + data
+                    head, length = data.find(b"\r\n\r\n"), CONTENT_LENGTH.search(data)
+                    if head < 0 or length is None or len(data) < head + 4 + int(length[1]):
+                        unread[fd] = data
+                        continue
+                    unread[fd] = b""
+                    self.last_at.value = time.monotonic()
+                    self.requests.value += 1
+                    os.write(fd, b"HTTP/1.1 204 No Content\r\n\r\n")
+                except ConnectionError:
+                    del unread[fd]
+                    os.close(fd)
+
+    def wait_for(self, requests: int) -> None:
+        deadline = time.monotonic() + 30
+        while self.requests.value < requests:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"the receiver got {self.requests.value} of {requests} requests")
+            time.sleep(0.005)
+
+
+class Connection:
+    """A keep-alive connection to a node."""
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.http = http.client.HTTPConnection(url.removeprefix("http://"), timeout=30)
+
+    def send(self, method: str, path: str, body: Any = None) -> None:
+        data = None if body is None else json.dumps(body).encode()
+        self.http.request(method, f"/v1/{path}", data, {"content-type": "application/json"})
+
+    def receive(self) -> Any:
+        response = self.http.getresponse()
+        body = response.read()
+        if response.status >= 300:
+            raise SystemExit(f"the node responded with {response.status}: {body.decode()}")
+        return json.loads(body or "null")
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        self.send(method, path, body)
+        return self.receive()
+
+    def cpu_seconds(self) -> float:
+        return self.call("GET", "node")["cpu_seconds"]
+
+
+def measure_rate(args: argparse.Namespace, api: Connection, receiver: Receiver, root: Path) -> None:
+    """Compares the delivery of a backlog with wrk, in alternating rounds. The receiver counts both."""
+    lines = f"{VALUE}\n".encode() * BACKLOG
+    subprocess.run([args.program, "produce", "backlog", f"--url={api.url}", "-q"], input=lines, check=True)
+    script = root / "post.lua"
+    script.write_text(f'wrk.method = "POST"\nwrk.body = "{VALUE}"\n')
+    cpu_per_delivery: list[float] = []
+
+    def sample() -> tuple[float, float]:
+        """Requests per second, and the node's CPU time for each."""
+        receiver.wait_for(receiver.requests.value + 1)
+        time.sleep(WARMUP_SECONDS)
+        cpu, began, before = api.cpu_seconds(), time.monotonic(), receiver.requests.value
+        time.sleep(args.seconds)
+        requests = receiver.requests.value - before
+        return requests / (time.monotonic() - began), (api.cpu_seconds() - cpu) / max(requests, 1)
+
+    def with_wrk() -> float:
+        command = ["wrk", "-t1", f"-c{CONCURRENCY}", "-d1h", f"-s{script}", receiver.url]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as wrk:
+            try:
+                return sample()[0]
+            finally:
+                wrk.kill()
+
+    def with_subscription() -> float:
+        api.call("PUT", "subscriptions/rate", {"topics": ["backlog"], "url": receiver.url, "concurrency": CONCURRENCY})
+        rate, cpu = sample()
+        state = api.call("GET", "subscriptions/rate")
+        if state["failed"] or not state["backlog"]:
+            raise SystemExit(f"deliveries failed, or the backlog ran out (lower --seconds): {state}")
+        api.call("DELETE", "subscriptions/rate")
+        cpu_per_delivery.append(cpu)
+        return rate
+
+    rates: list[list[float]] = [[], []]
+    for turn in range(args.rounds):
+        for side in (turn % 2, 1 - turn % 2):
+            rates[side].append((with_wrk, with_subscription)[side]())
+            time.sleep(WARMUP_SECONDS)
+    low, median, high = statistics.quantiles([push / wrk for wrk, push in zip(*rates, strict=True)], n=4)
+    wrk, push = map(statistics.median, rates)
+    print(f"Rate (goal: 0.25): {push:,.0f} deliveries/s, wrk {wrk:,.0f}; ratio {median:.2f} (quartiles {low:.2f}, {high:.2f})")
+    print(f"  the node's CPU time: {statistics.median(cpu_per_delivery) * 1e6:.0f} µs per delivery")
+
+
+def measure_latency(_args: argparse.Namespace, api: Connection, receiver: Receiver, _root: Path) -> None:
+    """Publishes alternately to a topic with a subscription and to one with a long poll."""
+    api.call("PUT", "topics/polled")
+    api.call("PUT", "subscriptions/latency", {"topics": ["pushed"], "url": receiver.url, "concurrency": CONCURRENCY})
+    reader = Connection(api.url)
+    polled: list[float] = []
+    pushed: list[float] = []
+    for offset in range(LATENCY_SAMPLES):
+        reader.send("GET", f"topics/polled/partitions/0/records?from={offset}&wait=10s")
+        time.sleep(0.005)
+        began = time.monotonic()
+        api.send("POST", "topics/polled/publish?partition=0", VALUE)
+        select.select([reader.http.sock], [], [])
+        polled.append(time.monotonic() - began)
+        if len(reader.receive()["records"]) != 1:
+            raise SystemExit("the reader did not get its record")
+        api.receive()
+
+        time.sleep(0.005)
+        began, before = time.monotonic(), receiver.requests.value
+        api.send("POST", "topics/pushed/publish?partition=0", VALUE)
+        receiver.wait_for(before + 1)
+        pushed.append(receiver.last_at.value - began)
+        api.receive()
+    poll, push = ([1000 * value for value in statistics.quantiles(times, n=100)] for times in (polled, pushed))
+    print(f"Latency (goal: p50 within 2 ms): {push[49] - poll[49]:+.2f} ms")
+    print(f"  delivery: p50 {push[49]:.2f} ms, p99 {push[98]:.2f} ms; waiting reader: p50 {poll[49]:.2f} ms, p99 {poll[98]:.2f} ms")
+
+
+def measure_idle(_args: argparse.Namespace, api: Connection, receiver: Receiver, _root: Path) -> None:
+    """Compares a node before and after it gets subscriptions that have each delivered one record."""
+
+    def idle_cost() -> tuple[float, float]:
+        time.sleep(2)
+        began, cpu = time.monotonic(), api.cpu_seconds()
+        time.sleep(IDLE_SECONDS)
+        return api.call("GET", "node")["memory"] / 2**20, 100 * (api.cpu_seconds() - cpu) / (time.monotonic() - began)
+
+    api.call("POST", "topics/idle/publish", VALUE)
+    memory_before, cpu_before = idle_cost()
+    before = receiver.requests.value
+    for n in range(IDLE_SUBSCRIPTIONS):
+        api.call("PUT", f"subscriptions/idle-{n}", {"topics": ["idle"], "url": receiver.url})
+    receiver.wait_for(before + IDLE_SUBSCRIPTIONS)
+    memory, cpu = idle_cost()
+    print(f"{IDLE_SUBSCRIPTIONS:,} idle subscriptions (goal: 50 MiB, 2 %): {memory - memory_before:+.0f} MiB, {cpu - cpu_before:+.1f} % of a core")
+    print(f"  without them: {memory_before:.0f} MiB, {cpu_before:.1f} %")
+
+
+def main() -> None:
+    measurements = {"rate": measure_rate, "latency": measure_latency, "idle": measure_idle}
+    parser = argparse.ArgumentParser(description="Measures push subscriptions.")
+    parser.add_argument("program", help="a release build of pilgrimage")
+    parser.add_argument("only", nargs="*", help="rate, latency or idle; by default all")
+    parser.add_argument("--rounds", type=int, default=5, help="of the rate; at least 2")
+    parser.add_argument("--seconds", type=float, default=1.5, help="of each turn")
+    parser.add_argument("--storage", help="a directory on the disk to measure")
+    args = parser.parse_args()
+    if not measurements.keys() >= set(args.only) or args.rounds < 2:
+        parser.error("the measurements are rate, latency and idle, and --rounds is at least 2")
+    if shutil.which("wrk") is None:
+        parser.error("wrk is not installed")
+    # The receiver has a connection for each idle subscription.
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    receiver = Receiver()
+    for name in args.only or measurements:
+        with tempfile.TemporaryDirectory(dir=args.storage) as directory, node(args.program, Path(directory) / name) as url:
+            measurements[name](args, Connection(url), receiver, Path(directory))
+
+
+if __name__ == "__main__":
+    main()
