@@ -318,8 +318,8 @@ fn tombstone_retention_counts_from_the_compaction_and_waits_for_other_replicas()
         tombstone_retention_ms: 1_000,
         ..RULES
     };
-    for now in [5_000, 5_999] {
-        run(&mut log, rules, now).unwrap();
+    for time in [5_000, 5_999] {
+        run(&mut log, rules, time).unwrap();
         assert_eq!(offsets(&log), [1, 2]);
     }
     let stats = log.reader().compaction_stats();
