@@ -141,12 +141,21 @@ impl Site {
         let client = self.client(nodes[0]);
         let moved = client.reassign(&self.topic, Partition(0), &names).await;
         moved.unwrap();
-        wait_until("the reassignment", || async {
-            let list = client.partitions(&self.topic).await.unwrap().partitions;
-            let at = &list[0];
-            at.leader.is_some() && [at.replicas.len(), at.isr.len()] == [nodes.len(); 2]
-        })
-        .await;
+        let expected: Vec<String> = nodes.iter().map(|n| NAMES[*n].to_owned()).collect();
+        self.await_replicas(|names| names == expected.as_slice())
+            .await;
+    }
+
+    /// Waits until every node sees such replicas, all in sync. Returns the leader.
+    async fn await_replicas(&self, accepts: impl Fn(&[String]) -> bool) -> usize {
+        for client in self.cluster.clients() {
+            wait_until("the reassignment", || async {
+                let at = (client.partitions(&self.topic).await.unwrap().partitions).remove(0);
+                at.leader.is_some() && at.isr.len() == at.replicas.len() && accepts(&at.replicas)
+            })
+            .await;
+        }
+        self.leader().await
     }
 }
 
@@ -231,18 +240,26 @@ async fn a_replica_that_missed_a_removed_tombstone_brings_no_key_back_when_it_le
 
     site.cluster.run(&[stale]).await;
     site.cluster.settled(&site.topic).await;
-    let patch = json!({"min_insync_replicas": 1});
-    site.call(stale, Method::PATCH, "", &patch).await;
-    site.reassign(&[stale]).await;
-    site.converges(&[stale], &writer.table).await;
+    // Of equal followers, the first in order of preference is elected.
+    site.reassign(&[stale, others[0], others[1]]).await;
+    let leader = site.leader().await;
+    if leader != stale {
+        assert!(site.cluster.terminate(leader).await.success());
+        site.cluster.run(&[leader]).await;
+        site.cluster.settled(&site.topic).await;
+    }
+    assert_eq!(site.leader().await, stale);
+    site.converges(&[0, 1, 2], &writer.table).await;
 
-    // New replicas get only rewritten batches, and still recognise a retry.
-    site.reassign(&[others[0], others[1], stale]).await;
-    site.reassign(&others).await;
-    let again = site.write(others[0], "0", &doomed).await;
+    // A new replica gets only rewritten batches, and still recognises a retry.
+    let patch = json!({"replication_factor": 1, "min_insync_replicas": 1});
+    site.call(stale, Method::PATCH, "", &patch).await;
+    let new = (site.await_replicas(|names| names.len() == 1).await + 1) % NODES;
+    site.reassign(&[new]).await;
+    let again = site.write(new, "0", &doomed).await;
     assert_eq!(again["records"], first["records"], "{again}");
-    writer.churn(&site, others[0], 2).await;
-    site.converges(&others, &writer.table).await;
+    writer.churn(&site, new, 2).await;
+    site.converges(&[new], &writer.table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
