@@ -455,7 +455,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Whether the letter is one of this queue's and was not sent back before.
+    /// Whether the letter is one of this queue's and was neither sent back before nor superseded.
     async fn send_back(
         &self,
         queue: &GroupName,
@@ -483,7 +483,7 @@ impl Broker {
         if !may_write(&topic) {
             return Err(TopicError::NotFound(topic).into());
         }
-        self.node().existing_topic(&topic).await?;
+        let source = self.node().existing_topic(&topic).await?;
         // A topic that was made anew has other letters at the same places.
         let id = self.node().existing_topic(from).await?.entry.id;
         let here = format!("{id}/{partition}/{}", stored.offset);
@@ -493,6 +493,13 @@ impl Broker {
         let origin = number(DEAD_LETTER_HEADERS[2])
             .map(|partition| Partition(u32::try_from(partition).unwrap_or(u32::MAX)))
             .zip(number(DEAD_LETTER_HEADERS[3]).map(Offset));
+        // In a compacted topic the copy replaces its key's latest record, which must therefore be the original.
+        let replaced = origin.filter(|_| source.cleanup.compacts());
+        if let (Some(original), Some(key)) = (replaced, &record.key)
+            && !self.is_latest(&source, key, original).await?
+        {
+            return Ok(false);
+        }
         if header(CUT).is_some() {
             let Some((partition, offset)) = origin else {
                 return Ok(false);
@@ -514,13 +521,15 @@ impl Broker {
         record.timestamp = None;
         let key = format!("redrive/{key:032x}");
         let mut marked = record.clone();
+        // Other subscriptions must not skip a copy that replaces the original.
         if let Some(name) = queue
             .subscription()
-            .filter(|_| record.headers.len() < limits::HEADERS)
+            .filter(|_| record.headers.len() < limits::HEADERS && replaced.is_none())
         {
             marked = marked.with_header(REDRIVEN_FOR, name.to_owned());
         }
-        let checked = self.check_records(&topic, vec![(None, marked)], false);
+        let to = replaced.map(|(partition, _)| partition);
+        let checked = self.check_records(&topic, vec![(to, marked)], false);
         let mut checked = checked.await?;
         // The topic took the message once, whatever its schema is now. Anybody may write letters, though.
         if checked.refusal.is_some() && self.is_stored(&topic, origin, &record).await? {

@@ -255,6 +255,42 @@ async fn redrive_skips_the_gaps_of_a_compacted_dead_letter_topic() {
 }
 
 #[tokio::test]
+async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.create("t", json!({"tombstone_retention_ms": 0})).await;
+    let keys = ["updated", "removed", "deleted", "current"];
+    api.write("t", &keys.map(|key| (key, Some("old")))).await;
+    let acquired = api
+        .post("/v1/queues/t/acquire", json!({"max": 4}))
+        .await
+        .ok();
+    let messages = acquired["messages"].as_array().unwrap().iter();
+    let reject: Vec<_> = messages
+        .map(|it| json!({"token": it["token"], "reason": "no"}))
+        .collect();
+    api.post("/v1/queues/t/acknowledge", json!({"reject": reject}))
+        .await
+        .ok();
+    wait_until("the letters are written", || async {
+        api.get("/v1/queues/t/dead-letters").await.ok()["records"][3].is_object()
+    })
+    .await;
+    api.write("t", &[("removed", None)]).await;
+    api.compact("t").await;
+    api.write("t", &[("updated", Some("new")), ("deleted", None)])
+        .await;
+
+    for count in [1, 0] {
+        let redriven = api.post("/v1/queues/t/redrive", json!({})).await.ok();
+        assert_eq!(redriven["redriven"], count);
+    }
+    api.compact("t").await;
+    let expected = json!([[5, "updated", "new"], [7, "current", "old"]]);
+    assert_eq!(api.records("t", 0).await, expected);
+}
+
+#[tokio::test]
 async fn retries_get_their_first_response_after_their_records_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");

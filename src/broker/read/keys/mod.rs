@@ -184,6 +184,32 @@ impl Broker {
     ) -> Result<Option<(Partition, StoredRecord)>, LookupError> {
         let found = self.compacted_topic(topic).await?;
         let partitions = partition.map_or_else(|| partitions_of(&found, key), |one| vec![one]);
+        let latest = self.last_among(&found, &partitions, key).await?;
+        Ok(latest.filter(|(_, stored)| stored.record.value.is_some()))
+    }
+
+    /// Whether the record at this partition and offset is still the last one with its key.
+    pub(in crate::broker) async fn is_latest(
+        &self,
+        topic: &Arc<Topic>,
+        key: &[u8],
+        (partition, offset): (Partition, Offset),
+    ) -> Result<bool, FetchError> {
+        let mut partitions = partitions_of(topic, key);
+        if !partitions.contains(&partition) {
+            partitions = topic.check_partition(partition).into_iter().collect();
+        }
+        let last = self.last_among(topic, &partitions, key).await?;
+        Ok(last.is_some_and(|(found_in, record)| (found_in, record.offset) == (partition, offset)))
+    }
+
+    /// The last record with this key, which may be a tombstone. `partitions` are as from [`partitions_of`].
+    async fn last_among(
+        &self,
+        topic: &Arc<Topic>,
+        partitions: &[Partition],
+        key: &[u8],
+    ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
         let key = Bytes::copy_from_slice(key);
         let mut latest: Option<(Partition, StoredRecord)> = None;
         for (at, &partition) in partitions.iter().enumerate() {
@@ -193,13 +219,13 @@ impl Broker {
             {
                 break;
             }
-            let last = self.last_with_key(&found, partition, &key).await?;
+            let last = self.last_with_key(topic, partition, &key).await?;
             let time = latest.as_ref().map(|(_, record)| record.timestamp);
             if let Some(record) = last.filter(|record| time < Some(record.timestamp)) {
                 latest = Some((partition, record));
             }
         }
-        Ok(latest.filter(|(_, stored)| stored.record.value.is_some()))
+        Ok(latest)
     }
 
     async fn compacted_topic(&self, name: &TopicName) -> Result<Arc<Topic>, LookupError> {
