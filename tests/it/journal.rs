@@ -27,7 +27,8 @@ fn lose_journaled_writes(storage: &Path) -> Vec<Vec<u8>> {
         while rest.starts_with(b"PLJ\x01") {
             let u32_at = |at: usize| u32::from_le_bytes(rest[at..at + 4].try_into().unwrap());
             let u64_at = |at: usize| u64::from_le_bytes(rest[at..at + 8].try_into().unwrap());
-            let (len, topic) = (u32_at(8) as usize, Uuid::from_slice(&rest[16..32]).unwrap());
+            let topic = Uuid::from_slice(&rest[16..32]).unwrap().simple();
+            let len = u32_at(8) as usize;
             let segment = format!("topics/{topic}/{}/{:020}.log", u32_at(12), u64_at(48));
             let segment = File::options().write(true).open(storage.join(segment));
             let zeroed = segment.unwrap().write_all_at(&vec![0; len], u64_at(56));
