@@ -33,10 +33,7 @@ async fn every_write_path_refuses_a_record_without_a_key() {
     api.create("t", json!({})).await;
     let list = json!([{"key": "a", "value": 1}, {"value": 2}]).to_string();
     let records = [Record::text("1").with_key("a"), Record::text("2")];
-    let transaction = json!({"records": [
-        {"topic": "other", "value": 1},
-        {"topic": "t", "value": 2},
-    ]});
+    let transaction = json!({"records": {"other": [{"value": 1}], "t": [{"value": 2}]}});
     for (path, kind, body) in [
         ("/v1/topics/t/publish", "text/plain", b"v".to_vec()),
         (
