@@ -9,6 +9,7 @@ Each case starts its own node on loopback. Memory is the resident set (`VmRSS`),
 import argparse
 import http.client
 import json
+import os
 import resource
 import socket
 import statistics
@@ -16,16 +17,19 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-# Idle blocking threads exit after 10 s, and the allocator returns their memory a moment later.
+# Idle blocking threads exit after 10 s, and the allocator returns freed memory a moment later.
 SETTLE_SECONDS = 13
 # Topic creations that are timed on each of the two nodes.
-SAMPLES = 100
+SAMPLES = 200
+# Connections that create the other topics, so that they share flushes.
+WRITERS = 32
 
 
 @dataclass
@@ -45,6 +49,16 @@ class Node:
         start = time.perf_counter()
         self.call("PUT", f"/v1/topics/{name}", {"partitions": partitions})
         return time.perf_counter() - start
+
+    def create_topics(self, numbers: range) -> None:
+        """Uses a connection of its own, so several threads may call it."""
+        with closing(http.client.HTTPConnection(self.connection.host, self.connection.port, timeout=60)) as connection:
+            for number in numbers:
+                Node(self.process, connection).create_topic(f"topic-{number}")
+
+    def cpu_seconds(self) -> float:
+        user, system = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
     def report_memory(self, title: str) -> None:
         time.sleep(SETTLE_SECONDS)
@@ -110,11 +124,15 @@ def partitions(args: argparse.Namespace, storage: Path) -> None:
 def topics(args: argparse.Namespace, storage: Path) -> None:
     # An empty node and a full one take turns, so that a slow disk affects both alike.
     with start(args.program, storage / "empty") as empty, start(args.program, storage / "full") as full:
-        for number in range(args.topics - SAMPLES):
-            full.create_topic(f"topic-{number}")
+        with ThreadPoolExecutor(WRITERS) as pool:
+            list(pool.map(full.create_topics, (range(n, args.topics - SAMPLES, WRITERS) for n in range(WRITERS))))
+        before = (empty.cpu_seconds(), full.cpu_seconds())
         pairs = [(empty.create_topic(f"timed-{n}"), full.create_topic(f"timed-{n}")) for n in range(SAMPLES)]
-    first, last = (1000 * statistics.median(times) for times in zip(*pairs, strict=True))
-    print(f"Creating a topic: {first:.2f} ms at first, {last:.2f} ms at {args.topics:,}, ratio {last / first:.2f}")
+        cpu = [(node.cpu_seconds() - used) / SAMPLES for node, used in zip((empty, full), before, strict=True)]
+    latency = [statistics.median(times) for times in zip(*pairs, strict=True)]
+    for measure, (first, last) in (("median latency", latency), ("CPU time", cpu)):
+        times = f"{1000 * first:.2f} ms at first, {1000 * last:.2f} ms at {args.topics:,}"
+        print(f"Creating a topic, {measure}: {times}, ratio {last / first:.2f}")
 
 
 def main() -> None:
