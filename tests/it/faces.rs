@@ -187,3 +187,21 @@ async fn a_long_page_arrives_whole_also_when_it_is_packed() {
         .map(|length| u32::from_le_bytes(*length));
     assert!(length.unwrap() > 12 * 200_000, "{length:?}");
 }
+
+#[tokio::test]
+async fn publish_responds_and_counts_alike_with_and_without_the_router() {
+    let shell = Shell::start(&["--partitions", "1"]).await;
+    let mut seen = Vec::new();
+    // A percent-encoded name never takes the shortcut.
+    for topic in ["t", "%74"] {
+        let url = format!("{}/v1/topics/{topic}/publish", shell.node.url());
+        let request = crate::support::http().post(url).body("x");
+        let response = request.send().await.unwrap();
+        let mut headers = response.headers().clone();
+        headers.remove("date");
+        seen.push((response.status(), headers));
+    }
+    assert_eq!(seen[0], seen[1]);
+    let counted = r#"{route="/v1/topics/{topic}/publish",method="POST",status="200"} 2"#;
+    assert!(get(&shell, "/metrics").await.contains(counted));
+}
