@@ -165,8 +165,8 @@ def other_topics(args: argparse.Namespace, root: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Measures key compaction against its goals.")
     parser.add_argument("program", help="a release build of pilgrimage")
-    parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 3_000_000], help="numbers of keys")
-    parser.add_argument("--rounds", type=int, default=2, help="of each measurement")
+    parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 2_500_000], help="numbers of keys")
+    parser.add_argument("--rounds", type=int, default=1, help="of each measurement")
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("--no-latency", action="store_true", help="skip the latency of writes")
     parser.add_argument("--baseline", help="a build without compaction, to compare other topics with")
