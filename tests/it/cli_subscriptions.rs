@@ -63,9 +63,11 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     let url = &endpoint.url;
     let headers = "\u{feff}Authorization: Bearer a:b \r\n\r\nX-Team: billing\r\n";
     std::fs::write(shell.dir.path().join("headers"), headers).unwrap();
-    shell
-        .run(&["produce", "orders", r#"{"city":"Bern","n":0}"#])
-        .ok();
+    let produce = |values: &str| {
+        let line = ["produce", "orders", "--format", "json"];
+        shell.feed(&line, values.as_bytes()).ok();
+    };
+    produce(r#"{"city":"Bern","n":0}"#);
 
     let created = run(&format!(
         "create billing {url}?token=t -t orders -t refunds --start latest --key-ordered --concurrency 3 --rate-limit 50 \
@@ -81,9 +83,8 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     assert_has(&run("describe billing -o json").json(), &expected);
 
     let bern = r#"{"city":"Bern","n":2}"#;
-    shell
-        .run(&["produce", "orders", r#"{"city":"Graz","n":1}"#, bern])
-        .ok();
+    produce(r#"{"city":"Graz","n":1}"#);
+    produce(bern);
     let request = endpoint.request(1).await;
     assert_eq!(request.text(), bern);
     assert!(request.is_signed_with(created.text()));
