@@ -88,8 +88,6 @@ pub(super) struct Fold {
     open: BTreeSet<u128>,
     /// The others, those that ended first in front. May have some that are forgotten.
     ended: VecDeque<u128>,
-    /// No queue had a timer at the last tick, and nothing was changed since: the next tick skips them.
-    is_quiet: bool,
 }
 
 /// Where the transactions begin among all subjects.
@@ -119,7 +117,6 @@ impl Fold {
     /// Puts something in place of what went by this name. Where the log says so is told when it does;
     /// so long what it says of the old is needed.
     pub(super) fn put(&mut self, subject: Subject, held: Held) {
-        self.is_quiet = false;
         let before = self.kept.get(&subject);
         let whole = before.and_then(|kept| kept.whole);
         let is_over = |held: &Held| match held {
@@ -249,7 +246,6 @@ impl Fold {
 
     /// What it means for each subject that these topics exist and no others.
     pub(super) fn topics_changed(&mut self, topics: &Topics, now: u64) -> Vec<(Subject, Entry)> {
-        self.is_quiet = false;
         let groups = self.kept.range_mut(..TRANSACTIONS);
         let entries = groups.map(|(subject, kept)| {
             let entry = match &mut kept.held {
@@ -263,7 +259,6 @@ impl Fold {
     }
 
     pub(super) fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
-        self.is_quiet &= !matches!(subject, Subject::Group(_));
         self.kept.get_mut(subject).map(|kept| &mut kept.held)
     }
 
@@ -277,7 +272,6 @@ impl Fold {
         keeps: impl Fn(TopicId) -> Option<u64>,
     ) -> Vec<(Subject, Entry)> {
         let (mut entries, mut unused) = (Vec::new(), Vec::new());
-        let was_quiet = std::mem::replace(&mut self.is_quiet, true);
         for (subject, kept) in self.kept.range_mut(..TRANSACTIONS) {
             let entry = match &mut kept.held {
                 Held::Group(group) if group.next_tick() <= now => {
@@ -287,8 +281,7 @@ impl Fold {
                     }
                     Entry::Group(group.tick(now, deletes_by.filter(|_| !subject.lasts()), &keeps))
                 }
-                Held::Queue(queue) if !was_quiet && queue.next_tick().is_some() => {
-                    self.is_quiet = false;
+                Held::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
                     Entry::Queue(queue.tick(now, wall))
                 }
                 _ => continue,

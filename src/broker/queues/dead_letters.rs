@@ -102,11 +102,9 @@ impl Broker {
             let dying = coordinator.ask(move |desk| {
                 let queues = desk.groups().filter_map(|(name, held)| match held {
                     Held::Queue(queue) => {
-                        let letters = queue.dying(AT_ONCE, &except);
-                        if letters.is_empty() || held_up.contains(name) {
-                            return None;
-                        }
-                        Some((name.clone(), queue.settings().dead_letter.clone()?, letters))
+                        let to = queue.settings().dead_letter.clone()?;
+                        let goes_on = !held_up.contains(name);
+                        goes_on.then(|| (name.clone(), to, queue.dying(AT_ONCE, &except)))
                     }
                     Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
                 });

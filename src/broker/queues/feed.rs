@@ -14,7 +14,7 @@ use crate::queue::{Position, Settings};
 use crate::types::{Code, GroupName, Offset, Partition, TopicId};
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
-const IDLE_INTERVAL: Duration = Duration::from_secs(300);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The poll interval while a topic is missing or a partition has no leader.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest sleep for a timer.
