@@ -21,6 +21,7 @@ mod seamless;
 mod tests;
 mod varint;
 
+pub(crate) use batch::Unpacked;
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};
 pub(crate) use builder::Outline;
 pub use builder::{BatchBuilder, Producer};

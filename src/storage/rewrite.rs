@@ -19,17 +19,17 @@ use super::reader::LogReader;
 use super::segment::{FIRST, Place, Points4k, Segment, SegmentHeader};
 use super::walk::Walk;
 use crate::record::cipher::Encryptor;
-use crate::record::{Batch, Fingerprint, HEADER_LEN, Header, RecordRef, Span, split_batches};
+use crate::record::{
+    Batch, Fingerprint, HEADER_LEN, Header, RecordRef, Span, Unpacked, split_batches,
+};
 use crate::types::Offset;
 
 /// Uncompressed bytes up to which batches are merged: enough for zstd, and cheap to read for one record.
 const MERGE_BYTES: usize = 128 * 1024;
-/// Bytes that are read or written at once.
+/// Bytes that are read, or written and flushed, at once. A larger flush would delay those of producers.
 const IO_BYTES: usize = 1024 * 1024;
-/// Bytes between flushes of the new file. One large flush would delay those of producers.
-const FLUSH_BYTES: u64 = 8 * 1024 * 1024;
 /// Free disk space below which a rewrite gives up.
-const MIN_FREE_BYTES: u64 = 4 * FLUSH_BYTES;
+const MIN_FREE_BYTES: u64 = 32 * 1024 * 1024;
 /// The zstd levels of compaction and of recompression.
 const FAST_LEVEL: i32 = 3;
 const STRONG_LEVEL: i32 = 9;
@@ -43,9 +43,8 @@ pub(super) trait Selection {
         true
     }
 
-    fn keeps(&mut self, _: &RecordRef<'_>) -> bool {
-        true
-    }
+    /// Removes the records that go from those of one batch.
+    fn retain(&mut self, _: &mut Vec<RecordRef<'_>>) {}
 
     fn keeps_mark(&self, _: &Header) -> bool {
         true
@@ -125,7 +124,6 @@ impl Rewrite<'_> {
             compress: self.compress,
             file: file.attempt("create", &path)?,
             buffer: Vec::new(),
-            flushed: 0,
             span: None,
             encryptor: None,
             unpacked_before: FIRST,
@@ -168,17 +166,22 @@ fn corrupt<E>(batch: &Batch) -> impl Fn(E) -> ReadError {
     move |_| ReadError::Corrupt { offset }
 }
 
-/// Visits the records of a decrypted batch for as long as `visit` returns true. Returns whether it always did.
-pub(super) fn all_records(
-    plain: &Batch,
-    mut visit: impl FnMut(&RecordRef<'_>) -> bool,
-) -> Result<bool, ReadError> {
-    for record in plain.unpack().map_err(corrupt(plain))?.records() {
-        if !visit(&record.map_err(corrupt(plain))?) {
-            return Ok(false);
-        }
+/// The records of `plain`, which was decompressed to `unpacked`.
+fn records<'a>(plain: &Batch, unpacked: &'a Unpacked<'_>) -> Result<Vec<RecordRef<'a>>, ReadError> {
+    let mut records = Vec::with_capacity(plain.header.record_count.min(4096) as usize);
+    for record in unpacked.records() {
+        records.push(record.map_err(corrupt(plain))?);
     }
-    Ok(true)
+    Ok(records)
+}
+
+/// Runs `visit` on the records of a decrypted batch.
+pub(super) fn with_records<T>(
+    plain: &Batch,
+    visit: impl FnOnce(Vec<RecordRef<'_>>) -> T,
+) -> Result<T, ReadError> {
+    let unpacked = plain.unpack().map_err(corrupt(plain))?;
+    records(plain, &unpacked).map(visit)
 }
 
 /// The file that is being written.
@@ -188,7 +191,6 @@ struct Output<'a> {
     file: Arc<dyn DiskFile>,
     /// The end of the file, not written yet.
     buffer: Vec<u8>,
-    flushed: u64,
     /// The batch that is being built, and its source while that is a single unchanged batch.
     span: Option<(Span, Option<Batch>)>,
     encryptor: Option<Encryptor>,
@@ -213,13 +215,8 @@ impl Output<'_> {
             return self.push(&stored.to_rewritten());
         }
         let unpacked = plain.unpack().map_err(corrupt(plain))?;
-        let mut kept = Vec::new();
-        for record in unpacked.records() {
-            let record = record.map_err(corrupt(plain))?;
-            if selection.keeps(&record) {
-                kept.push(record);
-            }
-        }
+        let mut kept = records(plain, &unpacked)?;
+        selection.retain(&mut kept);
         let removed = u64::from(header.record_count) - kept.len() as u64;
         self.new.removed_records += removed;
         let is_marked = header.is_marked() && selection.keeps_mark(header);
@@ -275,28 +272,24 @@ impl Output<'_> {
         self.new.len += batch.bytes().len() as u64;
         self.unpacked_after += HEADER_LEN as u64 + u64::from(batch.header.unpacked_len);
         self.buffer.extend_from_slice(batch.bytes());
-        if IO_BYTES <= self.buffer.len() {
-            self.write_buffer()?;
+        if self.buffer.len() < IO_BYTES {
+            return Ok(());
+        }
+        self.write_buffer()?;
+        let (place, path) = (&self.reader.shared.place, &self.new.path);
+        self.file.sync_data().attempt("fsync", path)?;
+        let space = place.disk.space(&place.dir);
+        if space.is_ok_and(|(free, _)| free < MIN_FREE_BYTES) {
+            Err::<(), _>(io::ErrorKind::StorageFull.into()).attempt("write", path)?;
         }
         Ok(())
     }
 
     fn write_buffer(&mut self) -> Result<(), StorageError> {
-        let (path, len) = (&self.new.path, self.new.len);
-        let position = len - self.buffer.len() as u64;
+        let position = self.new.len - self.buffer.len() as u64;
         let written = (self.file).write_all_at(&mut [IoSlice::new(&self.buffer)], position);
-        written.attempt("write", path)?;
         self.buffer.clear();
-        if FLUSH_BYTES <= len - self.flushed {
-            self.file.sync_data().attempt("fsync", path)?;
-            self.flushed = len;
-            let place = &self.reader.shared.place;
-            let space = place.disk.space(&place.dir);
-            if space.is_ok_and(|(free, _)| free < MIN_FREE_BYTES) {
-                return Err(io::Error::from(io::ErrorKind::StorageFull)).attempt("write", path);
-            }
-        }
-        Ok(())
+        written.attempt("write", &self.new.path)
     }
 
     fn finish(mut self, old_len: u64) -> Result<Option<Recompressed>, ReadError> {
@@ -404,8 +397,7 @@ impl LogReader {
             }
             let plain = self.decrypt_batch(stored.clone())?;
             let unpacked = plain.unpack().map_err(corrupt(&plain))?;
-            let records: Result<Vec<_>, _> = unpacked.records().collect();
-            let mut records = records.map_err(corrupt(&plain))?;
+            let mut records = records(&plain, &unpacked)?;
             records.retain(|record| inside.contains(&record.offset));
             let mut span = Span::new(header, inside.start);
             span.add(header, &records);
@@ -449,13 +441,13 @@ impl LogReader {
             while next < offsets.end && !batches.is_empty() {
                 let batch = Batch::take(&mut batches);
                 let batch = batch.map_err(|_| ReadError::Corrupt { offset: next })?;
-                all_records(&batch, |record| {
-                    if (next..offsets.end).contains(&record.offset) {
+                with_records(&batch, |mut records| {
+                    records.retain(|record| (next..offsets.end).contains(&record.offset));
+                    for record in records {
                         hash.add_bytes(&record.offset.0.to_le_bytes());
                         hash.add_bytes(&batch.header.leader_epoch.0.to_le_bytes());
                         hash.add(None, &record.to_stored().record);
                     }
-                    true
                 })?;
                 is_rewritten |= batch.header.is_rewritten();
                 next = batch.header.end_offset();

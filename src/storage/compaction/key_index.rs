@@ -25,6 +25,8 @@ pub(super) struct KeyIndex<S = RandomState> {
     slots: Vec<u32>,
     entries: Vec<u8>,
     keys: usize,
+    /// One bit for each offset from `base` on, set if a later record has its key. Saves a lookup for each.
+    superseded: Vec<u8>,
 }
 
 impl<S: BuildHasher + Default> KeyIndex<S> {
@@ -39,6 +41,7 @@ impl<S: BuildHasher + Default> KeyIndex<S> {
             // Untouched pages cost no memory, and growing would briefly need twice as much.
             entries: Vec::with_capacity(budget),
             keys: 0,
+            superseded: Vec::new(),
         }
     }
 
@@ -52,6 +55,13 @@ impl<S: BuildHasher + Default> KeyIndex<S> {
         };
         let (mut slot, tag) = match self.find(key) {
             Ok(at) => {
+                let old = u32_at(&self.entries, at) as usize;
+                let len = self.superseded.len().max(old / 8 + 1);
+                if self.budget < 4 * self.slots.len() + self.entries.len() + len {
+                    return false;
+                }
+                self.superseded.resize(len, 0);
+                self.superseded[old / 8] |= 1 << (old % 8);
                 self.entries[at..at + 4].copy_from_slice(&delta.to_le_bytes());
                 return true;
             }
@@ -60,7 +70,8 @@ impl<S: BuildHasher + Default> KeyIndex<S> {
         let grows = self.slots.len() / 4 * 3 <= self.keys;
         let slots = self.slots.len() << u32::from(grows);
         let at = self.entries.len();
-        if self.budget < 4 * slots + at + ENTRY_HEADER + key.len() && self.keys != 0 {
+        let bytes = 4 * slots + self.superseded.len() + at + ENTRY_HEADER + key.len();
+        if self.budget < bytes && self.keys != 0 {
             return false;
         }
         if grows {
@@ -75,9 +86,24 @@ impl<S: BuildHasher + Default> KeyIndex<S> {
         true
     }
 
-    pub(super) fn latest(&self, key: &[u8]) -> Option<Offset> {
-        let delta = u32_at(&self.entries, self.find(key).ok()?);
-        Some(Offset(self.base.0 + u64::from(delta)))
+    /// The first offset that was inserted.
+    pub(super) fn base(&self) -> Offset {
+        self.base
+    }
+
+    /// Whether a later record has the key of the one at `offset`, which was inserted or lies before all that were.
+    pub(super) fn supersedes(&self, key: &[u8], offset: Offset) -> bool {
+        let Some(delta) = offset.0.checked_sub(self.base.0) else {
+            return self.find(key).is_ok();
+        };
+        let byte = self.superseded.get((delta / 8) as usize);
+        byte.is_some_and(|byte| byte & (1 << (delta % 8)) != 0)
+    }
+
+    /// Loads the slots of `keys` into the CPU's cache. In a tight loop the cache misses overlap.
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let homes: Vec<usize> = keys.map(|key| self.home(key).0).collect();
+        std::hint::black_box(homes.iter().fold(0, |sum, home| sum ^ self.slots[*home]));
     }
 
     fn key_at(&self, at: usize) -> &[u8] {
@@ -145,11 +171,12 @@ mod tests {
     fn keys_with_the_same_hash_stay_apart() {
         let mut index = KeyIndex::<BuildHasherDefault<Constant>>::new(INDEX_BYTES);
         let key = |n: u64| "k".repeat(n as usize % 100);
-        assert!((0..200).all(|n| index.insert(key(n).as_bytes(), Offset(n))));
+        assert!((50..200).all(|n| index.insert(key(n).as_bytes(), Offset(n))));
         for n in 100..200 {
-            assert_eq!(index.latest(key(n).as_bytes()), Some(Offset(n)));
+            assert!(!index.supersedes(key(n).as_bytes(), Offset(n)));
+            assert!(index.supersedes(key(n).as_bytes(), Offset(n - 100)));
         }
-        assert_eq!(index.latest(b"other"), None);
+        assert!(!index.supersedes(b"other", Offset(0)));
     }
 
     #[test]
@@ -158,8 +185,9 @@ mod tests {
         let full = (0..).find(|n: &u64| !index.insert(&n.to_le_bytes(), Offset(*n)));
         assert!(300 < full.unwrap());
         assert!(4 * index.slots.len() + index.entries.len() <= 10_000);
+        index.budget += 1;
         assert!(index.insert(&[0; 8], Offset(5_000)));
         assert!(!index.insert(&[0; 8], Offset(1 << 32)));
-        assert_eq!(index.latest(&[0; 8]), Some(Offset(5_000)));
+        assert!(index.supersedes(&[0; 8], Offset(0)) && !index.supersedes(&[0; 8], Offset(5_000)));
     }
 }

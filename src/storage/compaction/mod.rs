@@ -22,7 +22,7 @@ use self::state::State;
 use super::error::{ReadError, StorageError};
 use super::log::{LogOptions, PartitionLog};
 use super::reader::LogReader;
-use super::rewrite::{Compress, Everything, Recompressed, Rewrite, Selection, all_records};
+use super::rewrite::{Compress, Everything, Recompressed, Rewrite, Selection, with_records};
 use super::segment::Segment;
 use crate::record::{Batch, Header, RecordRef};
 use crate::types::{Compression, Offset, Timestamp};
@@ -243,13 +243,16 @@ impl Compaction {
                     return Ok(false);
                 }
                 end = batch.header.end_offset();
-                all_records(batch, |record| {
-                    let key = record.key.filter(|_| from <= record.offset);
-                    let fits = key.is_none_or(|key| index.insert(key, record.offset));
-                    if !fits {
-                        end = record.offset;
-                    }
-                    fits
+                with_records(batch, |mut records| {
+                    records.retain(|record| from <= record.offset);
+                    index.prefetch(records.iter().filter_map(|record| record.key));
+                    let full = records.iter().find(|record| {
+                        record
+                            .key
+                            .is_some_and(|key| !index.insert(key, record.offset))
+                    });
+                    end = full.map_or(end, |record| record.offset);
+                    full.is_none()
                 })
             })?;
             if !is_complete {
@@ -289,8 +292,13 @@ impl Compaction {
                 let header = &stored.header;
                 let is_obsolete =
                     header.record_count == 0 && header.is_marked() && !survivors.keeps_mark(header);
-                Ok(!survivors.covers(header)
-                    || !is_obsolete && all_records(plain, |record| survivors.keeps(record))?)
+                if is_obsolete || !survivors.covers(header) {
+                    return Ok(!survivors.covers(header));
+                }
+                with_records(plain, |mut records| {
+                    survivors.retain(&mut records);
+                    records.len() == header.record_count as usize
+                })
             })?;
             if !is_clean {
                 let group = [sealed];
@@ -412,17 +420,13 @@ struct Survivors {
     first_tombstone: Offset,
 }
 
-impl Selection for Survivors {
-    fn covers(&self, header: &Header) -> bool {
-        header.base_offset < self.end
-    }
-
+impl Survivors {
     fn keeps(&mut self, record: &RecordRef<'_>) -> bool {
         let offset = record.offset;
         let Some(key) = record.key.filter(|_| offset < self.end) else {
             return true;
         };
-        if self.index.latest(key).is_some_and(|latest| offset < latest) {
+        if self.index.supersedes(key, offset) {
             return false;
         }
         if record.value.is_none() {
@@ -433,6 +437,20 @@ impl Selection for Survivors {
             self.first_tombstone = self.first_tombstone.min(offset);
         }
         true
+    }
+}
+
+impl Selection for Survivors {
+    fn covers(&self, header: &Header) -> bool {
+        header.base_offset < self.end
+    }
+
+    fn retain(&mut self, records: &mut Vec<RecordRef<'_>>) {
+        let older = records
+            .iter()
+            .filter(|record| record.offset < self.index.base());
+        self.index.prefetch(older.filter_map(|record| record.key));
+        records.retain(|record| self.keeps(record));
     }
 
     fn keeps_mark(&self, header: &Header) -> bool {
