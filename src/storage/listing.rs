@@ -17,7 +17,7 @@ pub(super) fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offs
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         names => names.attempt("list", &place.dir)?,
     };
-    // Replay has removed the journal's markers that had entries.
+    // The journal has been replayed, so its markers are of no use.
     let is_obsolete = |name: &&String| name.ends_with(".tmp") || marker_token(name).is_some();
     for name in names.iter().filter(is_obsolete) {
         place.remove_quietly(&place.dir.join(name));

@@ -18,7 +18,7 @@ use crate::storage::log::remove_if_there;
 use crate::storage::segment::file_name;
 
 /// Threads that replay. The time goes into flushes, which overlap well.
-const THREADS: usize = 8;
+const THREADS: usize = 32;
 /// Segments that are not worth another thread.
 const THREAD_SEGMENTS: usize = 8;
 
@@ -52,6 +52,11 @@ impl Replayed {
             }
             for (target, writes) in self.pending.iter().filter(|(it, _)| it.token == token) {
                 apply(disk, dir, target, writes)?;
+            }
+            if !self.pending.is_empty() {
+                // The journal's files were kept, so only the marker can cancel this log's entries.
+                remove_if_there(disk, &marker_path(dir, token))?;
+                disk.sync_dir(dir).attempt("fsync the directory", dir)?;
             }
         }
         Ok(())
@@ -91,11 +96,15 @@ pub(super) fn run(disk: &dyn Disk, dir: &Path, topics: &Path) -> Result<Replayed
             remove_if_there(disk, path)?;
         }
     }
+    // Opening a log removes its marker without a sync, so no deleted file may come back, also of an earlier process.
+    if disk.exists(dir).attempt("look for", dir)? {
+        disk.sync_dir(dir).attempt("fsync the directory", dir)?;
+    }
     let run = Uuid::new_v4().as_u64_pair().1;
     Ok(Replayed { run, pending })
 }
 
-/// Writes a segment's entries unless they are obsolete, flushes it, and removes its marker.
+/// Writes a segment's entries unless they are obsolete, and flushes it.
 fn apply(
     disk: &dyn Disk,
     dir: &Path,
@@ -121,8 +130,7 @@ fn apply(
             file.sync_data().attempt("fsync", &path)?;
         }
     }
-    remove_if_there(disk, &marker)?;
-    disk.sync_dir(dir).attempt("fsync the directory", dir)
+    Ok(())
 }
 
 /// The tokens of the markers in a log's directory.

@@ -408,8 +408,8 @@ fn a_log_is_not_opened_before_its_replay_has_succeeded() {
     failing();
     let (_, replayed) = Journal::open(Arc::new(disk.clone()), Path::new(TOPICS)).unwrap();
     run.check(disk.crash(Crash::DropAll), "the journal was kept");
-    failing();
     replayed.before_open(&disk, &dir(1)).unwrap();
+    failing();
     assert!(replayed.before_open(&disk, &dir(0)).is_err());
     replayed.before_open(&disk, &dir(0)).unwrap();
     disk.remove(&journal_file(&disk)).unwrap();
