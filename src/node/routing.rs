@@ -109,15 +109,6 @@ impl Node {
         if let Some(handle) = topic.leading(partition)? {
             return Ok(Site::Here(handle.clone()));
         }
-        Box::pin(self.wait_for_leader(topic, partition, deadline)).await
-    }
-
-    async fn wait_for_leader(
-        &self,
-        topic: &Arc<Topic>,
-        partition: Partition,
-        deadline: Instant,
-    ) -> Result<Site, RouteError> {
         let mut changes = self.settled();
         let mut topic = topic.clone();
         loop {
@@ -223,8 +214,7 @@ impl Node {
                 Site::Here(handle) => here(handle).await,
                 Site::There(node) => {
                     let question = ask(key);
-                    // Boxed, so that requests which this node serves itself have a small future.
-                    let asking = Box::pin(question.at(self.peering(), node, bytes));
+                    let asking = question.at(self.peering(), node, bytes);
                     let asked = tokio::select! {
                         biased;
                         asked = asking => asked,

@@ -198,7 +198,7 @@ impl Broker {
         let Some((round, handle, role, coordinator)) = confirms else {
             return Ok(());
         };
-        let confirmed = Box::pin(self.node().confirm_by(round, &handle, role));
+        let confirmed = self.node().confirm_by(round, &handle, role);
         match tokio::time::timeout(CONFIRM, confirmed).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Err(_)) => return Err(Lost::NotHere),
@@ -308,7 +308,7 @@ impl Broker {
                 .map_err(TopicError::from)?,
             at: self.node().now(),
         };
-        match Box::pin(self.node().change(create)).await {
+        match self.node().change(create).await {
             // Somebody else was faster.
             Ok(_) | Err(ApplyError::Rejected(Rejected::TopicExists { .. })) => {}
             Err(error) => return Err(TopicError::from_apply(&name, &error).into()),

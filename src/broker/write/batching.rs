@@ -157,11 +157,10 @@ fn distribute(
             .iter()
             .position(|group| group.partition == partition);
         let group = found.unwrap_or_else(|| {
-            // With one destination the size of the batch is known, so its buffer never grows.
-            let is_only = records.len() == 1 || marking.partitions == 1;
-            let room = match is_only {
-                true => records.iter().map(|(_, record)| record.size() + 32).sum(),
-                false => 4096,
+            let room = if records.len() == 1 {
+                record.size() + 64
+            } else {
+                4096
             };
             let builder = BatchBuilder::marked(room, marking.extension);
             pending.push(Pending {

@@ -283,7 +283,7 @@ pub(crate) async fn acquire(
         make: Some((settings, start(None)?)),
     };
     if let Some(user) = caller.user() {
-        Box::pin(user.authorize_acquire(&queue, &acquire)).await?;
+        user.authorize_acquire(&queue, &acquire).await?;
     }
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     drop(desk.take(ROOM).await?);
@@ -362,7 +362,7 @@ pub(crate) async fn acknowledge(
         limits::QUEUE_ACQUIRE_MAX,
     )?;
     if let Some(user) = caller.user() {
-        Box::pin(user.authorize_acknowledge(&queue)).await?;
+        user.authorize_acknowledge(&queue).await?;
     }
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let answers = app.broker.acknowledge(&queue, actions).await?;
