@@ -10,6 +10,7 @@ use super::{Acknowledge, Nothing, Reserve, Take};
 use crate::broker::coordinators::error::Denial;
 use crate::broker::read::any_changed;
 use crate::broker::{Broker, FetchError, From, GroupError};
+use crate::coordinator::Lost;
 use crate::queue::{Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token};
 use crate::record::{Batch, RecordRef, StoredRecord, due, hash_key};
 use crate::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition};
@@ -76,6 +77,7 @@ impl Broker {
         let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
         let (mut ends, mut progress) = (Vec::new(), Vec::new());
         let (looking, mut turn) = (self.parts.looking.of(queue), None);
+        let mut early = true;
         loop {
             let reserve = Reserve {
                 queue: queue.clone(),
@@ -84,9 +86,9 @@ impl Broker {
             };
             let stirred = self.stirred(queue);
             // A reservation is not stored, so it need not wait for the flush of other requests' changes.
-            // Taking its messages does wait.
-            let reserved = self.consult_ahead(queue, reserve, true).await;
-            let reserved = match (reserved.map(|(reserved, _)| reserved), &acquire.make) {
+            // Taking its messages does wait, and so does an empty response.
+            let reserved = self.consult_ahead(queue, reserve, early).await;
+            let (reserved, standing) = match (reserved, &acquire.make) {
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
                     Box::pin(self.configure(queue, settings.clone(), *start, true)).await?;
                     continue;
@@ -125,7 +127,12 @@ impl Broker {
             }
             let others = is_looked_at && !is_over(OTHERS);
             if is_closing || (is_over(Duration::ZERO) && !others) {
-                return Ok(Vec::new());
+                match self.stands(standing).await {
+                    Ok(()) => return Ok(Vec::new()),
+                    Err(Lost::NotHere) => early = false,
+                    Err(lost) => return Err(GroupError::Denied(lost.into())),
+                }
+                continue;
             }
             if turn.is_none() && !is_over(Duration::ZERO) {
                 turn = looking.clone().try_acquire_owned().ok();
