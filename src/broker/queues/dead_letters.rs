@@ -494,7 +494,7 @@ impl Broker {
             .map(|partition| Partition(u32::try_from(partition).unwrap_or(u32::MAX)))
             .zip(number(DEAD_LETTER_HEADERS[3]).map(Offset));
         // In a compacted topic the copy replaces its key's latest record, which must therefore be the original.
-        let replaced = origin.filter(|_| source.cleanup.compacts());
+        let replaced = origin.filter(|_| source.cleanup.compacts() && record.key.is_some());
         if let (Some(original), Some(key)) = (replaced, &record.key)
             && !self.is_latest(&source, key, original).await?
         {

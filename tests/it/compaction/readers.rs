@@ -291,6 +291,28 @@ async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
 }
 
 #[tokio::test]
+async fn redrive_passes_a_letter_without_a_key_from_a_partition_that_is_gone() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.create("t", json!({"cleanup": "delete", "partitions": 2}))
+        .await;
+    let record = json!([{"value": "job", "partition": 1}]);
+    api.post("/v1/topics/t/records", record).await.ok();
+    let acquired = api.post("/v1/queues/t/acquire", json!({})).await.ok();
+    let reject = json!({"reject": [{"token": acquired["messages"][0]["token"], "reason": "no"}]});
+    api.post("/v1/queues/t/acknowledge", reject).await.ok();
+    wait_until("the letter is written", || async {
+        api.get("/v1/queues/t/dead-letters").await.ok()["records"][0].is_object()
+    })
+    .await;
+    api.send(Method::DELETE, "/v1/topics/t", &[], "").await.ok();
+    api.create("t", json!({})).await;
+
+    let redriven = api.post("/v1/queues/t/redrive", json!({})).await.ok();
+    assert_eq!(redriven["redriven"], 0);
+}
+
+#[tokio::test]
 async fn retries_get_their_first_response_after_their_records_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
