@@ -159,7 +159,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The compaction state: a run stores it beside the writer, which changes it when old records change.
     ("src/storage/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
-    ("src/storage/journal/lease.rs", 1),
+    ("src/storage/journal/lease.rs", 2),
 ];
 /// As above, for tasks that `tasks.rs` does not know.
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[

@@ -146,7 +146,7 @@ async fn a_burst_of_logins_gets_429_in_bounded_memory_while_a_producer_goes_on()
         .iter()
         .filter(|reply| reply.is_unauthorized())
         .count();
-    let added = memory(&server.node, "VmHWM:") - before;
+    let added = memory(&server.node, "VmHWM:").saturating_sub(before);
     println!(
         "{throttled} throttled, {refused} refused, {acknowledged} records, {} MiB added",
         added / MIB
