@@ -298,18 +298,27 @@ async fn redrive_passes_a_letter_without_a_key_from_a_partition_that_is_gone() {
         .await;
     let record = json!([{"value": "job", "partition": 1}]);
     api.post("/v1/topics/t/records", record).await.ok();
-    let acquired = api.post("/v1/queues/t/acquire", json!({})).await.ok();
-    let reject = json!({"reject": [{"token": acquired["messages"][0]["token"], "reason": "no"}]});
-    api.post("/v1/queues/t/acknowledge", reject).await.ok();
-    wait_until("the letter is written", || async {
-        api.get("/v1/queues/t/dead-letters").await.ok()["records"][0].is_object()
-    })
-    .await;
+    let reject_next = async |letter: usize| {
+        let acquire = api.post("/v1/queues/t/acquire", json!({"wait": "30s"}));
+        let token = acquire.await.ok()["messages"][0]["token"].take();
+        let reject = json!({"reject": [{"token": token, "reason": "no"}]});
+        api.post("/v1/queues/t/acknowledge", reject).await.ok();
+        wait_until("the letter is written", || async {
+            api.get("/v1/queues/t/dead-letters").await.ok()["records"][letter].is_object()
+        })
+        .await;
+    };
+    reject_next(0).await;
     api.send(Method::DELETE, "/v1/topics/t", &[], "").await.ok();
     api.create("t", json!({})).await;
+    api.write("t", &[("k", Some("job"))]).await;
+    reject_next(1).await;
 
     let redriven = api.post("/v1/queues/t/redrive", json!({})).await.ok();
-    assert_eq!(redriven["redriven"], 0);
+    assert_eq!(redriven["redriven"], 1);
+    // The letter is kept, and the error says why.
+    let refused = api.post("/v1/queues/t/redrive", json!({})).await;
+    refused.failed(400, "needs a key");
 }
 
 #[tokio::test]
