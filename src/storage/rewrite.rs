@@ -145,7 +145,7 @@ impl Rewrite<'_> {
                 |stored: &Batch, plain: &Batch| output.add(stored, plain, selection).map(|()| true);
             self.reader
                 .scan(segment, offsets, self.is_cancelled, each)?;
-            // Earlier versions chained recompressed batches anew, so only the header has the link.
+            // Format 1 recomputed the chain of recompressed batches, so only the header has the link.
             let header = header_of(segment)?;
             if header.recompressed && header.last_crc != 0 {
                 output.new.header.last_crc = header.last_crc;
