@@ -69,6 +69,9 @@ impl hyper::body::Body for Answer {
     }
 }
 
+/// An HTTP/1 body of up to this size has usually arrived when it is refused, and hyper skips it.
+const SMALL_BODY_BYTES: u64 = 16 * 1024;
+
 /// Answers one request. Never fails and never panics.
 pub(crate) async fn answer(
     app: &Arc<App>,
@@ -84,6 +87,9 @@ pub(crate) async fn answer(
         .headers()
         .get(const { HeaderName::from_static("traceparent") })
         .cloned();
+    let body_bytes = hyper::body::Body::size_hint(request.body()).exact();
+    let is_upload = request.version() < Version::HTTP_2
+        && body_bytes.is_none_or(|bytes| SMALL_BODY_BYTES < bytes);
     let is_registry = registry::protocol::is_route(request.uri().path());
     let mut response = match admit(&peer, &request) {
         Err(refused) => refused.into_response(),
@@ -130,6 +136,12 @@ pub(crate) async fn answer(
                 .headers_mut()
                 .insert(header::CONTENT_LENGTH, length.into());
         }
+    }
+    if is_upload && !status.is_success() {
+        answering.precedes_body();
+        // hyper closes a connection with an unread body, but does not tell the client, which would reuse it.
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
     }
     protect(response.headers_mut());
     if let Some(origin) = origin {

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ impl Default for Patience {
 pub(crate) struct Activity {
     begun: AtomicU32,
     answered: AtomicU32,
+    /// The client may still be sending the body of a refused request, which is the connection's last.
+    is_uploading: AtomicBool,
 }
 
 impl Activity {
@@ -67,6 +69,13 @@ impl Activity {
 #[derive(Debug)]
 pub(crate) struct Answering(Arc<Activity>);
 
+impl Answering {
+    /// The response may be sent before the request's body has arrived.
+    pub(crate) fn precedes_body(&self) {
+        self.0.is_uploading.store(true, Ordering::Relaxed);
+    }
+}
+
 impl Drop for Answering {
     fn drop(&mut self) {
         self.0.answered.fetch_add(1, Ordering::Relaxed);
@@ -74,6 +83,10 @@ impl Drop for Answering {
 }
 
 const SMALL_RESPONSE_BYTES: usize = 1024;
+
+/// How long a closing connection discards the rest of a refused upload, in all and after its last byte.
+const LINGER: Duration = Duration::from_secs(5);
+const LINGER_IDLE: Duration = Duration::from_secs(1);
 
 const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -103,6 +116,7 @@ pub(crate) struct PatientIo<IO> {
     at_rest: Option<u32>,
     /// The problem document that takes the place of such an answer, as far as it is not sent.
     refusal: Vec<u8>,
+    linger_until: Option<Instant>,
 }
 
 /// A sleep that is allocated when first needed and then used again.
@@ -147,6 +161,7 @@ impl<IO> PatientIo<IO> {
             write_timer: Timer::default(),
             at_rest: Some(0),
             refusal: Vec::new(),
+            linger_until: None,
         }
     }
 
@@ -238,6 +253,24 @@ fn timed_out(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, what)
 }
 
+impl<IO: AsyncRead + Unpin> PatientIo<IO> {
+    /// Discards input. Closing with unread input resets the connection, and a client that sends its whole body
+    /// before it reads would see that instead of the response.
+    fn poll_linger(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<()> {
+        let mut discarded = [0; 16 * 1024];
+        while Instant::now() < until {
+            let mut buf = ReadBuf::new(&mut discarded);
+            let idle_at = || until.min(Instant::now() + LINGER_IDLE);
+            match Pin::new(&mut self.io).poll_read(cx, &mut buf) {
+                Poll::Ready(Ok(())) if !buf.filled().is_empty() => self.read_timer.disarm(),
+                Poll::Pending if !self.read_timer.has_passed(idle_at, cx) => return Poll::Pending,
+                _ => break,
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
 impl<IO: AsyncRead + Unpin> AsyncRead for PatientIo<IO> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -264,7 +297,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for PatientIo<IO> {
     }
 }
 
-impl<IO: AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -316,8 +349,16 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let result = Pin::new(&mut self.io).poll_shutdown(cx);
-        self.after_write(result, cx)
+        if self.linger_until.is_none() {
+            let result = Pin::new(&mut self.io).poll_shutdown(cx);
+            ready!(self.after_write(result, cx))?;
+            if !self.activity.is_uploading.load(Ordering::Relaxed) {
+                return Poll::Ready(Ok(()));
+            }
+            self.read_timer.disarm();
+        }
+        let until = *self.linger_until.get_or_insert(Instant::now() + LINGER);
+        self.poll_linger(until, cx).map(Ok)
     }
 }
 

@@ -174,6 +174,25 @@ async fn heads_that_are_too_large_are_refused() {
     );
 }
 
+#[tokio::test]
+async fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
+    let node = Node::start().await;
+    let body = vec![b'x'; 24 << 20];
+    for (query, code) in [("?unknown=1", "invalid_request"), ("", "too_large")] {
+        let head = format!(
+            "POST /v1/topics/t/publish{query} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
+        let mut stream = node.connect().await;
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.write_all(&body).await.unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        assert_eq!(Answer::parse(&response).problem(), code);
+        assert!(String::from_utf8_lossy(&response).contains("\r\nconnection: close\r\n"));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_heads_silent_connections_and_unread_answers_are_cut_off() {
     let short = Duration::from_millis(100);
