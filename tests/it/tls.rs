@@ -1,6 +1,7 @@
 //! TLS as curl sees it, with the certificates of `pilgrimage tls`.
 
 mod compose;
+mod push;
 mod site;
 mod start;
 
