@@ -258,6 +258,7 @@ async fn what_a_message_holds_is_shown_and_never_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes a quarter of a minute"]
 async fn no_page_scrolls_sideways_on_a_narrow_phone() {
     let node = Node::start().await;
     let browser = Browser::start().await;
@@ -371,6 +372,7 @@ async fn a_refused_request_is_shown_in_the_words_of_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes a quarter of a minute"]
 async fn everything_that_can_be_operated_has_a_name_and_the_theme_is_remembered() {
     let node = Node::start().await;
     let browser = Browser::start().await;

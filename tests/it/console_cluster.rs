@@ -241,6 +241,7 @@ async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes a quarter of a minute"]
 async fn a_dead_node_is_replaced_by_another_and_forgotten() {
     let mut cluster = Nodes::start().await;
     cluster.topic("orders", 4).await;

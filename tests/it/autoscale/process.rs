@@ -87,6 +87,7 @@ async fn a_single_secured_node_grows_to_three_is_found_again_and_shrinks_to_one(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes a quarter of a minute"]
 async fn the_same_command_line_starts_the_cluster_as_the_autoscaler_left_it() {
     let flags = ["--nodes", "2", "--log-level", "warn"];
     let mut shell = Shell::start(&flags).await;

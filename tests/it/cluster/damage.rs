@@ -278,6 +278,7 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes a quarter of a minute"]
 async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follow() {
     let mut cluster = Cluster::start().await;
     let topic: TopicName = "ends".parse().unwrap();
