@@ -21,7 +21,7 @@ use crate::types::Timestamp;
 /// The extension of a marker file.
 const MARKER: &str = ".journaled";
 /// The largest append that is journaled. A larger one gains less from a shared flush than it costs to write it twice.
-const APPEND_BYTES: usize = 64 * 1024;
+const APPEND_BYTES: usize = 32 * 1024;
 /// Milliseconds between the checkpoints of journaled appends. They are written while other logs wait.
 const CHECKPOINT_MS: i64 = 1_000;
 
