@@ -69,10 +69,10 @@ def prepare(node: Node, case: Case, seconds: int, directory: Path) -> list[str]:
     record = {"value": "x" * case.size}
     for topic in range(case.topics):
         node.call("PUT", f"/v1/topics/t{topic}", {"partitions": 1, "replication_factor": case.nodes})
-        node.call("POST", f"/v1/topics/t{topic}/records", [record])
+        node.call("POST", f"/v1/topics/t{topic}/records", {"records": [record]})
     if case.queue:
         for _ in range(seconds * QUEUE_FILL_PER_SECOND // 1000):
-            node.call("POST", "/v1/topics/t0/records", [record] * 1000)
+            node.call("POST", "/v1/topics/t0/records", {"records": [record] * 1000})
         node.call("POST", "/v1/queues/t0/acquire", {"max": 1})
         return ["queue"]
     body = directory / "body"
