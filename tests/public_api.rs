@@ -76,3 +76,8 @@ async fn a_program_written_against_the_first_release_still_runs() {
     assert_eq!(broker.receive_message("greetings").await.unwrap(), None);
     broker.close().await;
 }
+
+/// A private field can take auto traits away.
+fn known_keys_are_unwind_safe() -> impl std::panic::UnwindSafe + std::panic::RefUnwindSafe {
+    pilgrimage::storage::KnownKeys::default()
+}

@@ -1,5 +1,6 @@
 //! Idempotency keys in the logs of a node, for all partitions of a topic at once.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
@@ -20,8 +21,9 @@ const KEYS: usize = 100_000;
 /// partition.
 pub struct KnownKeys {
     sent: Cache<(TopicId, [u8; 16]), Sent, UnitWeighter, RandomState>,
-    /// Fingerprints that come from an encrypted log are masked.
-    key_source: Option<Arc<dyn KeySource>>,
+    /// Fingerprints that come from an encrypted log are masked. The source is only read, and the released type is
+    /// unwind safe.
+    key_source: Option<AssertUnwindSafe<Arc<dyn KeySource>>>,
 }
 
 /// The fingerprint of a request, and when it arrived.
@@ -46,7 +48,7 @@ impl Default for KnownKeys {
 impl KnownKeys {
     pub(crate) fn with_key_source(source: Arc<dyn KeySource>) -> Self {
         Self {
-            key_source: Some(source),
+            key_source: Some(AssertUnwindSafe(source)),
             ..Self::default()
         }
     }
