@@ -5,6 +5,8 @@ CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cac
 export CARGO_TARGET_DIR
 # Incremental compilation makes a first build slower, and in CI every build is a first one.
 export CARGO_INCREMENTAL=0
+# With huge pages for their allocator, rustc, Clippy and rustdoc run faster.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
 
 # Runs a command and prints how long it took. The command does not inherit the lock on the cache.
 step() {
