@@ -1,4 +1,4 @@
-//! Configuration (layer 10): what an operator may say, where it is said, and what it means.
+//! Configuration: what an operator may say, where it is said, and what it means.
 //!
 //! Each setting has one name: `allowed_hosts` in the file, `--allowed-hosts` on the command line
 //! and `PILGRIMAGE_ALLOWED_HOSTS` in the environment. The command line counts most, then the
@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::auth::guard::{AllowedHosts, InvalidEntry};
-use crate::auth::{AnonymousAccess, Policy};
-use crate::broker::Scrub;
-use crate::types::{
+use pilgrimage_broker::Scrub;
+use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
+use pilgrimage_core::auth::{AnonymousAccess, Policy};
+use pilgrimage_core::types::{
     BrokerId, InvalidName, InvalidSettings, RoundTrip, TopicPatch, TopicSettings, limits,
     majority_above_two,
 };

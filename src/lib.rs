@@ -1,45 +1,203 @@
 //! # Pilgrimage
 //!
-#![doc = include_str!("docs/crate.md")]
+#![cfg_attr(any(doc, doctest), doc = include_str!("docs/crate.md"))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-pub mod api;
-pub mod auth;
 #[cfg(feature = "server")]
 pub mod autoscale;
-pub mod broker;
-pub mod client;
-pub mod cluster;
 #[cfg(feature = "server")]
 pub mod config;
-mod controller;
-pub mod coordinator;
-mod copy;
 pub mod docs;
-pub mod group;
-#[cfg(feature = "server")]
-pub mod http;
-mod membership;
-pub mod metadata;
-mod node;
-pub mod partition;
-pub mod placement;
-pub mod producer;
 #[cfg(feature = "server")]
 mod push;
-pub mod queue;
-pub mod record;
-mod replica;
-pub mod replication;
-mod scaling;
-mod schema;
 #[cfg(feature = "server")]
 pub mod server;
-pub mod storage;
-pub mod tasks;
-pub mod telemetry;
-mod text_file;
-mod tls;
-pub mod types;
+
+// Items are listed by name: the crates also export what only other crates of ours may use.
 
 pub use broker::Broker;
+#[doc(inline)]
+pub use pilgrimage_client::{api, record, types};
+
+/// Users, tokens, roles and ACLs, and the rules for callers without credentials.
+pub mod auth {
+    pub use pilgrimage_core::auth::{
+        AclOperation, AclResource, AclRule, AnonymousAccess, AuthError, AuthMethod, Credentials,
+        Decision, Denied, Effect, OidcOptions, Operation, Policy, Principal, Quota, Resource,
+        decide,
+    };
+
+    /// The check that keeps web pages away from a node that trusts its own machine.
+    pub mod guard {
+        pub use pilgrimage_core::auth::guard::{
+            AllowedHosts, InvalidEntry, Provenance, Refusal, check,
+        };
+    }
+}
+
+/// The embedded API. A program that embeds a [`Broker`] can do everything that the HTTP API can, without a listener.
+pub mod broker {
+    pub use pilgrimage_broker::{
+        AccessError, Acks, Acquire, Asked, AuthError, AuthOptions, Broker, BrokerError, Brokers,
+        ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer, ConsumerError,
+        Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange,
+        DecodedRecord, Elsewhere, EncryptionError, ExtraOptions, Fatal, FetchError, Fetched,
+        Finding, FinishedMessages, FinishedOffsets, From, GroupDescription, GroupError,
+        GroupRecord, HeldPartition, Lags, Listed, ListedGroup, ListedQueue, Load, LookupError,
+        MasterKeys, Message, MetadataReport, NodeDescription, NodeReport, OffsetReset, OidcOptions,
+        Once, OpenError, Options, Page, PartitionCounts, PartitionOffset, PartitionProgress,
+        PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
+        Process, Produce, ProduceError, Produced, QueueDescription, QueuePartition, RecordList,
+        Recovered, ReplicaMove, ResetOffsets, RouteError, SESSION, Scrub, Severity, Skipped,
+        Source, StartOptions, Status, Subscription, TopicDescription, TopicError, TopicSchemaError,
+        Transacted, TransactionRequest, UnknownPartition, UserBroker, Verdict, Worker,
+    };
+}
+
+/// The HTTP client. It is also a crate of its own, `pilgrimage-client`.
+pub mod client {
+    pub use pilgrimage_client::{
+        Acks, Batches, Client, ClientError, ClientOptions, ClientSecurity, Consumer, ConsumerError,
+        Creation, Credentials, Follow, Idempotency, InvalidPosition, LatestValue, ListTopics,
+        NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish, RawRecord, Read,
+        ReadBatches, RegistryClientError, Start, Verdict, Worker,
+    };
+}
+
+/// The cluster secret, encrypted connections between nodes, and gossip.
+pub mod cluster {
+    pub use pilgrimage_cluster::{
+        Body, BodyError, Caller, ClusterSecret, ConnectError, GOSSIP_INTERVAL, Gossip, GossipEntry,
+        GossipError, GossipOptions, Handler, HandshakeError, Hello, Lane, Link, Live, Peer,
+        PeerError, Peers, Probe, Refusal, Refused, SECRET_FILE_NAME, SecretError, ServeOptions,
+        WireError, body_of, collect, decode, encode, encode_to, full, reachable, serve,
+    };
+}
+
+/// The tasks that own consumer groups, queues and transactions.
+pub mod coordinator {
+    pub use pilgrimage_node::coordinator::{
+        Coordinator, DeletesBy, Desk, Entry, Held, Keeping, Lost, Subject, TOPIC, Table,
+        Transaction, TransactionAppend, spawn,
+    };
+}
+
+/// The state machine of a consumer group.
+pub mod group {
+    pub use pilgrimage_core::group::{
+        Answer, Assigned, Change, Description, Group, MemberDescription, MemberId, Offsets, Phase,
+        Poll, REDRIVE, RETENTION_MS, Refusal, Start, Subscription, Topics,
+    };
+}
+
+/// The REST API over the embedded broker.
+#[cfg(feature = "server")]
+pub mod http {
+    pub use pilgrimage_http::{Options, TlsError, TlsFiles, document};
+
+    /// The listener.
+    pub mod serve {
+        pub use pilgrimage_http::serve::bind;
+    }
+}
+
+/// Nodes, topics and partition leaders, replicated with Raft and stored in SQLite.
+pub mod metadata {
+    pub use pilgrimage_metadata::{
+        Applied, ApplyError, BarrierError, Closed, Command, DataKeys, DeletedTopic,
+        EncryptionError, HandleError, Heirs, Identity, Loss, MasterKeys, MembershipError,
+        NoTransport, NodeEntry, NodeStatus, OpenError, RaftRpc, RaftStatus, RaftTransport,
+        Registration, Rejected, Remains, Store, StoreOptions, Successor, Survivor, SurvivorError,
+        TopicEntry, Unreachable, View, make_room_to_start,
+    };
+}
+
+/// The task of a hosted partition, which is the only writer of its log.
+pub mod partition {
+    pub use pilgrimage_node::partition::{
+        ALLOWS, ASKS, AppendError, AppendRequest, Appended, Assignment, FORBIDS, Hosted,
+        MaintainError, PartitionHandle, Proposal, Ready, ReplicaProgress, Request, Role,
+        SequenceError, State, Upstream, spawn,
+    };
+}
+
+/// The placement of replicas and leaders.
+pub mod placement {
+    pub use pilgrimage_core::placement::{
+        Move, Node, NodeLoad, Placed, Role, Transfer, assign, leaders, rebalance,
+    };
+}
+
+/// The producer state with which a partition detects duplicates.
+pub mod producer {
+    pub use pilgrimage_core::producer::{
+        Draft, EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Original, Producers, Verdict, WINDOW,
+    };
+}
+
+/// The state machine of a work queue.
+pub mod queue {
+    pub use pilgrimage_core::queue::{
+        Action, Candidate, Cause, Change, Counts, DeadLetter, Found, InvalidToken, Lease, LockLost,
+        Position, Prepared, Queue, Ranges, Read, Refusal, Reservation, Settings, Slot, Standing,
+        Step, Token, Undecided,
+    };
+}
+
+/// The state machines of leaders and followers.
+pub mod replication {
+    pub use pilgrimage_core::replication::{
+        AlterAnswer, AlterPartition, Effect, EpochCache, Fetch, FetchAnswer, Follower, Leader,
+        LogPosition, PartitionView, Standing, Step, Timing, TruncationRefused, heir,
+    };
+
+    /// The controller's changes to the state of a partition.
+    pub mod control {
+        pub use pilgrimage_core::replication::control::{
+            AlterAnswer, AlterPartition, Change, Extent, ReassignRefused, Standing, UNCLEAN_EPOCHS,
+            alter, begin_anew, begin_reassign, cancel_reassign, candidate, check, create,
+            drop_eligibility, elect, elect_unclean, fence, finish_reassign, min_changed,
+            move_leader, pin, unclean_candidate, unfence,
+        };
+    }
+}
+
+/// The partition log on disk.
+pub mod storage {
+    pub use pilgrimage_storage::{
+        AppendError, Damage, Deleted, Digest, Disk, DiskDir, DiskFile, FileCache, Gap,
+        HighWatermark, KnownKeys, LogOptions, LogReader, LogStats, Mended, OpenError, OpenMode,
+        PartitionLog, ReadError, Recompressed, Recompression, Recovery, ReplicaBatches,
+        ReplicateError, SegmentHeader, StdDisk, StorageError, Survey, destroy, loss_is_known,
+    };
+
+    /// Reading log files without opening the log.
+    pub mod inspect {
+        pub use pilgrimage_storage::inspect::{
+            Fault, Finding, JournalView, Seen, SegmentReport, scan, verify,
+        };
+    }
+}
+
+/// Named tasks, joined on shutdown.
+pub mod tasks {
+    pub use pilgrimage_core::tasks::{Tasks, Unfinished, Verdict};
+}
+
+/// The counters of a node, and the names of its metrics.
+pub mod telemetry {
+    pub use pilgrimage_core::telemetry::{
+        AUDIT_DROPPED, AUTOSCALER_DECISIONS, AUTOSCALER_DESIRED_NODES, AUTOSCALER_ENABLED,
+        AUTOSCALER_FAILED_ATTEMPTS, AUTOSCALER_LOAD, AUTOSCALER_NODES, AUTOSCALER_TARGET,
+        AWAY_NODES, BROKER_STARTS, BROKER_STOPS, BYTES_IN, BYTES_OUT, COMPACTION_LAST_RUN,
+        COMPACTION_LAST_RUN_SECONDS, COMPACTION_REMOVED_RECORDS, COMPACTION_SAVED_BYTES,
+        COMPRESSION_SAVED_BYTES, CONNECTIONS, CONTROLLER, COORDINATOR_AUDITS, COORDINATORS_ASTRAY,
+        CORRUPT_READS, DAMAGED_RANGES, DISK_FREE, DISK_TOTAL, DUPLICATES, FSYNC_SECONDS, FSYNCS,
+        GROUP_LAG, INVARIANT_VIOLATIONS, NODES_FENCED, OFFLINE_PARTITIONS, PEER_REFUSED,
+        QUEUE_DIED, QUEUE_MESSAGES, RECORDS_IN, RECORDS_OUT, RECOVERY_TRUNCATED_BYTES,
+        REPAIRED_RANGES, REPLICATED_BYTES, REQUEST_SECONDS, REQUESTS, RETENTION_DELETED_BYTES,
+        RETENTION_PAUSED, SCRUBBED_BYTES, SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS,
+        SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED, SUBSCRIPTION_STATE, Stats, TOPIC_BYTES,
+        TOPIC_RECORDS, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC, UNDER_REPLICATED,
+    };
+}

@@ -1,4 +1,6 @@
-//! Composition root (layer 10): starts a node in order and ends it in order.
+//! Composition root: starts a node in order and ends it in order.
+
+mod logging;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -11,20 +13,23 @@ use std::time::Duration;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
-use crate::auth::guard::InvalidEntry;
 use crate::autoscale::{self, Provider, Scaler};
-use crate::broker::{
-    self, AuthError, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError,
-};
-use crate::cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
-use crate::config::{Config, LogFormat, NodeConfig, PEER_PORT};
-use crate::http::{self, App, Tls, TlsError, serve};
+use crate::config::{Config, NodeConfig, PEER_PORT};
 use crate::push;
-use crate::tasks::{Tasks, Unfinished};
-use crate::telemetry;
-use crate::types::{AddressRange, InvalidSettings};
+use pilgrimage_broker::budget::Budgets;
+use pilgrimage_broker::{
+    self as broker, AuthError, Broker, Brokers, ClusterOptions, ExtraOptions, Fatal, OpenError,
+};
+use pilgrimage_cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
+use pilgrimage_core::auth::guard::InvalidEntry;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{Tasks, Unfinished};
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{AddressRange, InvalidSettings};
+use pilgrimage_http::{self as http, App, Tls, TlsError, serve};
+
+pub use logging::log_to_stderr;
 
 /// Why a node did not start, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +93,11 @@ pub enum StartError {
     Scaler(String),
 }
 
+/// The files of the web console.
+#[derive(rust_embed::Embed)]
+#[folder = "static/"]
+struct Console;
+
 /// A node at work.
 #[derive(Debug)]
 pub struct Running {
@@ -124,6 +134,11 @@ impl Running {
     /// # Errors
     /// See [`StartError`]; nothing is left running.
     pub async fn start_with(config: NodeConfig) -> Result<Self, StartError> {
+        Self::start_boxed(config).await
+    }
+
+    #[boxed]
+    async fn start_boxed(config: NodeConfig) -> Result<Self, StartError> {
         let NodeConfig {
             base,
             bootstrap_expect,
@@ -151,19 +166,13 @@ impl Running {
                 None => Ok(None),
             }
         };
-        Self::launch(
-            base,
-            ExtraOptions {
-                bootstrap_expect,
-                master_keys,
-                push_allow,
-            },
-            tls,
-            is_secured,
-            enable_auth,
-        )
-        .await
-        .map(|running| running.with_autoscaler(provider))
+        let mut extra = ExtraOptions::default();
+        extra.bootstrap_expect = bootstrap_expect;
+        extra.master_keys = master_keys;
+        extra.push_allow = push_allow;
+        Self::launch(base, extra, tls, is_secured, enable_auth)
+            .await
+            .map(|running| running.with_autoscaler(provider))
     }
 
     fn with_autoscaler(self, provider: Arc<dyn Provider>) -> Self {
@@ -253,7 +262,14 @@ impl Running {
             allowed_hosts: config.allowed_hosts,
             cors_origins: config.cors_origins,
         };
-        let app = match App::new(brokers.clone(), face, prometheus.clone(), stop.clone()) {
+        let app = match App::new(
+            brokers.clone(),
+            face,
+            Budgets::default(),
+            Console::get,
+            prometheus.clone(),
+            stop.clone(),
+        ) {
             Ok(app) => Arc::new(app),
             Err(error) => {
                 brokers.close().await;
@@ -452,28 +468,6 @@ pub async fn interrupted() {
         _ = tokio::signal::ctrl_c() => {}
         _ = terminate.recv() => {}
     }
-}
-
-/// Libraries of which only errors are told. What openraft refuses, such as a second change of
-/// members at once, is not one: whoever asked gets it as an answer.
-const QUIET: &str = "openraft=error,openraft::raft::api::management=off,chitchat=error";
-
-/// Sends log lines to stderr. Called twice, the first call counts.
-pub fn log_to_stderr(format: LogFormat, level: &str) {
-    // What libraries tell of their inner life is for those who ask for it by name.
-    let filter = EnvFilter::builder().parse_lossy(format!("{QUIET},{level}"));
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        // It would be told to stderr, too, and panic where that is closed.
-        .log_internal_errors(false)
-        .with_writer(io::stderr);
-    // Fails only if log lines go somewhere already.
-    let _ = match format {
-        LogFormat::Text => lines
-            .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
-            .try_init(),
-        LogFormat::Json => lines.json().try_init(),
-    };
 }
 
 /// Each connection and each open segment takes a file descriptor; systems start programs with

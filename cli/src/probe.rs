@@ -17,11 +17,9 @@ pub(crate) async fn readiness(url: &str) -> Result<(String, Health), Failure> {
             "--probe takes one loopback URL, since it does not verify certificates",
         ));
     }
-    // Fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let http = reqwest::Client::builder()
         // The certificate need not name 127.0.0.1, and the request has nothing secret in it.
-        .tls_danger_accept_invalid_certs(true)
+        .danger_accept_invalid_certs(true)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .timeout(TIMEOUT)

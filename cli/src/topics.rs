@@ -5,8 +5,8 @@ use std::str::FromStr;
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{PartitionInfo, TopicDetails, TopicEncryption, TopicSummary};
 use pilgrimage::types::{
-    CleanupPatch, Compression, Durability, Offset, Partition, TimestampType, TopicName, TopicPatch,
-    UncleanElection, limits,
+    Compression, Durability, Offset, Partition, TimestampType, TopicConfigPatch, TopicName,
+    TopicPatch, UncleanElection, limits,
 };
 use serde::Serialize;
 
@@ -166,16 +166,17 @@ fn optional(
 }
 
 impl Settings {
-    fn patch(self) -> Result<TopicPatch, Failure> {
+    fn patch(self) -> Result<TopicConfigPatch, Failure> {
+        let cleanup = self.cleanup.patch();
         topic_growth::check(self.max_partitions, self.partitions)?;
-        topic_growth::check_cleanup(self.max_partitions, &self.cleanup.patch())?;
+        topic_growth::check_cleanup(self.max_partitions, &cleanup)?;
         let max_record_bytes = self
             .max_record_bytes
             .map(|n| {
                 u32::try_from(n).map_err(|_| Failure::usage("--max-record-bytes is too large"))
             })
             .transpose()?;
-        Ok(TopicPatch {
+        let settings = TopicPatch {
             partitions: self.partitions,
             replication_factor: self.replication.and_then(|copies| copies.0),
             auto_replication: self
@@ -213,7 +214,8 @@ impl Settings {
                     _ => UncleanElection::Manual,
                 }
             }),
-        })
+        };
+        Ok((settings, cleanup).into())
     }
 }
 
@@ -239,11 +241,8 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
     match args.action {
         Action::Create { name, settings } => {
             let max_partitions = settings.max_partitions;
-            let (cleanup, patch) = (settings.cleanup.patch(), settings.patch()?);
-            let (topic, verb) = match client
-                .create_topic_with_cleanup(&name, &patch, &cleanup)
-                .await?
-            {
+            let patch = settings.patch()?;
+            let (topic, verb) = match client.create_topic_with(&name, &patch).await? {
                 (true, topic) => (topic, "created"),
                 (false, topic) => (topic, "already exists with the same settings:"),
             };
@@ -284,18 +283,13 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         }
         Action::Alter { name, settings } => {
             let max_partitions = settings.max_partitions;
-            let (cleanup, patch) = (settings.cleanup.patch(), settings.patch()?);
-            if patch == TopicPatch::default()
-                && cleanup == CleanupPatch::default()
-                && max_partitions.is_none()
-            {
+            let patch = settings.patch()?;
+            if patch == TopicConfigPatch::default() && max_partitions.is_none() {
                 return Err(Failure::usage(
                     "nothing to alter: name at least one setting",
                 ));
             }
-            let topic = client
-                .alter_topic_with_cleanup(&name, &patch, &cleanup)
-                .await?;
+            let topic = client.alter_topic_with(&name, &patch).await?;
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} altered\n{}", describe(&topic))

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::{Provider, Resize};
-use crate::types::BrokerId;
+use pilgrimage_core::types::BrokerId;
 
 /// Names the drained node when the count falls; empty otherwise.
 const REMOVE_NODE: &str = "PILGRIMAGE_REMOVE_NODE";

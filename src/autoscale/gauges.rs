@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use metrics::gauge;
 
 use super::IDLE_POLL_INTERVAL;
-use crate::broker::Broker;
-use crate::telemetry;
+use pilgrimage_broker::Broker;
+use pilgrimage_core::telemetry;
 
 pub(super) async fn publish(broker: &Broker) -> Infallible {
     loop {

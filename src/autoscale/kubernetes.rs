@@ -11,9 +11,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{KubernetesOptions, Provider, Resize};
-use crate::partition::chain;
-use crate::text_file;
-use crate::types::{BrokerId, limits};
+use pilgrimage_core::text_file;
+use pilgrimage_core::types::{BrokerId, limits};
+use pilgrimage_node::partition::chain;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES: usize = 64 * 1024;
@@ -70,9 +70,7 @@ impl Kubernetes {
         if roots.is_empty() {
             return Err(format!("{} has no certificate", ca_file.display()));
         }
-        crate::tls::install_provider();
-        let http = reqwest::Client::builder()
-            .tls_certs_only(roots)
+        let http = pilgrimage_tls::trust_only(reqwest::Client::builder(), roots)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_TIMEOUT);

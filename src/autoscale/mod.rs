@@ -1,4 +1,4 @@
-//! The autoscaler (layer 9): on the controller it samples the load, decides, and has a [`Provider`] start and stop
+//! The autoscaler: on the controller it samples the load, decides, and has a [`Provider`] start and stop
 //! nodes. [`autoscaling`](crate::docs::autoscaling) is the manual.
 
 mod command;
@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use provider::{Provider, Resize};
 
-use crate::broker::Broker;
-use crate::broker::autoscaler::{Member, State};
-use crate::types::BrokerId;
+use pilgrimage_broker::Broker;
+use pilgrimage_broker::autoscaler::{Member, State};
+use pilgrimage_core::types::BrokerId;
 
 /// How often a node checks whether it has to run the autoscaler.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,11 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Autoscaler, POLL_INTERVAL, wait_for};
-use crate::api::v1::{AutoscalerLoad, AutoscalerPoint};
-use crate::broker::ClusterError;
-use crate::broker::autoscaler::{Leaving, Phase, Reading, State, Step};
-use crate::scaling::{Decision, Growth, Hold, Millis, Policy, Sample, Trend};
-use crate::types::{Timestamp, TopicPatch};
+use pilgrimage_api::v1::{
+    AutoscalerLoad, AutoscalerLoadFields, AutoscalerPoint, AutoscalerPointFields,
+};
+use pilgrimage_broker::ClusterError;
+use pilgrimage_broker::autoscaler::{Leaving, Phase, Reading, State, Step};
+use pilgrimage_core::scaling::{Decision, Growth, Hold, Millis, Policy, Sample, Trend};
+use pilgrimage_core::types::{Timestamp, TopicPatch};
 
 /// What the planner remembers under one policy. The next controller starts without it, and waits out the delays.
 struct Memory {
@@ -254,18 +256,18 @@ impl Autoscaler {
 
     fn reading(&self, state: &State, sample: &Sample, decision: Decision) -> Reading {
         Reading {
-            point: AutoscalerPoint {
+            point: AutoscalerPoint::from(AutoscalerPointFields {
                 at: self.broker.wall_clock().rfc3339(),
                 nodes: self.broker.node_count(state.step.as_ref()),
                 desired: decision.desired,
-                load: AutoscalerLoad {
+                load: AutoscalerLoad::from(AutoscalerLoadFields {
                     cpu: sample.mean(|node| node.cpu),
                     bytes_in_per_second: sample.mean(|node| node.bytes_in).round(),
                     disk: sample.disk_share(),
                     reporting: sample.loads.len() as u32,
-                },
+                }),
                 target: state.policy.target,
-            },
+            }),
             provider: self.provider.name().to_owned(),
             reason: decision.reason,
             is_stuck: matches!(decision.hold, Some(Hold::AtMaximum | Hold::Futile)),

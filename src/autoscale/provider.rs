@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::types::BrokerId;
+use pilgrimage_core::types::BrokerId;
 
 /// Starts and stops nodes. Only the controller calls it, one call at a time, and drops a call that takes two minutes.
 ///

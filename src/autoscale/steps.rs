@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{Autoscaler, POLL_INTERVAL, Resize, names, wait_for};
-use crate::broker::autoscaler::{Leaving, Member, Phase, State, Step};
-use crate::metadata::NodeStatus;
-use crate::types::Timestamp;
+use pilgrimage_broker::autoscaler::{Leaving, Member, Phase, State, Step};
+use pilgrimage_core::types::Timestamp;
+use pilgrimage_metadata::NodeStatus;
 
 /// How long new nodes may take to join. A cloud may have to provision machines first.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);

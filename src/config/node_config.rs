@@ -11,10 +11,10 @@ use toml::de::{DeTable, Deserializer};
 
 use super::{Config, ConfigError, Options, scaler, security, units};
 use crate::autoscale::Scaler;
-use crate::broker::AuthOptions;
-use crate::http::TlsFiles;
-use crate::metadata::{EncryptionError, MasterKeys};
-use crate::types::{AddressRange, InvalidAddressRange, Secret};
+use pilgrimage_broker::AuthOptions;
+use pilgrimage_core::types::{AddressRange, InvalidAddressRange, Secret};
+use pilgrimage_http::TlsFiles;
+use pilgrimage_metadata::{EncryptionError, MasterKeys};
 
 /// All settings as they were given; an absent one has its default. The file has them all at its top level.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use super::{Config, ConfigError, DEFAULT_LISTEN};
-use crate::cluster::SECRET_FILE_NAME;
-use crate::types::{BrokerId, InvalidName};
+use pilgrimage_cluster::SECRET_FILE_NAME;
+use pilgrimage_core::types::{BrokerId, InvalidName};
 
 /// How far the port for other nodes is from the one for clients, unless it is given.
 pub(crate) const PEER_PORT: u16 = 1000;

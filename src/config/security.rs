@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::NodeConfigError::{self, Conflict, Invalid, Requires};
 use super::{Config, NodeOptions};
-use crate::auth::names;
-use crate::broker::{AuthOptions, OidcOptions};
-use crate::http::TlsFiles;
-use crate::text_file;
-use crate::types::Secret;
+use pilgrimage_broker::{AuthOptions, OidcOptions};
+use pilgrimage_core::auth::names;
+use pilgrimage_core::text_file;
+use pilgrimage_core::types::Secret;
+use pilgrimage_http::TlsFiles;
 
 const SESSION_TTL: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(365 * 24 * 3600);
@@ -96,12 +96,12 @@ pub(super) fn auth(
             why: format!("is not valid: {error}"),
         });
     }
-    Ok(Some(AuthOptions {
-        admin_password,
-        reset_admin_password: options.reset_admin_password.unwrap_or(false),
-        session_ttl: options.session_ttl,
-        oidc,
-    }))
+    let mut auth = AuthOptions::default();
+    auth.admin_password = admin_password;
+    auth.reset_admin_password = options.reset_admin_password.unwrap_or(false);
+    auth.session_ttl = options.session_ttl;
+    auth.oidc = oidc;
+    Ok(Some(auth))
 }
 
 fn oidc(options: &NodeOptions) -> Result<Option<OidcOptions>, NodeConfigError> {

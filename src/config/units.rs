@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-use crate::types::{parse_size, parse_span};
+use pilgrimage_core::types::{parse_size, parse_span};
 
 #[derive(Deserialize)]
 #[serde(

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jiff::fmt::rfc2822::DateTimeParser;
 
-use crate::broker::subscriptions::Settings;
-use crate::types::Timestamp;
+use pilgrimage_broker::subscriptions::Settings;
+use pilgrimage_core::types::Timestamp;
 
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::Message;
-use crate::broker::subscriptions::is_event;
-use crate::queue::Token;
+use pilgrimage_broker::Message;
+use pilgrimage_broker::subscriptions::is_event;
+use pilgrimage_core::queue::Token;
 
 /// The records of one request, unless a single one is larger.
 const BATCH_BYTES: usize = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Push delivery (layer 9): one task for each subscription that this node is assigned.
+//! Push delivery: one task for each subscription that this node is assigned.
 //!
 //! The locks of a subscription's queue, not this assignment, keep two nodes from sending one record at the same time.
 
@@ -17,12 +17,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::runner::Runner;
-use crate::broker::Broker;
-use crate::broker::subscriptions::{
+use pilgrimage_broker::Broker;
+use pilgrimage_broker::subscriptions::{
     Activity, Assignment, Definition, Definitions, SubscriptionError,
 };
-use crate::tasks::Tasks;
-use crate::types::GroupName;
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::GroupName;
 
 /// How often the assignments are checked for what wakes no watcher: expired API keys and encryption.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

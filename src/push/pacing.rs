@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::broker::subscriptions::{Outcome, Settings};
+use pilgrimage_broker::subscriptions::{Outcome, Settings};
 
 /// First attempts that fail in a row before the endpoint counts as down. Retries do not count: a few bad records
 /// must not slow down the others.

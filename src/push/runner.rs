@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 use super::batching::{Batching, Delivery, bytes_of};
 use super::pacing::{Pacing, Sent, Verdict};
 use super::{RETRY_BACKOFF, backoff};
-use crate::api::v1::DeliveryAttempt;
-use crate::broker::subscriptions::{Activity, Definition, Endpoint, LOCK, Outcome};
-use crate::broker::{Broker, Feed, GroupError, Message};
-use crate::queue::{Action, LockLost, Token};
-use crate::record::seal::random;
-use crate::types::{Timestamp, limits};
+use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_broker::subscriptions::{Activity, Definition, Endpoint, LOCK, Outcome};
+use pilgrimage_broker::{Broker, Feed, GroupError, Message};
+use pilgrimage_core::queue::{Action, LockLost, Token};
+use pilgrimage_core::record::seal::random;
+use pilgrimage_core::types::{Timestamp, limits};
 
 /// No more is acquired while this many bytes of records wait or are in flight.
 const HELD_BYTES: usize = 32 * 1024 * 1024;

@@ -130,3 +130,26 @@ async fn one_port_speaks_http2_too_and_its_requests_are_measured() {
 fn http2() -> reqwest::Version {
     reqwest::Version::HTTP_2
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_documentation_loads_only_files_that_the_node_serves() {
+    let dir = tempfile::tempdir().unwrap();
+    let running = Running::start(config(dir.path())).await.unwrap();
+    for page in ["/docs/", "/docs/problems"] {
+        let page = reqwest::get(format!("http://{}{page}", running.address()));
+        let page = page.await.unwrap();
+        let (url, text) = (page.url().clone(), page.text().await.unwrap());
+        let files = text
+            .split(['"', '\''])
+            .filter(|file| file.ends_with(".js") || file.ends_with(".css"));
+        for file in files.clone() {
+            let file = url.join(file).unwrap();
+            assert_eq!(file.origin(), url.origin());
+            let status = reqwest::get(file.clone()).await.unwrap().status();
+            assert_eq!(status, 200, "{file}");
+        }
+        assert!(2 < files.count(), "{text}");
+        assert!(text.contains("name=\"viewport\""));
+    }
+    running.shutdown().await.unwrap();
+}

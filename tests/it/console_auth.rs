@@ -27,7 +27,6 @@ impl Secured {
         start.args(["start", "--auth"]);
         start.env("PILGRIMAGE_ADMIN_PASSWORD", ADMIN_PASSWORD);
         let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let secured = Self {
             node,
             http: reqwest::Client::new(),

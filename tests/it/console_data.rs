@@ -160,7 +160,7 @@ async fn forward(node: String, request: Request) -> Response {
     else {
         return Response::builder().status(404).body(Body::empty()).unwrap();
     };
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let client = reqwest::Client::builder().no_proxy();
     let client = client.redirect(reqwest::redirect::Policy::none());
     let request = client.build().unwrap().request(parts.method, node + &path);
     let body = to_bytes(body, 1 << 20).await.unwrap();

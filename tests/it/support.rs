@@ -74,7 +74,6 @@ impl Node {
     /// What `node` starts, which has words of its own in front, listening on `listen`; ready when
     /// this returns.
     pub async fn start_as(mut node: Command, storage: &Path, listen: &str) -> Self {
-        install_crypto_provider();
         // On any port the node takes a free one itself and says which: a port picked here could be
         // taken by another test before the node gets to it. It says so once it is ready.
         let mut process = node
@@ -196,7 +195,6 @@ impl Drop for Node {
 
 /// The binary, with its state kept inside `dir`.
 pub fn command(dir: &Path) -> Command {
-    install_crypto_provider();
     let mut command = Command::new(BINARY);
     command
         .env("PILGRIMAGE_STATE_DIR", dir.join("state"))
@@ -204,16 +202,9 @@ pub fn command(dir: &Path) -> Command {
     command
 }
 
-/// reqwest panics without a crypto provider. Every test starts the binary before it sends a request.
-fn install_crypto_provider() {
-    // Fails if one is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
-
-/// A plain HTTP client. Unlike reqwest's default, it does not spend time loading the system's root certificates.
+/// A plain HTTP client.
 pub fn http() -> reqwest::Client {
-    install_crypto_provider();
-    let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let builder = reqwest::Client::builder().no_proxy();
     builder.build().unwrap()
 }
 

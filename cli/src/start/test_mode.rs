@@ -131,7 +131,7 @@ async fn check_listener(config: &NodeConfig, url: &str) -> Result<String, Box<dy
         .no_proxy()
         .timeout(REQUEST_TIMEOUT)
         // The server is this process, the request has no secret, and the certificate need not name loopback.
-        .tls_danger_accept_invalid_certs(true)
+        .danger_accept_invalid_certs(true)
         .build()?;
     let status = client
         .get(format!("{url}/v1/topics"))

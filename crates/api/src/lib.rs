@@ -1,3 +1,5 @@
-//! The wire (layer 3): what goes over HTTP, shared by server, client and command line.
+//! The wire: what goes over HTTP, shared by server, client and command line.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod fields;
 pub mod v1;

@@ -13,10 +13,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{Broker, ClusterError};
-use crate::metadata::View;
-use crate::node::{ExtraOptions, OpenError, Options};
-use crate::tasks::Tasks;
-use crate::types::BrokerId;
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::BrokerId;
+use pilgrimage_metadata::View;
+use pilgrimage_node::node::{ExtraOptions, OpenError, Options};
 
 /// How a further broker is started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -283,10 +283,8 @@ impl Owner {
         open.defaults.replication_factor = options.replication;
         open.cluster = self.own.parts.membership.company();
         let masters = self.own.node().keyring().masters();
-        let extra = ExtraOptions {
-            master_keys: masters.as_deref().cloned(),
-            ..ExtraOptions::default()
-        };
+        let mut extra = ExtraOptions::default();
+        extra.master_keys = masters.as_deref().cloned();
         let opening = Broker::open_with(open, extra);
         let opened = self.closing.run_until_cancelled(opening).await;
         let broker = opened.ok_or(BrokerError::Closing)??;

@@ -11,13 +11,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Broker, TopicError};
-use crate::api::v1::{Compacted, CompactedPartition, CompactionStatus};
-use crate::cluster::Lane;
-use crate::node::Topic;
-use crate::node::rpc::{Ask, AskError, NotLeader, PartitionKey, Peering, ask, ask_at};
-use crate::partition::{MaintainError, PartitionHandle};
-use crate::storage::CompactionStats;
-use crate::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
+use pilgrimage_api::v1::{
+    Compacted, CompactedFields, CompactedPartition, CompactedPartitionFields, CompactionStatus,
+    CompactionStatusFields,
+};
+use pilgrimage_cluster::Lane;
+use pilgrimage_core::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
+use pilgrimage_node::node::Topic;
+use pilgrimage_node::node::rpc::{Ask, AskError, NotLeader, PartitionKey, Peering, ask, ask_at};
+use pilgrimage_node::partition::{MaintainError, PartitionHandle};
+use pilgrimage_storage::CompactionStats;
 
 /// How long the leader of some partitions may take to describe them.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,12 +87,12 @@ impl Broker {
         let runs = stream::iter(runs.collect::<Vec<_>>()).buffered(CONCURRENT_PARTITIONS);
         let results: Vec<_> = runs.collect().await;
         let partitions = results.into_iter().collect::<Result<Vec<_>, _>>()?;
-        Ok(Compacted {
+        Ok(Compacted::from(CompactedFields {
             saved_bytes: partitions.iter().map(|it| it.saved_bytes).sum(),
             removed_records: partitions.iter().map(|it| it.removed_records).sum(),
             duration_ms: started.elapsed().as_millis() as u64,
             partitions,
-        })
+        }))
     }
 
     async fn compact_partition(
@@ -119,12 +122,14 @@ impl Broker {
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
                 Err(NotLeader::default())
             }
-            result => Ok(result.map(|after| CompactedPartition {
-                partition: handle.name().partition.0,
-                saved_bytes: after.saved_bytes.saturating_sub(before.saved_bytes),
-                removed_records: after.removed_records.saturating_sub(before.removed_records),
-                bytes: handle.reader().stats().bytes,
-                compacted_to: after.compacted_to.0,
+            result => Ok(result.map(|after| {
+                CompactedPartition::from(CompactedPartitionFields {
+                    partition: handle.name().partition.0,
+                    saved_bytes: after.saved_bytes.saturating_sub(before.saved_bytes),
+                    removed_records: after.removed_records.saturating_sub(before.removed_records),
+                    bytes: handle.reader().stats().bytes,
+                    compacted_to: after.compacted_to.0,
+                })
             })),
         }
     }
@@ -159,13 +164,13 @@ impl Broker {
         let known: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
         let unknown_partitions = topic.partitions.len().saturating_sub(known.len()) as u32;
         let total = known.into_values().fold(CompactionStats::default(), add);
-        Ok(Some(CompactionStatus {
+        Ok(Some(CompactionStatus::from(CompactionStatusFields {
             saved_bytes: total.saved_bytes,
             removed_records: total.removed_records,
             last_run: total.last_run.map(|at| at.rfc3339()),
             last_run_ms: total.last_run_ms,
             unknown_partitions,
-        }))
+        })))
     }
 
     /// Serves [`DescribeCompaction`].
@@ -182,8 +187,8 @@ impl Broker {
     }
 
     /// The statistics of this node's replicas, by compacted topic.
-    #[cfg(feature = "server")]
-    pub(crate) fn local_compaction_stats(&self) -> Vec<(TopicName, CompactionStats)> {
+    #[doc(hidden)]
+    pub fn local_compaction_stats(&self) -> Vec<(TopicName, CompactionStats)> {
         let topics = self.node().topics();
         let compacted = topics.values().filter(|topic| topic.cleanup.compacts());
         let totals = compacted.filter_map(|topic| {

@@ -7,9 +7,9 @@ use super::coordinators::Hosted;
 use super::queues::dead_letters;
 use super::transactions::{self, two_phase};
 use super::{Broker, WeakBroker};
-use crate::coordinator::{self, DeletesBy};
-use crate::node::Topic;
-use crate::types::{Partition, TopicName};
+use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_node::coordinator::{self, DeletesBy};
+use pilgrimage_node::node::Topic;
 
 /// How long the owners of groups are left alone between two looks at what this node hosts.
 const LOOK: Duration = Duration::from_secs(5);

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use super::{
     Broker, ConsumeError, FetchError, From as ReadFrom, Placed, ProduceError, TopicDescription,
 };
-use crate::api::v1::DEFAULT_GROUP;
-use crate::node::{OpenError, Options, TopicError};
-use crate::record::{Record, StoredRecord};
-use crate::types::{Acks, FetchPosition, InvalidName, Partition, TopicName, TopicPatch};
+use pilgrimage_api::v1::DEFAULT_GROUP;
+use pilgrimage_core::record::{Record, StoredRecord};
+use pilgrimage_core::types::{Acks, FetchPosition, InvalidName, Partition, TopicName, TopicPatch};
+use pilgrimage_node::node::{OpenError, Options, TopicError};
 
 impl Broker {
     /// Opens the broker `id` in the directory `storage`. Topics that say nothing else get
@@ -124,18 +124,6 @@ fn name(topic: &str) -> Result<TopicName, TopicError> {
     topic
         .parse()
         .map_err(|error: InvalidName| TopicError::InvalidName(error))
-}
-
-impl std::convert::From<&str> for Record {
-    fn from(text: &str) -> Self {
-        Self::text(text)
-    }
-}
-
-impl std::convert::From<String> for Record {
-    fn from(text: String) -> Self {
-        Self::text(text)
-    }
 }
 
 /// Messages of a topic as they come, in order within each partition.

@@ -7,13 +7,15 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::{Broker, TopicError};
-use crate::api::v1::{
-    Encryption, NodeMasterKeys, PartitionEncryption, RewrappedKeys, RotatedKeys, TopicEncryption,
+use pilgrimage_api::v1::{
+    Encryption, EncryptionFields, NodeMasterKeys, NodeMasterKeysFields, PartitionEncryption,
+    PartitionEncryptionFields, RewrappedKeys, RewrappedKeysFields, RotatedKeys, RotatedKeysFields,
+    TopicEncryption, TopicEncryptionFields,
 };
-use crate::metadata::EncryptionError;
-use crate::metadata::data_keys::{self, KeyState};
-use crate::node::rpc::ask;
-use crate::types::{NodeId, TopicId, TopicName};
+use pilgrimage_core::types::{NodeId, TopicId, TopicName};
+use pilgrimage_metadata::EncryptionError;
+use pilgrimage_metadata::data_keys::{self, KeyState};
+use pilgrimage_node::node::rpc::ask;
 
 /// How long the leader of some partitions is waited for.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,16 +38,18 @@ impl Broker {
     pub async fn encryption(&self) -> Encryption {
         let state = KeyState::of(&*self.node().latest_catalog().await);
         let nodes = self.node().master_keys_of_nodes(false).await;
-        let nodes = nodes.into_iter().map(|(name, ids)| NodeMasterKeys {
-            node: name.to_string(),
-            master_keys: ids.ok(),
+        let nodes = nodes.into_iter().map(|(name, ids)| {
+            NodeMasterKeys::from(NodeMasterKeysFields {
+                node: name.to_string(),
+                master_keys: ids.ok(),
+            })
         });
-        Encryption {
+        Encryption::from(EncryptionFields {
             enabled: state.is_some(),
             master_key: state.as_ref().map(|state| state.master.clone()),
             previous_master_keys: state.map(|state| state.previous).unwrap_or_default(),
             nodes: nodes.collect(),
-        }
+        })
     }
 
     /// The topic's data key, and the offset from which each of its partitions is encrypted.
@@ -75,11 +79,11 @@ impl Broker {
         let mut partitions: Vec<_> = responses.into_iter().flatten().flatten().collect();
         partitions.sort_by_key(|found| found.partition);
         partitions.dedup_by_key(|found| found.partition);
-        Ok(TopicEncryption {
+        Ok(TopicEncryption::from(TopicEncryptionFields {
             enabled: true,
             data_key: data_keys::newest_id(&catalog, topic.entry.id),
             partitions,
-        })
+        }))
     }
 
     /// Serves [`DescribeEncryption`].
@@ -94,11 +98,11 @@ impl Broker {
             let led = topic.hosted().filter(|handle| handle.role().leads);
             let described = led.filter_map(|handle| {
                 let from = handle.reader().encrypted_from().ok()?;
-                Some(PartitionEncryption {
+                Some(PartitionEncryption::from(PartitionEncryptionFields {
                     partition: handle.name().partition.0,
                     encrypted_from: from.0,
                     has_plaintext: handle.reader().replica_start() < from,
-                })
+                }))
             });
             described.collect::<Vec<_>>()
         });
@@ -124,7 +128,7 @@ impl Broker {
             None => node.view().topics().map(|topic| topic.id).collect(),
         };
         let topics = node.add_data_keys(&topics, true).await?;
-        Ok(RotatedKeys { topics })
+        Ok(RotatedKeys::from(RotatedKeysFields { topics }))
     }
 
     /// Replaces the master key: every node reads its key file again, and all data keys are wrapped with the
@@ -135,9 +139,9 @@ impl Broker {
     /// continues where this call stopped.
     pub async fn rewrap_data_keys(&self) -> Result<RewrappedKeys, EncryptionError> {
         let (master_key, rewrapped) = self.node().rewrap_secrets().await?;
-        Ok(RewrappedKeys {
+        Ok(RewrappedKeys::from(RewrappedKeysFields {
             master_key,
             rewrapped,
-        })
+        }))
     }
 }

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::{RouteError, TopicError, UnknownPartition};
-use crate::partition::{self, AppendError, SequenceError};
-use crate::record::{BatchError, InvalidRecord};
-use crate::storage::ReadError;
-use crate::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
+use pilgrimage_core::record::{BatchError, InvalidRecord};
+use pilgrimage_core::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
+use pilgrimage_node::node::{RouteError, TopicError, UnknownPartition};
+use pilgrimage_node::partition::{self, AppendError, SequenceError};
+use pilgrimage_storage::ReadError;
 
 /// Why records were not taken, or may not have been.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum ProduceError {
     /// An idempotency key that is empty or too long.
     #[error(
         "an idempotency key has 1 to {} bytes",
-        crate::types::limits::IDEMPOTENCY_KEY_BYTES
+        pilgrimage_core::types::limits::IDEMPOTENCY_KEY_BYTES
     )]
     InvalidKey,
     /// A producer without an identity.

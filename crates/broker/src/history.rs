@@ -1,5 +1,4 @@
 //! The last hour of this node's load, kept in memory so that charts are full when a page opens.
-#![cfg_attr(not(feature = "server"), allow(dead_code))]
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,9 +8,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Broker, WeakBroker};
-use crate::api::v1::{ClusterHistory, LoadPoint, NodeHistory};
-use crate::node::rpc::ask;
-use crate::types::NodeId;
+use pilgrimage_api::v1::{
+    ClusterHistory, ClusterHistoryFields, LoadPoint, LoadPointFields, NodeHistory,
+    NodeHistoryFields,
+};
+use pilgrimage_core::types::NodeId;
+use pilgrimage_node::node::rpc::ask;
 
 const INTERVAL_MS: i64 = 10_000;
 /// One hour.
@@ -61,7 +63,7 @@ fn counters(broker: &Broker) -> [f64; 7] {
 
 fn point(at: i64, before: [f64; 7], now: [f64; 7], seconds: f64) -> LoadPoint {
     let rate = |n: usize| ((now[n] - before[n]).max(0.0) / seconds * 1000.0).round() / 1000.0;
-    LoadPoint {
+    LoadPoint::from(LoadPointFields {
         at,
         records_in: rate(0),
         bytes_in: rate(1),
@@ -70,7 +72,7 @@ fn point(at: i64, before: [f64; 7], now: [f64; 7], seconds: f64) -> LoadPoint {
         copied_bytes: rate(4),
         fsyncs: rate(5),
         cpu: rate(6),
-    }
+    })
 }
 
 /// Adds a point at every multiple of the interval, so that the points of all nodes can be summed.
@@ -109,7 +111,8 @@ impl Broker {
     }
 
     /// The load of every node over the last hour.
-    pub(crate) async fn cluster_history(&self) -> ClusterHistory {
+    #[doc(hidden)]
+    pub async fn cluster_history(&self) -> ClusterHistory {
         let view = self.node().view();
         let members = view.nodes().map(|node| (node.id, node.status.is_live()));
         let members: Vec<_> = members.collect();
@@ -121,16 +124,16 @@ impl Broker {
         let (mut nodes, mut missing) = (Vec::new(), Vec::new());
         for (node, points) in responses {
             match points {
-                Some(points) => nodes.push(NodeHistory { node, points }),
+                Some(points) => nodes.push(NodeHistory::from(NodeHistoryFields { node, points })),
                 None => missing.push(node),
             }
         }
-        ClusterHistory {
+        ClusterHistory::from(ClusterHistoryFields {
             now: self.node().now().0,
             interval_ms: INTERVAL_MS.unsigned_abs(),
             nodes,
             missing,
-        }
+        })
     }
 }
 

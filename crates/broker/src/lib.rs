@@ -1,9 +1,13 @@
-//! Use cases (layer 8): the embedded API. A program that embeds a [`Broker`] can do everything that the
+//! Use cases: the embedded API. A program that embeds a [`Broker`] can do everything that the
 //! HTTP API can, without a listener.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod admin;
 mod auth;
 mod brokers;
+pub mod budget;
 mod compaction;
 mod coordinator_host;
 mod coordinators;
@@ -17,53 +21,47 @@ mod lifecycle;
 mod peer_server;
 mod queues;
 mod read;
-#[cfg(feature = "server")]
-pub(crate) mod render;
+pub mod render;
 mod schemas;
-#[cfg(feature = "server")]
-pub(crate) mod subscriptions;
+pub mod subscriptions;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "server")]
 mod topic_health;
 mod topics;
 mod transactions;
 mod write;
 
-pub use crate::auth::{AuthError, OidcOptions};
-pub use crate::metadata::{EncryptionError, MasterKeys};
-pub use crate::node::{
-    ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
-    UnknownPartition,
-};
-pub use crate::record::{DELIVER_AFTER, DELIVER_AT};
-pub use crate::replica::{DamageState, DamagedRange};
-pub use crate::tasks::Verdict;
-pub use crate::types::Acks;
-#[cfg(feature = "server")]
-pub(crate) use admin::autoscaler;
+pub use admin::autoscaler;
 pub use admin::{
     Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, Lags, ListedGroup,
     ListedQueue, Load, MetadataReport, NodeDescription, NodeReport, OffsetReset, Page,
     PartitionCounts, PartitionProgress, Process, Recovered, ReplicaMove, ResetOffsets, Severity,
     Status,
 };
-#[cfg(feature = "server")]
-pub(crate) use auth::AuditEvent;
-pub use auth::{AccessError, AuthOptions, UserBroker};
+pub use auth::AuditEvent;
+pub use auth::{AccessError, AuthOptions, UserBroker, gate};
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
-#[cfg(feature = "server")]
-pub(crate) use enforcement::{Decoded, Decoder};
+pub use enforcement::Decoded;
+pub use enforcement::Decoder;
 pub use enforcement::{DecodedRecord, TopicSchemaError};
 pub use error::{FetchError, ProduceError};
 pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
-#[cfg(feature = "server")]
-pub(crate) use queues::feed::Feed;
+pub use pilgrimage_core::auth::{AuthError, OidcOptions};
+pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
+pub use pilgrimage_core::tasks::Verdict;
+pub use pilgrimage_core::types::Acks;
+pub use pilgrimage_metadata::{EncryptionError, MasterKeys};
+pub use pilgrimage_node::node::{
+    ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
+    UnknownPartition,
+};
+pub use pilgrimage_node::replica::{DamageState, DamagedRange};
+pub use queues::feed::Feed;
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use topics::{PartitionStatus, TopicDescription};
@@ -89,12 +87,12 @@ use self::read::positions::Desks;
 use self::read::remote_watch::Watches;
 use self::schemas::Schemas;
 use self::write::forward::Passing;
-use crate::controller::Controller;
-use crate::membership::Membership;
-use crate::node::Node;
-use crate::replica::Replicas;
-use crate::telemetry::Stats;
-use crate::types::BrokerId;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::BrokerId;
+use pilgrimage_node::controller::Controller;
+use pilgrimage_node::membership::Membership;
+use pilgrimage_node::node::Node;
+use pilgrimage_node::replica::Replicas;
 
 /// A broker: topics, their partitions and the positions of consumers, kept in one directory.
 ///
@@ -124,7 +122,6 @@ struct Parts {
     autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,
-    #[cfg(feature = "server")]
     subscriptions: subscriptions::Subscriptions,
 }
 

@@ -21,12 +21,13 @@ use super::read::remote_watch::{self, Watches};
 use super::schemas::Schemas;
 use super::write::forward::Passing;
 use super::{Broker, Parts, coordinator_host, peer_server};
-use crate::cluster::{self, ServeOptions};
-use crate::controller::Controller;
-use crate::membership::{Membership, check_identity, follow_recovered};
-use crate::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
-use crate::replica::{Replicas, open_journal};
-use crate::telemetry;
+use pilgrimage_cluster::{self as cluster, ServeOptions};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::telemetry;
+use pilgrimage_node::controller::Controller;
+use pilgrimage_node::membership::{Membership, check_identity, follow_recovered};
+use pilgrimage_node::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
+use pilgrimage_node::replica::{Replicas, open_journal};
 
 /// Elections by policy that may wait to be started.
 const ELECTIONS: usize = 64;
@@ -46,7 +47,11 @@ impl Broker {
     /// # Errors
     /// See [`OpenError`]; nothing is left running.
     pub async fn open_with(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
-        crate::tls::install_provider();
+        Self::open_boxed(options, extra).await
+    }
+
+    #[boxed]
+    async fn open_boxed(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
         follow_recovered(&options, extra.master_keys.as_ref()).await?;
         let opened = Opened::new(options, extra.master_keys.clone()).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
@@ -83,7 +88,6 @@ impl Broker {
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
-            #[cfg(feature = "server")]
             subscriptions: super::subscriptions::Subscriptions::new(&extra.push_allow),
         });
         let broker = Self { parts };
@@ -147,6 +151,11 @@ impl Broker {
     /// Ends every task, syncs every log and releases the directory once the last clone is gone.
     /// Requests that still run are answered that the broker is closing. Closing twice is harmless.
     pub async fn close(&self) {
+        self.close_boxed().await;
+    }
+
+    #[boxed]
+    async fn close_boxed(&self) {
         let node = self.node();
         if node.is_closing() {
             return;

@@ -21,7 +21,6 @@ use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::keys::FindKey;
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
-#[cfg(feature = "server")]
 use super::subscriptions::DescribeActivity;
 use super::topics::{Describe, Trim};
 use super::transactions::requests::{Decide, Finish, Judge};
@@ -29,17 +28,17 @@ use super::transactions::two_phase;
 use super::write::peer::{NO_ROOM, room_for};
 use super::write::{forward, streamed_leader};
 use super::{Broker, WeakBroker, queues};
-use crate::cluster::{Body, Handler, collect, full};
-use crate::controller::{Greet, Heartbeat};
-use crate::membership::{Join, Latest};
-use crate::metadata::RaftRpc;
-use crate::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
-use crate::node::{CatchUp, KnowsCatalog, ListMasterKeys};
-use crate::replica::{
+use pilgrimage_cluster::{Body, Handler, collect, full};
+use pilgrimage_core::types::limits;
+use pilgrimage_metadata::RaftRpc;
+use pilgrimage_node::controller::{Greet, Heartbeat};
+use pilgrimage_node::membership::{Join, Latest};
+use pilgrimage_node::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
+use pilgrimage_node::node::{CatchUp, KnowsCatalog, ListMasterKeys};
+use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
     REPLICATE,
 };
-use crate::types::limits;
 
 /// Bytes of a request that does not flow: the batches of one append, and their names.
 const REQUEST_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES + 1024 * 1024;
@@ -133,7 +132,6 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
         ListMasterKeys::PATH => plain(bytes, |ask| node.list_master_keys(ask)).await,
         DescribeEncryption::PATH => plain(bytes, |ask| broker.serve_describe_encryption(ask)).await,
-        #[cfg(feature = "server")]
         DescribeActivity::PATH => plain(bytes, |ask| broker.serve_describe_activity(ask)).await,
         CompactPartition::PATH => plain(bytes, |ask| broker.serve_compact(ask)).await,
         DescribeCompaction::PATH => plain(bytes, |ask| broker.serve_describe_compaction(ask)).await,

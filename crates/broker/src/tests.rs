@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::record::{Batch, Record, StoredRecord};
-use crate::types::{Code, Compression, Offset, Partition, TopicName, TopicPatch};
+use pilgrimage_core::record::{Batch, Record, StoredRecord};
+use pilgrimage_core::types::{Code, Compression, Offset, Partition, TopicName, TopicPatch};
 
 async fn open(dir: &Path) -> Broker {
     open_with(dir, |_| {}).await
@@ -172,7 +172,9 @@ async fn a_refused_request_leaves_no_topic_behind() {
     let broker = open(dir.path()).await;
     let huge = Record::binary(vec![
         0;
-        crate::types::limits::RECORD_BYTES_DEFAULT as usize + 1
+        pilgrimage_core::types::limits::RECORD_BYTES_DEFAULT
+            as usize
+            + 1
     ]);
     for (partition, record) in [(None, huge), (Some(Partition(1)), Record::text("x"))] {
         let records = vec![(partition, record)];
@@ -187,14 +189,14 @@ async fn a_refused_request_leaves_no_topic_behind() {
 
 #[tokio::test]
 async fn a_small_body_of_batches_that_unpack_to_much_is_refused_before_they_are_unpacked() {
-    use crate::record::{BatchBuilder, Codec, Producer};
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
     let mut bomb = BatchBuilder::default();
     for _ in 0..7 {
         bomb.push(
             &Record::binary(vec![0; 4 << 20]),
-            crate::types::Timestamp(0),
+            pilgrimage_core::types::Timestamp(0),
         );
     }
     let bomb = bomb.build(Codec::Zstd, Producer::default()).unwrap();
@@ -379,13 +381,13 @@ async fn a_reader_by_time_begins_at_the_first_record_of_that_time() {
     let broker = open(dir.path()).await;
     for time in [1000, 2000, 3000] {
         let record = Record {
-            timestamp: Some(crate::types::Timestamp(time)),
+            timestamp: Some(pilgrimage_core::types::Timestamp(time)),
             ..Record::text("x")
         };
         send(&broker, "t", record).await.unwrap();
     }
     for (time, offset) in [(0, 0), (1000, 0), (1001, 1), (3000, 2), (3001, 3)] {
-        let from = From::Timestamp(crate::types::Timestamp(time));
+        let from = From::Timestamp(pilgrimage_core::types::Timestamp(time));
         assert_eq!(
             broker
                 .resolve(&topic("t"), Partition(0), from)

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::Broker;
-use crate::api::v1::TopicHealth;
-use crate::types::TopicName;
+use pilgrimage_api::v1::TopicHealth;
+use pilgrimage_core::types::TopicName;
 
 impl Broker {
     /// The topics that have an offline or under-replicated partition.
-    pub(crate) fn unhealthy_topics(&self) -> BTreeMap<TopicName, TopicHealth> {
+    #[doc(hidden)]
+    pub fn unhealthy_topics(&self) -> BTreeMap<TopicName, TopicHealth> {
         let view = self.node().view();
         let mut topics = BTreeMap::new();
         for (topic, _, record) in view.partitions() {
@@ -22,12 +23,11 @@ impl Broker {
             if !(without_leader || under_replicated || under_min_in_sync) {
                 continue;
             }
-            let health = topics
-                .entry(entry.name.clone())
-                .or_insert_with(|| TopicHealth {
-                    name: entry.name.to_string(),
-                    ..TopicHealth::default()
-                });
+            let health = topics.entry(entry.name.clone()).or_insert_with(|| {
+                let mut health = TopicHealth::default();
+                health.name = entry.name.to_string();
+                health
+            });
             health.without_leader += u32::from(without_leader);
             health.under_replicated += u32::from(under_replicated);
             health.under_min_in_sync += u32::from(under_min_in_sync);

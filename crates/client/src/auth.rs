@@ -3,11 +3,11 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{
-    Acl, AclList, AclRule, ApiKey, ApiKeyList, Identity, Login, NewApiKey, PasswordChange, Session,
-    User, UserList, UserPatch,
+use pilgrimage_api::v1::{
+    Acl, AclList, AclRule, ApiKey, ApiKeyList, Identity, Login, LoginFields, NewApiKey,
+    PasswordChange, PasswordChangeFields, Session, User, UserList, UserPatch,
 };
-use crate::types::Secret;
+use pilgrimage_core::types::Secret;
 
 /// The path of one item of a collection. The name is escaped, so it cannot reach another route.
 fn item(collection: &str, name: &str) -> String {
@@ -32,10 +32,10 @@ impl Client {
         username: impl Into<String>,
         password: impl Into<Secret>,
     ) -> Result<Session, ClientError> {
-        let login = Login {
+        let login = Login::from(LoginFields {
             username: username.into(),
             password: password.into(),
-        };
+        });
         // An expired token must not stand in the way of getting a new one.
         let anonymous = Self {
             authorization: None,
@@ -72,10 +72,10 @@ impl Client {
         current: impl Into<Secret>,
         new: impl Into<Secret>,
     ) -> Result<(), ClientError> {
-        let change = PasswordChange {
+        let change = PasswordChange::from(PasswordChangeFields {
             current_password: current.into(),
             password: new.into(),
-        };
+        });
         let call = self.request(Method::POST, "/v1/password");
         let call = call.with(|request| request.json(&change));
         call.answer().await.map(drop)

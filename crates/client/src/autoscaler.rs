@@ -3,8 +3,10 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{Autoscaler, AutoscalerHistory, AutoscalerPolicy, TopicAutoscaling};
-use crate::types::TopicName;
+use pilgrimage_api::v1::{
+    Autoscaler, AutoscalerHistory, AutoscalerPolicy, TopicAutoscaling, TopicAutoscalingFields,
+};
+use pilgrimage_core::types::TopicName;
 
 impl Client {
     /// The autoscaler's policy, the measured load and the latest decisions.
@@ -65,7 +67,11 @@ impl Client {
         max_partitions: Option<u32>,
     ) -> Result<(), ClientError> {
         let call = self.request(Method::PUT, &format!("/v1/topics/{topic}/autoscaling"));
-        let call = call.with(|request| request.json(&TopicAutoscaling { max_partitions }));
+        let call = call.with(|request| {
+            request.json(&TopicAutoscaling::from(TopicAutoscalingFields {
+                max_partitions,
+            }))
+        });
         call.repeatable(true).answer().await.map(drop)
     }
 }

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
 use super::{Client, ClientError};
-use crate::record::{Batch, BatchError, HEADER_LEN, Header};
-use crate::types::{Offset, limits};
+use pilgrimage_core::record::{Batch, BatchError, HEADER_LEN, Header};
+use pilgrimage_core::types::{Offset, limits};
 
 /// The batches of an answer, watched for silence.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Call, Client, ClientError, error};
-use crate::api::v1::{BrokerRef, ConsumeMessage, SendMessage, StartBroker};
+use pilgrimage_api::v1::{BrokerRef, ConsumeMessage, SendMessage, StartBroker};
 
 /// What `/consume` answers in place of a message when there is none.
 pub const NO_MESSAGES: &str = "No messages available";

@@ -3,10 +3,10 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     Cluster, ClusterNode, Elect, HeldPartitionList, NodeList, Reassign, Recover, Recovered, Replace,
 };
-use crate::types::{BrokerId, Partition, TopicName};
+use pilgrimage_core::types::{BrokerId, Partition, TopicName};
 
 impl Client {
     /// The cluster, its nodes, and what is wrong with it.

@@ -1,19 +1,10 @@
 //! Cleanup settings and key compaction.
 
 use reqwest::Method;
-use serde::Serialize;
 
 use super::{Client, ClientError};
-use crate::api::v1::{Compacted, TopicDetails};
-use crate::types::{CleanupPatch, TopicName, TopicPatch, limits};
-
-#[derive(Serialize)]
-struct TopicChange<'a> {
-    #[serde(flatten)]
-    settings: &'a TopicPatch,
-    #[serde(flatten)]
-    cleanup: &'a CleanupPatch,
-}
+use pilgrimage_api::v1::{Compacted, TopicDetails};
+use pilgrimage_core::types::{CleanupPatch, TopicName, TopicPatch, limits};
 
 impl Client {
     /// As [`create_topic`](Self::create_topic), with cleanup settings. The first value says whether the topic
@@ -27,11 +18,8 @@ impl Client {
         settings: &TopicPatch,
         cleanup: &CleanupPatch,
     ) -> Result<(bool, TopicDetails), ClientError> {
-        let call = self.request(Method::PUT, &format!("/v1/topics/{topic}"));
-        let call = call.with(|request| request.json(&TopicChange { settings, cleanup }));
-        let what = call.what.clone();
-        let (status, body) = call.answer().await?;
-        Ok((status == 201, super::parse(&what, status, &body)?))
+        self.create_topic_with(topic, &(settings.clone(), *cleanup).into())
+            .await
     }
 
     /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
@@ -44,9 +32,8 @@ impl Client {
         settings: &TopicPatch,
         cleanup: &CleanupPatch,
     ) -> Result<TopicDetails, ClientError> {
-        let call = self.request(Method::PATCH, &format!("/v1/topics/{topic}"));
-        let call = call.with(|request| request.json(&TopicChange { settings, cleanup }));
-        call.json().await
+        self.alter_topic_with(topic, &(settings.clone(), *cleanup).into())
+            .await
     }
 
     /// As [`topic`](Self::topic), with the cleanup settings and the state of compaction.

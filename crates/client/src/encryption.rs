@@ -3,8 +3,8 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{Encryption, RewrappedKeys, RotatedKeys, TopicEncryption};
-use crate::types::TopicName;
+use pilgrimage_api::v1::{Encryption, RewrappedKeys, RotatedKeys, TopicEncryption};
+use pilgrimage_core::types::TopicName;
 
 impl Client {
     /// Whether the cluster encrypts new records, and the ids of its master keys.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::api::v1::Problem;
-use crate::record::BatchError;
-use crate::types::{Code, Offset, Outcome};
+use pilgrimage_api::v1::Problem;
+use pilgrimage_core::record::BatchError;
+use pilgrimage_core::types::{Code, Offset, Outcome};
 
 /// Starts the `why` of a [`ClientError::Connect`] that TLS caused. The released enum cannot gain a variant.
 const TLS: &str = "TLS: ";

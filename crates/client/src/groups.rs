@@ -9,13 +9,13 @@ use reqwest::header::ACCEPT;
 use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, PolledBatches};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     BATCHES, CommitRequest, Group, GroupList, GroupPosition, GroupRecord, HEADER_MEMBERSHIP,
     LeaveRequest, Membership, PollRequest, Polled, ResetRequest, ResetResult, SkippedRecords,
     Transacted, TransactionGroup, TransactionRequest,
 };
-use crate::tasks::in_key_order;
-use crate::types::{GoesOn, GroupName, limits, parse_span};
+use pilgrimage_core::tasks::in_key_order;
+use pilgrimage_core::types::{GoesOn, GroupName, limits, parse_span};
 
 /// How long a member may be silent that has asked for nothing else.
 const SESSION: Duration = Duration::from_secs(45);

@@ -3,8 +3,8 @@
 use reqwest::Method;
 
 use super::{Client, ClientError, RawRecord};
-use crate::api::v1::{HEADER_OFFSET, HEADER_PARTITION};
-use crate::types::{Code, Offset, Partition, TopicName};
+use pilgrimage_api::v1::{HEADER_OFFSET, HEADER_PARTITION};
+use pilgrimage_core::types::{Code, Offset, Partition, TopicName};
 
 /// The latest record of a key. Returned by [`Client::latest_value`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-//! Speaks to a node over its public HTTP interface (layer 4): what the command line, the tests and
+//! Speaks to a node over its public HTTP interface: what the command line, the tests and
 //! other programs use.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), pilgrimage::client::ClientError> {
-//! use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
+//! # async fn example() -> Result<(), pilgrimage_client::ClientError> {
+//! use pilgrimage_client::{Client, ProduceOptions, Publish, Read};
 //!
 //! let client = Client::new("http://localhost:8080")?;
 //! let topic = "greetings".parse().unwrap();
@@ -27,6 +27,7 @@
 //! **Bounds.** Every request has a deadline except those that stream: an upload of lines may take as
 //! long as its source, a follower may wait for ever. Answers, lines and batches beyond the
 //! protocol's bounds are errors, not memory.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod auth;
 mod autoscaler;
@@ -36,6 +37,7 @@ mod cluster;
 mod compaction;
 mod encryption;
 mod error;
+mod exports;
 mod groups;
 mod keys;
 mod node;
@@ -61,15 +63,16 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 
-pub use crate::auth::Credentials;
-pub use crate::tasks::Verdict;
-pub use crate::types::Acks;
 pub use batch_body::PolledBatches;
 pub use brokers::NO_MESSAGES;
 pub use error::ClientError;
+pub use exports::{api, record, types};
 pub use groups::{Consumer, ConsumerError};
 pub use keys::LatestValue;
 use nodes::Nodes;
+pub use pilgrimage_core::auth::Credentials;
+pub use pilgrimage_core::tasks::Verdict;
+pub use pilgrimage_core::types::Acks;
 pub use position::{InvalidPosition, Next, Start};
 pub use producer::Producer;
 pub use read::{RawRecord, Read};
@@ -80,12 +83,12 @@ pub use stream::{Batches, Follow, ReadBatches};
 pub use topics::{Creation, ListTopics};
 pub use worker::Worker;
 
-use crate::api::v1;
-use crate::copy::append;
-use crate::types::Outcome;
+use pilgrimage_api::v1;
+use pilgrimage_core::copy::append;
+use pilgrimage_core::types::Outcome;
 
 /// Greatest answer that is held in memory: the largest page a node gives, with every byte escaped.
-const ANSWER_BYTES_MAX: usize = 6 * crate::types::limits::READ_BYTES_MAX;
+const ANSWER_BYTES_MAX: usize = 6 * pilgrimage_core::types::limits::READ_BYTES_MAX;
 /// Greatest error answer that is looked at.
 const PROBLEM_BYTES_MAX: usize = 64 * 1024;
 /// Longest pause between two tries, whatever `Retry-After` says.
@@ -168,7 +171,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use pilgrimage::client::{Client, ClientOptions, ClientSecurity, Credentials};
+    /// use pilgrimage_client::{Client, ClientOptions, ClientSecurity, Credentials};
     ///
     /// let security = ClientSecurity::default()
     ///     .ca_pem(std::fs::read("ca.pem")?)
@@ -187,7 +190,6 @@ impl Client {
         options: ClientOptions,
         security: ClientSecurity,
     ) -> Result<Self, ClientError> {
-        crate::tls::install_provider();
         let nodes = Arc::new(Nodes::parse(url)?);
         let mut http = reqwest::Client::builder()
             .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
@@ -198,11 +200,10 @@ impl Client {
             .tcp_keepalive(Duration::from_secs(20))
             .redirect(reqwest::redirect::Policy::none());
         // A proxy would reach its own machine instead, and see the credentials.
-        if nodes
-            .urls()
-            .iter()
-            .all(|url| url.parse().is_ok_and(|url| crate::tls::is_loopback(&url)))
-        {
+        if nodes.urls().iter().all(|url| {
+            url.parse()
+                .is_ok_and(|url| pilgrimage_tls::is_loopback(&url))
+        }) {
             http = http.no_proxy();
         }
         if options.http2 {
@@ -221,7 +222,7 @@ impl Client {
                 .map_err(|error| ClientError::tls(url, &error::innermost(&error)))?
         } else {
             // The system's roots are slow to load, and a bare container has none.
-            let http = http.tls_certs_only([]).build();
+            let http = pilgrimage_tls::trust_only(http, Vec::new()).build();
             http.map_err(|error| ClientError::Address {
                 url: url.to_owned(),
                 why: error.to_string(),

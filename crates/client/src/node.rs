@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{Health, Node, Problem};
+use pilgrimage_api::v1::{Health, Node, Problem};
 
 impl Client {
     /// The node, its load and its storage.

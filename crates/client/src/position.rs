@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::api::v1::compact;
-use crate::types::{
+use pilgrimage_api::v1::compact;
+use pilgrimage_core::types::{
     Clock, FetchPosition, Offset, SystemClock, Timestamp, parse_time, why_no_position,
 };
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 
 use super::{Client, ClientError, ProduceOptions};
-use crate::api::v1::{BatchPosition, NewProducer};
-use crate::record::{self, BatchBuilder, Codec, Record};
-use crate::types::{Clock, Outcome, Partition, SystemClock, Timestamp, TopicName};
+use pilgrimage_api::v1::{BatchPosition, NewProducer};
+use pilgrimage_core::record::{self, BatchBuilder, Codec, Record};
+use pilgrimage_core::types::{Clock, Outcome, Partition, SystemClock, Timestamp, TopicName};
 
 impl Client {
     /// An identity for a producer, which nobody else has.

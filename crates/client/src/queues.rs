@@ -5,11 +5,11 @@ use std::time::Duration;
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Queue, QueueList,
     QueuePatch, RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
-use crate::types::GroupName;
+use pilgrimage_core::types::GroupName;
 
 fn path(queue: &GroupName, what: &str) -> String {
     format!("/v1/queues/{queue}{what}")

@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::{Call, Client, ClientError, Next, Start};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     DecodedPage, HEADER_KEY, HEADER_TIMESTAMP, HEADER_VALUES, RecordPage, compact,
 };
-use crate::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
+use pilgrimage_core::types::{Offset, Partition, ReadReplica, Timestamp, TopicName};
 
 /// Most bytes of plain, percent-encoded positions in a URL. nginx allows a request line of 8 KiB by default.
 const PLAIN_POSITIONS_BYTES: usize = 6 * 1024;

@@ -8,12 +8,12 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use super::{Client, ClientError};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     BATCHES, HEADER_PREFIX, NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, Published,
     StreamAck,
 };
-use crate::record::Batch;
-use crate::types::{Acks, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_core::record::Batch;
+use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp, TopicName};
 
 /// How to produce.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -6,11 +6,11 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::{Call, Client, ClientError};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     CompatibilityReport, Problem, RegistryConfig, RegistryError, RegistryMode, SchemaDefinition,
     SchemaVersion, VersionId,
 };
-use crate::types::Code;
+use pilgrimage_core::types::Code;
 
 /// Why a request to the schema registry failed.
 #[derive(Debug, thiserror::Error)]
@@ -119,9 +119,9 @@ impl Call<'_> {
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use pilgrimage::api::v1::{RegistryError, SchemaDefinition, SchemaType};
+/// use pilgrimage_client::api::v1::{RegistryError, SchemaDefinition, SchemaType};
 ///
-/// let client = pilgrimage::client::Client::new("http://localhost:8080")?;
+/// let client = pilgrimage_client::Client::new("http://localhost:8080")?;
 /// let schema = SchemaDefinition::new(SchemaType::Avro, r#""long""#);
 /// match client.register_schema("orders-key", &schema).await {
 ///     Ok(registered) => println!("version {}, id {}", registered.version, registered.id),

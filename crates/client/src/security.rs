@@ -6,8 +6,8 @@ use reqwest::header::HeaderValue;
 use reqwest::{Certificate, ClientBuilder, Identity};
 use rustls::{AlertDescription, CertificateError};
 
-use crate::auth::Credentials;
-use crate::types::Secret;
+use pilgrimage_core::auth::Credentials;
+use pilgrimage_core::types::Secret;
 
 /// How a client authenticates, and which certificates it trusts. See [`Client::secured`](super::Client::secured).
 #[derive(Debug, Clone, Default)]
@@ -44,14 +44,15 @@ impl ClientSecurity {
     }
 
     /// Applies the TLS settings for connections to `https://` URLs.
-    pub(super) fn configure(&self, mut http: ClientBuilder) -> Result<ClientBuilder, &'static str> {
-        if let Some(pem) = &self.ca_pem {
-            let roots = Certificate::from_pem_bundle(&without_bom(pem)).unwrap_or_default();
-            if roots.is_empty() {
-                return Err("the CA is not a certificate in PEM format");
-            }
-            http = http.tls_certs_only(roots);
-        }
+    pub(super) fn configure(&self, http: ClientBuilder) -> Result<ClientBuilder, &'static str> {
+        let roots = match &self.ca_pem {
+            Some(pem) => Certificate::from_pem_bundle(&without_bom(pem))
+                .ok()
+                .filter(|roots| !roots.is_empty())
+                .ok_or("the CA is not a certificate in PEM format")?,
+            None => pilgrimage_tls::system_roots()?,
+        };
+        let mut http = pilgrimage_tls::trust_only(http, roots);
         if let Some(pem) = &self.identity_pem {
             let identity = Identity::from_pem(&without_bom(pem.expose().as_bytes())).map_err(|_| {
                 "the client certificate needs a certificate and an unencrypted private key in PEM format"
@@ -69,13 +70,13 @@ fn without_bom(pem: &[u8]) -> Vec<u8> {
 
 /// The `Authorization` header for these credentials, hidden from `Debug`.
 pub(super) fn authorization(credentials: &Credentials) -> HeaderValue {
-    let text = match credentials {
-        Credentials::Password { username, password } => {
+    let text = match credentials.parts() {
+        (Some(username), password) => {
             let pair = format!("{username}:{}", password.expose());
             format!("Basic {}", STANDARD.encode(pair))
         }
         // A token that was read from a file ends in a newline.
-        Credentials::Token(token) => format!("Bearer {}", token.expose().trim()),
+        (None, token) => format!("Bearer {}", token.expose().trim()),
     };
     // No valid token has control characters. The node rejects the substitute like any other invalid token.
     let mut value =

@@ -12,9 +12,9 @@ use serde_json::value::RawValue;
 use super::batch_body::BatchBody;
 use super::read::path;
 use super::{Client, ClientError, Next, PAUSE_MAX, PAUSE_MIN, Read, Start};
-use crate::api::v1::{BATCHES, HEADER_HIGH_WATERMARK, Record, RecordPage};
-use crate::record::Batch;
-use crate::types::{FetchPosition, Offset, Partition, TopicName};
+use pilgrimage_api::v1::{BATCHES, HEADER_HIGH_WATERMARK, Record, RecordPage};
+use pilgrimage_core::record::Batch;
+use pilgrimage_core::types::{FetchPosition, Offset, Partition, TopicName};
 
 /// Pauses between tries to get back to a node, up to the client's patience.
 #[derive(Debug)]

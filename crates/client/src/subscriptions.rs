@@ -6,11 +6,11 @@ use reqwest::Method;
 use reqwest::header::IF_NONE_MATCH;
 
 use super::{Client, ClientError};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     DeadLetters, DeliveryAttempt, RedriveRequest, Redriven, RotateSecretRequest, Subscription,
     SubscriptionList, SubscriptionPatch,
 };
-use crate::types::GroupName;
+use pilgrimage_core::types::GroupName;
 
 /// How long a node waits for the endpoint's response to a test delivery, at most.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::api::v1::Problem;
-use crate::record::{Assignment, Batch, BatchBuilder, Codec, Producer, Record, assign};
-use crate::types::{Code, LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_api::v1::Problem;
+use pilgrimage_core::record::{Assignment, Batch, BatchBuilder, Codec, Producer, Record, assign};
+use pilgrimage_core::types::{Code, LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicName};
 
 /// Answers each connection with the next of `answers`, closes it, and keeps the request lines, each followed
 /// by its credentials.
@@ -161,7 +161,11 @@ async fn a_write_that_may_have_happened_is_repeated_only_under_a_key() {
             .publish(&topic(), &Publish::new("x"), &off)
             .await
             .unwrap_err();
-        assert_eq!(error.outcome(), crate::types::Outcome::Unknown, "{error}");
+        assert_eq!(
+            error.outcome(),
+            pilgrimage_core::types::Outcome::Unknown,
+            "{error}"
+        );
         assert_eq!(seen.lock().unwrap().len(), 1, "{error}");
 
         let ack = r#"{"partition":0,"offset":7,"timestamp":5,"durability":"fsync"}"#;
@@ -180,7 +184,11 @@ async fn a_write_that_may_have_happened_is_repeated_only_under_a_key() {
             .publish(&topic(), &Publish::new("x"), &ProduceOptions::default())
             .await
             .unwrap_err();
-        assert_eq!(error.outcome(), crate::types::Outcome::Unknown, "{error}");
+        assert_eq!(
+            error.outcome(),
+            pilgrimage_core::types::Outcome::Unknown,
+            "{error}"
+        );
     }
 }
 

@@ -3,8 +3,8 @@
 use reqwest::{Method, RequestBuilder};
 
 use super::{Client, ClientError};
-use crate::api::v1::TopicSchema;
-use crate::types::TopicName;
+use pilgrimage_api::v1::TopicSchema;
+use pilgrimage_core::types::TopicName;
 
 /// What the node is to do with keys and values.
 #[derive(Debug, Clone, Copy, Default)]

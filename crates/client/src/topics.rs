@@ -3,8 +3,8 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use crate::api::v1::{PartitionList, Topic, TopicList, TopicSummary, Trimmed};
-use crate::types::{Offset, Partition, TopicName, TopicPatch, limits};
+use pilgrimage_api::v1::{PartitionList, Topic, TopicDetails, TopicList, TopicSummary, Trimmed};
+use pilgrimage_core::types::{Offset, Partition, TopicConfigPatch, TopicName, TopicPatch, limits};
 
 /// What a creation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +51,22 @@ impl Client {
         } else {
             Creation::Existed(topic)
         })
+    }
+
+    /// As [`create_topic`](Self::create_topic), with any settings. The first value says whether the topic is new.
+    ///
+    /// # Errors
+    /// `topic_exists` when one of that name has other settings; any [`ClientError`].
+    pub async fn create_topic_with(
+        &self,
+        topic: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<(bool, TopicDetails), ClientError> {
+        let call = self.request(Method::PUT, &path(topic));
+        let call = call.with(|request| request.json(patch));
+        let what = call.what.clone();
+        let (status, body) = call.answer().await?;
+        Ok((status == 201, super::parse(&what, status, &body)?))
     }
 
     /// A topic and its effective settings.
@@ -117,6 +133,20 @@ impl Client {
             .with(|request| request.json(patch))
             .json()
             .await
+    }
+
+    /// As [`alter_topic`](Self::alter_topic), with any settings. All of them change, or none.
+    ///
+    /// # Errors
+    /// `topic_not_found`, `invalid_settings`; any [`ClientError`].
+    pub async fn alter_topic_with(
+        &self,
+        topic: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<TopicDetails, ClientError> {
+        let call = self.request(Method::PATCH, &path(topic));
+        let call = call.with(|request| request.json(patch));
+        call.json().await
     }
 
     /// Deletes a topic and all its records.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Client, ClientError};
-use crate::api::v1::{AcknowledgeRequest, AcquireRequest, Message, Reject, Release, Renew};
-use crate::tasks::{Verdict, under_lock};
-use crate::types::{GroupName, limits};
+use pilgrimage_api::v1::{AcknowledgeRequest, AcquireRequest, Message, Reject, Release, Renew};
+use pilgrimage_core::tasks::{Verdict, under_lock};
+use pilgrimage_core::types::{GroupName, limits};
 
 /// Longest pause before the next delivery.
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);

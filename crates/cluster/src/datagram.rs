@@ -20,8 +20,8 @@ use aes_gcm::{Aes256Gcm, Nonce, Tag};
 use zeroize::Zeroizing;
 
 use super::Refused;
-use crate::record::seal::derive;
-use crate::types::NodeId;
+use pilgrimage_core::record::seal::derive;
+use pilgrimage_core::types::NodeId;
 
 const VERSION: u8 = 2;
 /// The version in which all nodes share one key. It is spoken only to nodes that speak it, during an upgrade.

@@ -23,8 +23,8 @@ use zeroize::Zeroizing;
 use super::Refused;
 use super::datagram::{DATAGRAM_BYTES, Opened, Sealer};
 use super::secret::{ClusterSecret, Purpose};
-use crate::tasks::Tasks;
-use crate::types::{BrokerId, NodeId};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{BrokerId, NodeId};
 
 /// Time between two rounds of gossip.
 pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,9 +1,12 @@
-//! Nodes among themselves (layer 3): the secret they share, sealed connections, requests over
+//! Nodes among themselves: the secret they share, sealed connections, requests over
 //! HTTP/2, and gossip about who is there.
 //!
 //! What travels here is authenticated and encrypted; who does not hold the cluster secret can
 //! neither read nor write anything, and can only make a node refuse what was sent. What gossip
 //! says is a hint (PROTOCOL E4): it never decides about leaders, replicas or settings.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod datagram;
 mod gossip;
@@ -33,7 +36,7 @@ pub use wire::{
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::telemetry;
+use pilgrimage_core::telemetry;
 
 /// What was refused on the way in, because it did not come from a holder of the secret or was
 /// damaged on the way. Clones count together.

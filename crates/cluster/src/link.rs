@@ -18,7 +18,7 @@ use super::Refused;
 use super::noise::{self, HandshakeError, NoiseStream};
 use super::peer::{Lane, Link};
 use super::wire::{Body, Hello};
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 /// Bytes under way to a node on one connection, and on one stream of it, before it must read.
 pub(super) const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;

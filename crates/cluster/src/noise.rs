@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use super::Refused;
 use super::primitives::Primitives;
 use super::wire::Hello;
-use crate::copy::append;
+use pilgrimage_core::copy::append;
 
 const PROTOCOL: &str = "Noise_NNpsk0_25519_AESGCM_SHA256";
 /// Bound into the handshake: a node that speaks another version does not get through it. The

@@ -20,8 +20,8 @@ use super::wire::{
     Body, CLUSTER_HEADER, Hello, INCARNATION_HEADER, NODE_HEADER, PROBE_PATH, Refusal, TO_HEADER,
     collect, full,
 };
-use crate::tasks::Tasks;
-use crate::types::{NodeId, Outcome, limits};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{NodeId, Outcome, limits};
 
 /// Bytes of an answer that [`Peer::call`] takes; larger ones are streamed. A whole batch, and what is told of it.
 const ANSWER_BYTES: usize = limits::BATCH_BYTES + 1024 * 1024;

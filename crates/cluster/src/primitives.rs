@@ -12,7 +12,7 @@ use snow::resolvers::CryptoResolver;
 use snow::types::{Cipher, Dh, Hash, Random};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use crate::copy::copy;
+use pilgrimage_core::copy::copy;
 
 const TAG_BYTES: usize = 16;
 

@@ -31,8 +31,8 @@ use super::wire::{
     Body, CLUSTER_HEADER, Hello, INCARNATION_HEADER, NODE_HEADER, PROBE_PATH, Refusal, TO_HEADER,
     full,
 };
-use crate::tasks::Tasks;
-use crate::types::{Incarnation, NodeId, limits};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{Incarnation, NodeId, limits};
 
 /// Connections of nodes at once: four for each, and those of probes.
 const CONNECTIONS: usize = 4 * limits::NODES + 64;

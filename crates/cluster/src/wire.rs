@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::types::{BrokerId, Incarnation, NodeId};
+use pilgrimage_core::types::{BrokerId, Incarnation, NodeId};
 
 /// Where a node says who it is; answered by this layer.
 pub(super) const PROBE_PATH: &str = "/cluster/probe";

@@ -11,7 +11,7 @@ use bytes::BufMut;
 const STEP: usize = 2048;
 
 /// Copies as many bytes as both have.
-pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
+pub fn copy(to: &mut [u8], from: &[u8]) {
     for (to, from) in to.chunks_mut(STEP).zip(from.chunks(STEP)) {
         let both = to.len().min(from.len());
         if let (Some(to), Some(from)) = (to.get_mut(..both), from.get(..both)) {
@@ -21,7 +21,7 @@ pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
 }
 
 /// Copies the bytes behind those that are there; as `put_slice`, for which there must be room.
-pub(crate) fn append(to: &mut impl BufMut, from: &[u8]) {
+pub fn append(to: &mut impl BufMut, from: &[u8]) {
     from.chunks(STEP).for_each(|part| to.put_slice(part));
 }
 

@@ -1,4 +1,4 @@
-//! Named tasks, joined on shutdown (layer 1).
+//! Named tasks, joined on shutdown.
 //!
 //! Everything that runs beside the request that started it is spawned here: so that a panic is
 //! reported by name, and so that shutdown waits for the task instead of cutting it off.
@@ -15,8 +15,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+/// Makes an `async fn` return a boxed future, so that its body is compiled once, in its own crate. Otherwise every crate
+/// that awaits it compiles it again, with all that it awaits in turn. For large functions off the produce and fetch paths.
+pub use async_recursion::async_recursion as boxed;
 pub use work::Verdict;
-pub(crate) use work::{in_key_order, under_lock};
+pub use work::in_key_order;
+pub use work::under_lock;
 
 /// Spawns named tasks and ends them together. Clones share the same tasks.
 #[derive(Debug, Clone, Default)]

@@ -1,4 +1,4 @@
-//! Counters of the node (layer 1), and the names under which they are exported.
+//! Counters of the node, and the names under which they are exported.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

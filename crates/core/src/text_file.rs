@@ -1,4 +1,4 @@
-//! Small text files that an operator writes, such as passwords and PEM (layer 1).
+//! Small text files that an operator writes, such as passwords and PEM.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,7 +8,7 @@ use std::path::Path;
 const MAX_BYTES: u64 = 1024 * 1024;
 
 /// Reads a file and drops its byte order mark. UTF-16, which PowerShell writes, is converted to UTF-8. Blocking.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
     let mut bytes = Vec::new();
     let length = File::open(path)?

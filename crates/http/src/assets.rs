@@ -1,18 +1,20 @@
 //! The console's files and the documentation, embedded in the binary; and what no route takes.
 
+use std::sync::Arc;
+
 use axum::body::Body;
+use axum::extract::State;
 use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{Method, Request, Response, StatusCode};
 use axum::response::IntoResponse;
-use rust_embed::Embed;
+use rust_embed::EmbeddedFile;
 
-use super::docs;
 use super::error::ApiError;
-use crate::types::Code;
+use super::{App, docs};
+use pilgrimage_core::types::Code;
 
-#[derive(Embed)]
-#[folder = "static/"]
-struct Console;
+/// Looks up a file of the console by its path. The crate above embeds them, so that editing one does not recompile this.
+pub type Console = fn(&str) -> Option<EmbeddedFile>;
 
 /// Scripts, styles, images and calls of this origin alone; nothing inline.
 pub(super) const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
@@ -28,16 +30,19 @@ fn file_of(path: &str) -> Option<&str> {
 }
 
 /// Whether a path is answered with a file that is the same for everybody.
-pub(super) fn is_page(path: &str) -> bool {
-    !path.starts_with("/v1/")
-        && (docs::is_page(path) || file_of(path).is_some_and(|file| Console::get(file).is_some()))
+pub(super) fn is_page(files: Console, path: &str) -> bool {
+    !path.starts_with("/v1/") && (docs::is_page(path) || file_of(path).and_then(files).is_some())
 }
 
 /// Answers what no route takes: with a file, or with a problem.
-pub(super) async fn fallback(request: Request<Body>) -> Response<Body> {
+pub(super) async fn fallback(
+    State(app): State<Arc<App>>,
+    request: Request<Body>,
+) -> Response<Body> {
     let path = request.uri().path();
     let is_get = matches!(*request.method(), Method::GET | Method::HEAD);
-    let page = docs::page(path, request.headers()).or_else(|| console(path, request.headers()));
+    let (files, headers) = (app.console, request.headers());
+    let page = docs::page(files, path, headers).or_else(|| console(files, path, headers));
     match page {
         Some(page) if is_get => page,
         Some(_) => {
@@ -53,8 +58,8 @@ pub(super) async fn fallback(request: Request<Body>) -> Response<Body> {
 }
 
 /// A file of the console.
-pub(super) fn console(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
-    let file = Console::get(file_of(path)?)?;
+pub(super) fn console(files: Console, path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
+    let file = files(file_of(path)?)?;
     let kind = match file.metadata.mimetype() {
         text if text.starts_with("text/") => format!("{text}; charset=utf-8"),
         other => other.to_owned(),

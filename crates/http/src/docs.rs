@@ -8,8 +8,8 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{Response, StatusCode};
 use utoipa_swagger_ui::Config;
 
-use super::assets::{CONSOLE_POLICY, console, with_tag};
-use crate::types::{Code, Outcome};
+use super::assets::{CONSOLE_POLICY, Console, console, with_tag};
+use pilgrimage_core::types::{Code, Outcome};
 
 /// Swagger UI sets styles from its scripts and has its icons inline.
 const SWAGGER_POLICY: HeaderValue = HeaderValue::from_static(
@@ -26,7 +26,7 @@ pub(super) fn is_page(path: &str) -> bool {
     path == "/docs" || path.starts_with("/docs/")
 }
 
-pub(super) fn page(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
+pub(super) fn page(files: Console, path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
     let file = match path {
         // The start of every route, which people open to see what there is.
         // Relative, so that it works under a reverse proxy's sub-path.
@@ -34,7 +34,7 @@ pub(super) fn page(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
         "/v1/" => return Some(to_docs("../docs/")),
         "/docs/problems" => return Some(problems_page(headers)),
         "/docs/" | "/docs/index.html" => {
-            let mut page = console("/docs/index.html", headers)?;
+            let mut page = console(files, "/docs/index.html", headers)?;
             let headers = page.headers_mut();
             headers.insert(header::CONTENT_SECURITY_POLICY, SWAGGER_POLICY);
             return Some(page);

@@ -8,12 +8,13 @@ use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
 
 use super::auth::gate::AuditDetail;
-use crate::api::v1::{PROBLEM, Problem};
-use crate::broker::subscriptions::SubscriptionError;
-use crate::broker::{
+use pilgrimage_api::v1::{PROBLEM, Problem};
+use pilgrimage_broker::budget::Exhausted;
+use pilgrimage_broker::subscriptions::SubscriptionError;
+use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, ProduceError, TopicError,
 };
-use crate::types::{Code, InvalidName, Offset, Outcome};
+use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome};
 
 /// A problem document on its way to the client, and the seconds of its `Retry-After` if they are known.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -119,6 +120,12 @@ impl From<InvalidName> for ApiError {
     }
 }
 
+impl From<Exhausted> for ApiError {
+    fn from(error: Exhausted) -> Self {
+        Self::new(Code::Overloaded, error.to_string())
+    }
+}
+
 impl From<AuthError> for ApiError {
     fn from(error: AuthError) -> Self {
         let mut problem = Self::from_cause(error.code(), &error);
@@ -131,7 +138,7 @@ impl From<AuthError> for ApiError {
                 problem.1 = NonZeroU32::new(wait.as_secs_f64().ceil() as u32)
             }
             AuthError::Failed(Code::RouteNotFound, _) => problem.0.title = "not found".into(),
-            AuthError::Forbidden(_) | AuthError::Failed(..) => {}
+            _ => {}
         }
         problem
     }
@@ -139,10 +146,7 @@ impl From<AuthError> for ApiError {
 
 impl<E: Into<Self>> From<AccessError<E>> for ApiError {
     fn from(error: AccessError<E>) -> Self {
-        match error {
-            AccessError::Auth(error) => Self::from(error),
-            AccessError::Broker(error) => error.into(),
-        }
+        error.map_either(Self::from, Into::into)
     }
 }
 

@@ -17,8 +17,8 @@ use super::codec::body::read_whole;
 use super::codec::json_in::not_json;
 use super::codec::{query, text};
 use super::error::ApiError;
-use crate::api::v1::NDJSON;
-use crate::types::{Code, GroupName, Offset, Partition, TopicName, limits, parse_span};
+use pilgrimage_api::v1::NDJSON;
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicName, limits, parse_span};
 
 /// The topic of the path: the very name that the access check has judged.
 pub(super) struct Topic(pub(super) TopicName);

@@ -1,8 +1,11 @@
-//! HTTP (layer 9): the REST API over the embedded broker.
+//! HTTP: the REST API over the embedded broker.
 //!
 //! A request passes [`serve`] (connections), `conn::middleware` (browser guard, panics, headers) and
 //! `router` (access rule and metrics of each route). Its handler parses it, calls the broker and builds
 //! the response. Most requests to `/publish` take `produce::shortcut` instead of the router.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod admin;
 mod assets;
@@ -30,18 +33,18 @@ use axum::http::HeaderValue;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::codec::body::Admission;
-use self::conn::{response_budget, tcp_acks};
-use crate::auth::Policy;
-use crate::auth::guard::{AllowedHosts, InvalidEntry};
-use crate::broker::{Broker, Brokers};
-use crate::types::limits;
+use self::conn::tcp_acks;
+use pilgrimage_broker::budget::Budgets;
+use pilgrimage_broker::{Broker, Brokers};
+use pilgrimage_core::auth::Policy;
+use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
 
-pub(crate) use self::conn::tls::Tls;
+pub use self::assets::Console;
+pub use self::conn::tls::Tls;
 pub use self::conn::tls::{TlsError, TlsFiles};
-pub(crate) use self::produce::forward::serve_passed;
+pub use self::produce::forward::serve_passed;
 pub use self::routes::document;
-pub(crate) use self::routes::router;
+pub use self::routes::router;
 
 /// What the HTTP face needs to know.
 #[derive(Debug, Clone, Default)]
@@ -55,7 +58,7 @@ pub struct Options {
 }
 
 /// What all requests share.
-pub(crate) struct App {
+pub struct App {
     broker: Broker,
     brokers: Brokers,
     policy: Policy,
@@ -64,11 +67,11 @@ pub(crate) struct App {
     allowed: Arc<AllowedHosts>,
     /// The allowed origins as browsers write them.
     cors: Vec<HeaderValue>,
-    admission: Admission,
-    unread: response_budget::Memory,
+    budgets: Budgets,
     sockets: tcp_acks::Sockets,
     /// Fires when the node begins to shut down: long answers end.
     stop: CancellationToken,
+    console: Console,
     prometheus: Option<PrometheusHandle>,
     /// Counts the requests that bypass the router.
     publish_meter: router::Meter,
@@ -81,9 +84,11 @@ pub(crate) struct App {
 impl App {
     /// # Errors
     /// A host or an origin that is not one.
-    pub(crate) fn new(
+    pub fn new(
         brokers: Brokers,
         options: Options,
+        budgets: Budgets,
+        console: Console,
         prometheus: Option<PrometheusHandle>,
         stop: CancellationToken,
     ) -> Result<Self, InvalidEntry> {
@@ -105,10 +110,10 @@ impl App {
             origins,
             allowed: Arc::new(allowed),
             cors,
-            admission: Admission::new(limits::INFLIGHT_PRODUCE_BYTES),
-            unread: response_budget::Memory::new(limits::UNREAD_ANSWER_BYTES),
+            budgets,
             sockets: tcp_acks::Sockets::default(),
             stop,
+            console,
             prometheus,
             publish_meter: router::Meter::new(produce::shortcut::ROUTE.to_owned()),
             requests: AtomicU64::new(0),

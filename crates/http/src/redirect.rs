@@ -17,8 +17,8 @@ use serde::Deserialize;
 use super::App;
 use super::error::ApiError;
 use super::extract::{PathPartition, path_param};
-use crate::api::v1::{HEADER_LEADER_EPOCH, HEADER_REDIRECT};
-use crate::types::{Code, LeaderEpoch, Partition, TopicName};
+use pilgrimage_api::v1::{HEADER_LEADER_EPOCH, HEADER_REDIRECT};
+use pilgrimage_core::types::{Code, LeaderEpoch, Partition, TopicName};
 
 /// The request is answered here: its sender did not ask for the leader, or this node leads. Comes
 /// before the topic among a handler's arguments, and before the body is read.

@@ -26,10 +26,10 @@ use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, group_name, path_param, path_topic};
 use super::produce::forward::Judged;
-use crate::auth::{Operation, Resource};
-use crate::broker::Broker;
-use crate::telemetry;
-use crate::types::{Code, TopicName};
+use pilgrimage_broker::Broker;
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{Code, TopicName};
 
 /// What a route does, and to what.
 #[derive(Debug, Clone, Copy)]
@@ -233,7 +233,7 @@ impl GateInner {
         let mut caller = None;
         if let Some(broker) = secured.filter(|_| !is_forwarded) {
             match Box::pin(gate::authenticate(broker, self.access, &parts)).await {
-                Ok(user) => caller = user.map(|user| (broker, user)),
+                Ok(user) => caller = user,
                 Err(refusal) => return refusal,
             }
         }
@@ -241,16 +241,9 @@ impl GateInner {
             Ok(resource) => resource,
             Err(error) => return error.into_response(),
         };
-        if let Some((broker, user)) = caller {
+        if let Some(user) = caller {
             let request = Request::from_parts(parts, body);
-            return Box::pin(gate::serve(
-                broker,
-                user,
-                (self.access, resource),
-                request,
-                route,
-            ))
-            .await;
+            return Box::pin(gate::serve(user, (self.access, resource), request, route)).await;
         }
         if !is_forwarded
             && let Err(error) = gate::admit_anonymous(&mut parts, self.access, &resource)

@@ -24,9 +24,9 @@ use super::produce::{self, idempotency, publish};
 use super::registry;
 use super::router::{Access, ApiRouter, On, operations};
 use super::subscriptions;
-use crate::api::v1::SCHEMA_REGISTRY;
-use crate::auth::Operation;
-use crate::broker::Broker;
+use pilgrimage_api::v1::SCHEMA_REGISTRY;
+use pilgrimage_broker::Broker;
+use pilgrimage_core::auth::Operation;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -229,7 +229,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
 }
 
 /// The whole router.
-pub(crate) fn router(app: Arc<App>) -> Router {
+pub fn router(app: Arc<App>) -> Router {
     routes(Some(app.broker.clone())).finish().0.with_state(app)
 }
 
@@ -336,7 +336,8 @@ mod tests {
 
     #[test]
     fn the_committed_document_is_the_one_that_is_served() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("openapi/openapi.json");
+        let path =
+            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../openapi/openapi.json");
         if std::env::var_os("UPDATE").is_some() {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(&path, json()).unwrap();

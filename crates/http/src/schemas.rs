@@ -8,9 +8,9 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, 
 use utoipa::openapi::{OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use crate::api::v1::{Ack, CompactionStatus, Produced, ProducedBatches, StreamAck};
+use pilgrimage_api::v1::{Ack, CompactionStatus, Produced, ProducedBatches, StreamAck};
 
-use crate::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
+use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
 
 /// A body of raw bytes. `Vec<u8>` would be described as a JSON array of integers.
 pub(super) struct Binary;

@@ -1,5 +1,6 @@
 //! Connections: accepted, bounded in number and patience, served over HTTP/1.1 or HTTP/2 on one
 //! port, with or without TLS, and drained on shutdown.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::convert::Infallible;
 use std::io;
@@ -27,9 +28,10 @@ use super::conn::middleware::{self, Peer};
 use super::conn::timeouts::{Activity, Patience, PatientIo};
 use super::conn::tls::{self, Tls, TlsStream};
 use super::error::ApiError;
-use crate::auth::Principal;
-use crate::telemetry;
-use crate::types::{Code, limits};
+use pilgrimage_core::auth::Principal;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{Code, limits};
 
 /// Connections that the kernel may hold for us while we are busy accepting.
 const BACKLOG: i32 = 4096;
@@ -58,7 +60,7 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// How connections are served.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub struct Settings {
     patience: Patience,
     /// Connections served at once.
     connections: usize,
@@ -68,7 +70,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn with_tls(self, tls: Option<Tls>) -> Self {
+    pub fn with_tls(self, tls: Option<Tls>) -> Self {
         Self { tls, ..self }
     }
 }
@@ -106,7 +108,8 @@ impl Settings {
 }
 
 /// Accepts and serves connections until `stop`, then lets the requests that run end.
-pub(crate) async fn serve(
+#[boxed]
+pub async fn serve(
     listener: TcpListener,
     app: Arc<App>,
     router: Router,
@@ -200,7 +203,8 @@ async fn pause_after(error: &io::Error) {
 
 /// Tells everybody that the node is starting, until it is dropped. Whoever asks whether the process is alive
 /// hears that it is: it may wait long for the rest of its cluster, as `waits` tells.
-pub(crate) async fn hold_off(
+#[boxed]
+pub async fn hold_off(
     listener: &TcpListener,
     tls: Option<&Tls>,
     waits: watch::Receiver<String>,
@@ -368,7 +372,7 @@ async fn serve_connection<IO>(
     let activity = Arc::new(Activity::default());
     let io = TokioIo::new(PatientIo::new(io, patience, activity.clone()));
     let peer = Arc::new(peer);
-    let (memory, untaken) = (app.unread.clone(), peer.untaken.clone());
+    let (memory, untaken) = (app.budgets.responses.clone(), peer.untaken.clone());
     let service = service_fn(move |request| {
         let answering = activity.begin();
         let (app, router, peer) = (app.clone(), router.clone(), peer.clone());

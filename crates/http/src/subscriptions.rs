@@ -17,18 +17,19 @@ use super::consume::groups::{PageParams, start};
 use super::consume::queues::{REDRIVEN, ROOM, counts_of};
 use super::error::ApiError;
 use super::extract::{Json, OptionalJson, Params, path_param, within};
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
-    Subscription, SubscriptionList, SubscriptionPatch, SubscriptionState,
+    Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
+    SubscriptionState,
 };
-use crate::broker::Decoded;
-use crate::broker::render::json_out::{Layout, put, put_stored};
-use crate::broker::subscriptions::{PutSubscription, SubscriptionStatus};
-use crate::telemetry::{
+use pilgrimage_broker::Decoded;
+use pilgrimage_broker::render::json_out::{Layout, put, put_stored};
+use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionStatus};
+use pilgrimage_core::telemetry::{
     SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
     SUBSCRIPTION_STATE,
 };
-use crate::types::{GroupName, InvalidName, Secret, Timestamp, limits};
+use pilgrimage_core::types::{GroupName, InvalidName, Secret, Timestamp, limits};
 
 /// The subscription of the path.
 pub(super) struct Name(GroupName);
@@ -51,7 +52,7 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
         .previous_secret_expires_at
         .filter(|at| status.at < *at);
     let settings = definition.settings;
-    Subscription {
+    Subscription::from(SubscriptionFields {
         name: definition.name.to_string(),
         secret,
         state: match definition.paused {
@@ -84,7 +85,7 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
         rate: status.rate,
         last_error: activity.last_error,
         recent_attempts: activity.recent.into(),
-    }
+    })
 }
 
 /// Creates a push subscription or changes its settings; omitted settings keep their values.
@@ -160,10 +161,10 @@ pub(super) async fn list_subscriptions(
     let page = params.page()?;
     let (all, more) = app.broker.list_subscriptions(caller.user(), &page).await?;
     let last = all.last().filter(|_| more);
-    Ok(axum::Json(SubscriptionList {
+    Ok(axum::Json(SubscriptionList::from(SubscriptionListFields {
         next_page_token: last.map(|last| last.definition.name.to_string()),
         subscriptions: all.into_iter().map(|status| wire(status, None)).collect(),
-    }))
+    })))
 }
 
 /// Deletes a subscription. Its topics and its dead-letter topic are kept.

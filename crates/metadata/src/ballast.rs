@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::command::Command;
 use super::raft::Proposal;
-use crate::storage::{Disk, OpenMode, StdDisk};
+use pilgrimage_storage::{Disk, OpenMode, StdDisk};
 
 const FILE: &str = "ballast";
 const BYTES: u64 = 4 << 20;

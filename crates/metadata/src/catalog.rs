@@ -2,36 +2,40 @@
 //!
 //! The proposer applies its feature's rules and names the entry that its decision rests on. The state machine
 //! only compares and writes, so a new feature needs no new command.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::chunked::ChunkedMap;
-use crate::types::TopicId;
+use pilgrimage_core::types::TopicId;
 
 /// Entries under `topic/<id>/` exist only as long as their topic.
 const TOPIC_PREFIX: &str = "topic/";
 
 /// A key with its value; none if it is absent or deleted.
-pub(crate) type CatalogEntry = (String, Option<Arc<str>>);
+pub type CatalogEntry = (String, Option<Arc<str>>);
 
 /// The entries at one moment.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub(crate) struct Catalog(pub(super) ChunkedMap<String, Arc<str>>);
+pub struct Catalog(pub(super) ChunkedMap<String, Arc<str>>);
 
 impl Catalog {
     /// The entry that every change of a push subscription replaces.
-    pub(crate) const SUBSCRIPTIONS: &str = "subscription/revision";
+    pub const SUBSCRIPTIONS: &str = "subscription/revision";
 
     /// Whether subscriptions, users or ACLs differ. Only such changes of the catalog wake the watchers of the view.
     pub(super) fn wakes_watchers(&self, before: &Self) -> bool {
-        let keys = [Self::SUBSCRIPTIONS, crate::auth::directory::REVISION];
+        let keys = [
+            Self::SUBSCRIPTIONS,
+            pilgrimage_core::auth::directory::REVISION,
+        ];
         keys.iter().any(|key| self.get(key) != before.get(key))
     }
 
     /// The key of an entry that is deleted with its topic, and cannot be written without it.
-    pub(crate) fn topic_key(topic: TopicId, name: &str) -> String {
+    pub fn topic_key(topic: TopicId, name: &str) -> String {
         format!("{TOPIC_PREFIX}{}/{name}", topic.0)
     }
 
@@ -41,16 +45,16 @@ impl Catalog {
         id.parse().ok().map(TopicId)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.len() == 0
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&Arc<str>> {
+    pub fn get(&self, key: &str) -> Option<&Arc<str>> {
         self.0.get(&key.to_owned())
     }
 
     /// The entries whose keys start with `prefix`, last first.
-    pub(crate) fn under_reversed(&self, prefix: String) -> impl Iterator<Item = (&str, &str)> {
+    pub fn under_reversed(&self, prefix: String) -> impl Iterator<Item = (&str, &str)> {
         let end = prefix.clone();
         self.0
             .entries_before(move |key| *key < end || key.starts_with(&end))
@@ -59,7 +63,7 @@ impl Catalog {
     }
 
     /// The entries whose keys start with `prefix`, in order.
-    pub(crate) fn under(&self, prefix: impl Into<String>) -> impl Iterator<Item = (&str, &str)> {
+    pub fn under(&self, prefix: impl Into<String>) -> impl Iterator<Item = (&str, &str)> {
         let prefix = prefix.into();
         let entries = self.0.entries_from(&prefix);
         entries
@@ -68,7 +72,7 @@ impl Catalog {
     }
 
     /// The value of the entry `name` of each topic that has one.
-    pub(crate) fn of_all_topics<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn of_all_topics<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let is_named = move |key: &str| key.splitn(3, '/').nth(2) == Some(name);
         let entries = self.under(TOPIC_PREFIX);
         entries.filter_map(move |(key, value)| is_named(key).then_some(value))
@@ -77,9 +81,9 @@ impl Catalog {
 
 /// Writes that happen together, and only if an entry still has the value that the proposer saw.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CatalogEdit {
-    pub(crate) expected: CatalogEntry,
-    pub(crate) writes: Vec<CatalogEntry>,
+pub struct CatalogEdit {
+    pub expected: CatalogEntry,
+    pub writes: Vec<CatalogEntry>,
 }
 
 impl CatalogEdit {

@@ -1,6 +1,7 @@
 //! An ordered map that is cheap to clone and to change after it was cloned: a change copies one
 //! chunk and the list of chunks, not the entries. With 10,000 entries that is a hundredth of what
 //! copying a `BTreeMap` costs.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ const CHUNK: usize = 128;
 
 /// Entries in the order of their keys. Invariant: no chunk is empty or longer than [`CHUNK`].
 #[derive(Debug, Clone)]
-pub(crate) struct ChunkedMap<K, V> {
+pub struct ChunkedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
 }
@@ -33,12 +34,13 @@ impl<K: PartialEq, V: PartialEq> PartialEq for ChunkedMap<K, V> {
 impl<K: Eq, V: Eq> Eq for ChunkedMap<K, V> {}
 
 impl<K, V> ChunkedMap<K, V> {
-    pub(crate) fn len(&self) -> usize {
+    #[allow(clippy::len_without_is_empty)]
+    pub fn len(&self) -> usize {
         self.len
     }
 
     /// All keys with their values, in order.
-    pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
+    pub fn entries(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
@@ -59,13 +61,13 @@ impl<K, V> ChunkedMap<K, V> {
     }
 
     /// All values, by key.
-    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
         self.entries().map(|(_, value)| value)
     }
 }
 
 impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
+    pub fn get(&self, key: &K) -> Option<&V> {
         let chunk = self.chunks.get(self.chunk_of(key)?)?;
         let at = chunk.binary_search_by(|(k, _)| k.cmp(key)).ok()?;
         chunk.get(at).map(|(_, value)| value)
@@ -76,7 +78,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// The values whose keys come after `key`, in order.
-    pub(crate) fn values_after(&self, key: &K) -> impl DoubleEndedIterator<Item = &V> {
+    pub fn values_after(&self, key: &K) -> impl DoubleEndedIterator<Item = &V> {
         let place = self.place_of(key, |k| k <= key);
         self.entries_at(place).map(|(_, value)| value)
     }
@@ -109,7 +111,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// Puts a value; returns the one that was there.
-    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(index) = self.chunk_of(&key) else {
             self.chunks.push(Arc::new(vec![(key, value)]));
             self.len += 1;
@@ -131,7 +133,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// Takes a value out.
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    pub fn remove(&mut self, key: &K) -> Option<V> {
         let index = self.chunk_of(key)?;
         let found = self.chunks[index].binary_search_by(|(k, _)| k.cmp(key));
         let at = found.ok()?;
@@ -159,7 +161,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
 impl<K: Ord + Clone, V> ChunkedMap<K, Arc<V>> {
     /// The entries for which `other` has another allocation or none. Shared chunks are skipped, so
     /// comparing a map with a changed clone costs little.
-    pub(crate) fn not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, Arc<V>)> {
+    pub fn not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, Arc<V>)> {
         let is_shared = move |chunk: &Arc<Vec<(K, Arc<V>)>>| {
             let index = chunk.first().and_then(|(key, _)| other.chunk_of(key));
             index.is_some_and(|index| Arc::ptr_eq(chunk, &other.chunks[index]))

@@ -2,13 +2,14 @@
 
 use super::catalog::{Catalog, CatalogEntry};
 use super::view::View;
-use crate::types::{CleanupSettings, TopicId};
+use pilgrimage_core::types::{CleanupSettings, TopicId};
 
 const ENTRY: &str = "cleanup";
 
 impl View {
     /// A topic's cleanup settings. They change only together with its [`TopicEntry`](super::TopicEntry).
-    pub(crate) fn cleanup_of(&self, topic: TopicId) -> CleanupSettings {
+    #[doc(hidden)]
+    pub fn cleanup_of(&self, topic: TopicId) -> CleanupSettings {
         let entry = self.catalog.get(&Catalog::topic_key(topic, ENTRY));
         let parsed = entry.and_then(|json| serde_json::from_str(json).ok());
         parsed.unwrap_or_default()

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::view::{DeletedTopic, NodeEntry, NodeStatus, TopicEntry};
-use crate::replication::control::{AlterAnswer, AlterPartition, ReassignRefused};
-use crate::types::{
+use pilgrimage_core::replication::control::{AlterAnswer, AlterPartition, ReassignRefused};
+use pilgrimage_core::types::{
     BrokerId, Code, Durability, Incarnation, InvalidSettings, LeaderEpoch, NodeId, Offset,
     Partition, PartitionEpoch, PartitionRecord, Timestamp, TopicId, TopicName, TopicPatch,
     TopicSettings, limits,
@@ -273,7 +273,8 @@ pub struct Registration {
 
 impl Registration {
     /// Which copies the process cannot vouch for.
-    pub(crate) fn doubts(&self) -> Doubts {
+    #[doc(hidden)]
+    pub fn doubts(&self) -> Doubts {
         Doubts {
             all: self.loss == Loss::All,
             lost: match &self.loss {
@@ -287,7 +288,7 @@ impl Registration {
 
 /// Which copies of a node may lack records that it had acknowledged (N3).
 #[derive(Debug)]
-pub(crate) struct Doubts {
+pub struct Doubts {
     all: bool,
     lost: BTreeSet<(TopicId, Partition)>,
     /// What was not on disk is gone.
@@ -301,7 +302,7 @@ impl Doubts {
 
     /// Whether the copy of a partition that is on `copies` nodes is one of them. The only copy has no
     /// other to stand back for: offline, it would save nothing.
-    pub(crate) fn include(
+    pub fn include(
         &self,
         key: (TopicId, Partition),
         durability: Durability,

@@ -1,4 +1,5 @@
 //! Encryption's entries in the catalog: its state, the topics' data keys and the key that signs sessions.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,34 +11,35 @@ use zeroize::Zeroizing;
 use super::catalog::{Catalog, CatalogEntry};
 use super::master_keys::{EncryptionError, MasterKeys, split_wrapped};
 use super::stopped::Stopped;
-use crate::record::Batch;
-use crate::record::cipher::{self, DataKey, KeyError};
-use crate::record::seal::random;
-use crate::types::{Code, TopicId};
+use pilgrimage_core::record::Batch;
+use pilgrimage_core::record::cipher::{self, DataKey, KeyError};
+use pilgrimage_core::record::seal::random;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Code, TopicId};
 
 /// Present once encryption is on. Every change of keys rewrites it, and expects it unchanged.
-pub(crate) const STATE: &str = "encryption/state";
+pub const STATE: &str = "encryption/state";
 /// Signs session tokens once encryption is on.
-pub(crate) const SESSION_KEY: &str = "encryption/session-key";
+pub const SESSION_KEY: &str = "encryption/session-key";
 /// Encrypts the secrets of push subscriptions; created with the first of them.
-pub(crate) const SUBSCRIPTION_KEY: &str = "encryption/subscription-key";
+pub const SUBSCRIPTION_KEY: &str = "encryption/subscription-key";
 /// Most secrets in one catalog edit.
-pub(crate) const EDIT_KEYS: usize = 500;
+pub const EDIT_KEYS: usize = 500;
 /// What the names of a topic's data keys start with.
 const DATA_KEY: &str = "data-key/";
 
 /// Which master keys wrap the cluster's secrets.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct KeyState {
+pub struct KeyState {
     /// The id of the one that wraps new secrets.
-    pub(crate) master: String,
+    pub master: String,
     /// The ids of those that it has not completely replaced yet.
-    pub(crate) previous: Vec<String>,
+    pub previous: Vec<String>,
     revision: Uuid,
 }
 
 impl KeyState {
-    pub(crate) fn new(master: String) -> Self {
+    pub fn new(master: String) -> Self {
         Self {
             master,
             ..Self::default()
@@ -45,13 +47,13 @@ impl KeyState {
     }
 
     /// None while encryption is off. An unreadable state names a key that no node has.
-    pub(crate) fn of(catalog: &Catalog) -> Option<Self> {
+    pub fn of(catalog: &Catalog) -> Option<Self> {
         let state = catalog.get(STATE)?;
         Some(serde_json::from_str(state).unwrap_or_default())
     }
 
     /// The write that stores this state under a new revision.
-    pub(crate) fn write(mut self) -> CatalogEntry {
+    pub fn write(mut self) -> CatalogEntry {
         self.revision = Uuid::new_v4();
         // It holds only strings, so writing it cannot fail.
         let json = serde_json::to_string(&self).unwrap_or_default();
@@ -59,7 +61,7 @@ impl KeyState {
     }
 
     /// The write that stores `secret` under `key`, wrapped by the current master key.
-    pub(crate) fn wrap(
+    pub fn wrap(
         &self,
         masters: &MasterKeys,
         key: String,
@@ -72,7 +74,7 @@ impl KeyState {
     }
 
     /// As [`wrap`](Self::wrap), for a new random key.
-    pub(crate) fn generate(
+    pub fn generate(
         &self,
         masters: &MasterKeys,
         key: String,
@@ -82,7 +84,7 @@ impl KeyState {
 }
 
 /// Says why a node with the master keys of these ids cannot use the catalog, if it cannot.
-pub(crate) fn check_master_keys(catalog: &Catalog, ids: &[String]) -> Result<(), String> {
+pub fn check_master_keys(catalog: &Catalog, ids: &[String]) -> Result<(), String> {
     let Some(state) = KeyState::of(catalog) else {
         return Ok(());
     };
@@ -101,24 +103,24 @@ pub(crate) fn check_master_keys(catalog: &Catalog, ids: &[String]) -> Result<(),
 }
 
 /// The catalog key of a data key. Padded, so that the newest comes last.
-pub(crate) fn entry_of(topic: TopicId, id: u32) -> String {
+pub fn entry_of(topic: TopicId, id: u32) -> String {
     Catalog::topic_key(topic, &format!("{DATA_KEY}{id:010}"))
 }
 
 /// The id of the data key that encrypts the topic's new records.
-pub(crate) fn newest_id(catalog: &Catalog, topic: TopicId) -> Option<u32> {
+pub fn newest_id(catalog: &Catalog, topic: TopicId) -> Option<u32> {
     let prefix = Catalog::topic_key(topic, DATA_KEY);
     let (key, _) = catalog.under_reversed(prefix.clone()).next()?;
     key.strip_prefix(&prefix)?.parse().ok()
 }
 
 /// The entries with a topic's data keys.
-pub(crate) fn of_topic(catalog: &Catalog, topic: TopicId) -> impl Iterator<Item = (&str, &str)> {
+pub fn of_topic(catalog: &Catalog, topic: TopicId) -> impl Iterator<Item = (&str, &str)> {
     catalog.under(Catalog::topic_key(topic, DATA_KEY))
 }
 
 /// Unwraps a data key.
-pub(crate) fn data_key(
+pub fn data_key(
     catalog: &Catalog,
     masters: Option<&MasterKeys>,
     topic: TopicId,
@@ -133,7 +135,7 @@ pub(crate) fn data_key(
 }
 
 /// The secrets that another master key than `master` wraps.
-pub(crate) fn wrapped_by_others<'a>(
+pub fn wrapped_by_others<'a>(
     catalog: &'a Catalog,
     master: &'a str,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
@@ -158,6 +160,7 @@ impl DataKeys {
     ///
     /// # Errors
     /// If the database cannot be read, or needs other master keys.
+    #[boxed]
     pub async fn read(database: &Path, masters: MasterKeys) -> Result<Self, EncryptionError> {
         let stopped = Stopped::open(database).await;
         let stopped = stopped

@@ -16,7 +16,7 @@ use super::raft;
 use super::rows::{self, ReadError};
 use super::state::State;
 use super::wal;
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 /// "PILG": `PRAGMA application_id` of our databases.
 const APPLICATION_ID: i32 = 0x5049_4C47;
@@ -235,19 +235,11 @@ pub(super) fn migrations() -> Migrator {
         (
             1,
             "metadata",
-            include_str!("../../migrations/0001_metadata.sql"),
+            include_str!("../migrations/0001_metadata.sql"),
         ),
-        (
-            2,
-            "cluster",
-            include_str!("../../migrations/0002_cluster.sql"),
-        ),
-        (3, "raft", include_str!("../../migrations/0003_raft.sql")),
-        (
-            4,
-            "catalog",
-            include_str!("../../migrations/0004_catalog.sql"),
-        ),
+        (2, "cluster", include_str!("../migrations/0002_cluster.sql")),
+        (3, "raft", include_str!("../migrations/0003_raft.sql")),
+        (4, "catalog", include_str!("../migrations/0004_catalog.sql")),
     ];
     Migrator::with_migrations(
         files

@@ -26,22 +26,22 @@ pub(super) fn recovered_id(origin: Uuid) -> Uuid {
 }
 
 /// Whether `cluster` was recovered directly from `origin`.
-pub(crate) fn is_recovered_from(cluster: Uuid, origin: Uuid) -> bool {
+pub fn is_recovered_from(cluster: Uuid, origin: Uuid) -> bool {
     child(origin, cluster) == cluster
 }
 
 /// A pending `cluster recover --follow`. The marker file holds its text form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FollowRequest {
+pub struct FollowRequest {
     /// The node's own cluster.
-    pub(crate) origin: Uuid,
+    pub origin: Uuid,
     /// The cluster that the operator named with `--cluster`.
-    pub(crate) target: Option<Uuid>,
+    pub target: Option<Uuid>,
 }
 
 impl FollowRequest {
     /// Reads the text form: the origin, then the target if there is one.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let mut ids = text.split_whitespace().map(Uuid::parse_str);
         let origin = ids.next()?.ok()?;
         let target = ids.next().transpose().ok()?;
@@ -49,7 +49,7 @@ impl FollowRequest {
     }
 
     /// Whether the node may discard its metadata for `cluster`. Never for its own, where it may have voted.
-    pub(crate) fn accepts(self, cluster: Uuid) -> bool {
+    pub fn accepts(self, cluster: Uuid) -> bool {
         match self.target {
             Some(target) => cluster == target && cluster != self.origin,
             None => is_recovered_from(cluster, self.origin),

@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::record::seal::{SealingKey, derive, random};
-use crate::types::{Code, Secret};
+use pilgrimage_core::record::seal::{SealingKey, derive, random};
+use pilgrimage_core::types::{Code, Secret};
 
 const MAX_KEYS: usize = MasterKeys::MAX_PER_FILE;
 const SALT_LEN: usize = 16;
@@ -22,13 +22,15 @@ pub struct EncryptionError {
 }
 
 impl EncryptionError {
-    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         Self { code, detail }
     }
 
     /// The keys or the cluster are not in a state that allows this.
-    pub(crate) fn conflict(detail: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(Code::Conflict, detail)
     }
 
@@ -109,7 +111,8 @@ impl MasterKeys {
         let failed = |why: String| {
             EncryptionError::conflict(format!("master key file {}: {why}", path.display()))
         };
-        let text = crate::text_file::read(path).map_err(|error| failed(error.to_string()))?;
+        let text =
+            pilgrimage_core::text_file::read(path).map_err(|error| failed(error.to_string()))?;
         Ok(Self {
             keys: parse(&Zeroizing::new(text)).map_err(failed)?,
             file: Some(std::path::absolute(path).unwrap_or_else(|_| path.to_owned())),
@@ -136,7 +139,8 @@ impl MasterKeys {
     }
 
     /// Refuses a key file inside `storage`, where every copy of the data would include it.
-    pub(crate) fn check_outside(&self, storage: &Path) -> Result<(), EncryptionError> {
+    #[doc(hidden)]
+    pub fn check_outside(&self, storage: &Path) -> Result<(), EncryptionError> {
         let file = self.file().and_then(|file| file.canonicalize().ok());
         match file.zip(storage.canonicalize().ok()) {
             Some((file, storage)) if file.starts_with(&storage) => {
@@ -150,7 +154,8 @@ impl MasterKeys {
     }
 
     /// The key file, if every local user may read it.
-    pub(crate) fn exposed_file(&self) -> Option<&Path> {
+    #[doc(hidden)]
+    pub fn exposed_file(&self) -> Option<&Path> {
         let is_exposed = |file: &&Path| {
             std::fs::metadata(file).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
         };
@@ -159,7 +164,8 @@ impl MasterKeys {
 
     /// Encrypts `value` under the key with this id, or else the newest, into the JSON string `"ID:BASE64"`.
     /// None if there is no such key.
-    pub(crate) fn wrap(&self, id: Option<&str>, value: &[u8], context: &str) -> Option<String> {
+    #[doc(hidden)]
+    pub fn wrap(&self, id: Option<&str>, value: &[u8], context: &str) -> Option<String> {
         let mut keys = self.keys.iter();
         let key = keys.rfind(|key| id.is_none_or(|id| id == key.id))?;
         let salt = random();
@@ -169,7 +175,8 @@ impl MasterKeys {
     }
 
     /// The value that [`wrap`](Self::wrap) was given with the same `context`.
-    pub(crate) fn open(&self, wrapped: &str, context: &str) -> Option<Zeroizing<Vec<u8>>> {
+    #[doc(hidden)]
+    pub fn open(&self, wrapped: &str, context: &str) -> Option<Zeroizing<Vec<u8>>> {
         let (id, text) = split_wrapped(wrapped)?;
         let key = self.keys.iter().find(|key| key.id == id)?;
         let bytes = STANDARD.decode(text).ok()?;

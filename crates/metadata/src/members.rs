@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::raft::{RaftRpc, Types, encode};
 use super::store::{Closed, Store};
-use crate::types::NodeId;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::NodeId;
 
 /// A learner that is further behind than this has not caught up.
 const CAUGHT_UP: u64 = 100;
@@ -106,6 +107,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn bootstrap(&self) -> Result<(), MembershipError> {
         let node = BasicNode::new(&self.inner.options.address);
         let members = BTreeMap::from([(u64::from(self.inner.node.0), node)]);
@@ -186,6 +188,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn forget_log(&self) -> Result<(), MembershipError> {
         let applied = self.leading()?.applied.unwrap_or_default();
         let (raft, deadline) = (&self.inner.raft, Some(self.inner.options.deadline));
@@ -213,6 +216,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn add_learner(&self, id: NodeId, address: &str) -> Result<(), MembershipError> {
         let nodes = BTreeMap::from([(u64::from(id.0), BasicNode::new(address))]);
         self.change(ChangeMembers::AddNodes(nodes)).await
@@ -277,6 +281,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn finish_change(&self) -> Result<(), MembershipError> {
         if !self.leading()?.is_changing {
             return Ok(());
@@ -289,6 +294,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn remove_learner(&self, id: NodeId) -> Result<(), MembershipError> {
         if self.leading()?.voters.contains(&id) {
             return Err(MembershipError::NotMember(id));
@@ -301,6 +307,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`MembershipError`].
+    #[boxed]
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
         if !self.leading()?.voters.contains(&to) {
             return Err(MembershipError::NotMember(to));
@@ -312,6 +319,7 @@ impl Store {
     /// The process that led the metadata has ended, beyond doubt. Nobody waits for its lease to run
     /// out, which is for a leader that lives and is not heard: the first of the other voters stands
     /// for election at once, and those who know of the end let it.
+    #[boxed]
     pub async fn leader_has_ended(&self, leader: NodeId) {
         let (vote, seen) = {
             let metrics = self.inner.raft.metrics();
@@ -351,6 +359,7 @@ impl Store {
     }
 
     /// How many of these voters answer now: one that died a moment ago does not count.
+    #[boxed]
     async fn count_alive(&self, voters: &BTreeSet<NodeId>) -> usize {
         let asked = InstantOf::<Types>::now();
         let deadline = Instant::now() + ANSWER;
@@ -373,6 +382,7 @@ impl Store {
         }
     }
 
+    #[boxed]
     async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), MembershipError> {
         let raft = self.inner.raft.clone();
         // Its two steps are driven from here: giving up the wait must not stop it half way.

@@ -21,7 +21,7 @@ use super::rows::{self, ReadError};
 use super::state::State;
 use super::state::snapshot::Snapshot;
 use super::view::View;
-use crate::types::{BrokerId, Offset, Partition, TopicId};
+use pilgrimage_core::types::{BrokerId, Offset, Partition, TopicId};
 
 /// Messages that are taken from the mailbox at once.
 const BATCH: usize = 64;

@@ -18,7 +18,8 @@ use super::comparison::Checksum;
 use super::owner::{Message, Outcome};
 use super::raft::{self, HandleError, MAX_PROPOSAL, Proposal, RaftRpc};
 use super::store::{ApplyError, Closed, Inner, Store};
-use crate::types::{CleanupPatch, NodeId};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{CleanupPatch, NodeId};
 
 /// How long to wait for word of another leader before asking again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -56,13 +57,16 @@ impl Store {
     /// # Errors
     /// See [`ApplyError`]; only [`ApplyError::Unknown`] and [`ApplyError::Storage`] leave open
     /// what happened.
+    #[boxed]
     pub async fn apply(&self, command: Command) -> Result<Applied, ApplyError> {
         self.submit_command(|id| Proposal::Command { id, command })
             .await
     }
 
     /// As [`apply`](Self::apply), for a command that creates or alters a topic together with its cleanup settings.
-    pub(crate) async fn apply_with(
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn apply_with(
         &self,
         command: Command,
         cleanup: CleanupPatch,
@@ -86,13 +90,16 @@ impl Store {
     }
 
     /// As [`apply`](Self::apply), for the catalog. False if the expected entry has changed.
-    pub(crate) async fn edit_catalog(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn edit_catalog(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
         let outcome = self.submit(|id| Proposal::Catalog { id, edit }).await?;
         Ok(matches!(outcome, Outcome::Catalog(true)))
     }
 
     /// The catalog as this node has applied it.
-    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+    #[doc(hidden)]
+    pub fn catalog(&self) -> Arc<Catalog> {
         self.inner.view.borrow().catalog.clone()
     }
 
@@ -238,6 +245,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`BarrierError`].
+    #[boxed]
     pub async fn read_barrier(&self) -> Result<(), BarrierError> {
         let deadline = Instant::now() + self.inner.options.deadline;
         let mut leader = self.leader();

@@ -11,7 +11,7 @@ use super::catalog::CatalogEntry;
 use super::database::Identity;
 use super::state::{Change, Position, State};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry};
-use crate::types::{
+use pilgrimage_core::types::{
     BrokerId, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp, TopicId,
     TopicName, TopicSettings,
 };

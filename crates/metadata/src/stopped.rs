@@ -1,4 +1,5 @@
 //! The metadata before Raft runs on it, so that a node can refuse to start without voting or appending.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,19 +11,21 @@ use super::catalog::Catalog;
 use super::database::{self, Database, OpenError};
 use super::raft;
 use super::store::{Store, StoreOptions};
+use pilgrimage_core::tasks::boxed;
 
 /// An open database whose store has not started.
-pub(crate) struct Stopped {
+pub struct Stopped {
     path: PathBuf,
     database: Database,
 }
 
 impl Stopped {
     /// Opens the database at `path`, creating it if there is none.
-    pub(crate) async fn open(path: &Path) -> Result<Self, OpenError> {
+    pub async fn open(path: &Path) -> Result<Self, OpenError> {
         Self::open_with(path, database::options(path)).await
     }
 
+    #[boxed]
     pub(super) async fn open_with(
         path: &Path,
         sqlite: SqliteConnectOptions,
@@ -35,16 +38,18 @@ impl Stopped {
         Ok(Self { path, database })
     }
 
-    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+    pub fn catalog(&self) -> Arc<Catalog> {
         self.database.state.view.catalog.clone()
     }
 
     /// As [`Store::open_member`].
-    pub(crate) async fn start(self, options: StoreOptions) -> Result<Store, OpenError> {
+    #[boxed]
+    pub async fn start(self, options: StoreOptions) -> Result<Store, OpenError> {
         Store::start(&self.path, self.database, options).await
     }
 
-    pub(crate) async fn close(self) {
+    #[boxed]
+    pub async fn close(self) {
         // Nothing was written that could be lost.
         let _ = self.database.conn.close().await;
     }

@@ -22,17 +22,20 @@ use uuid::Uuid;
 
 use super::command::Rejected;
 use super::database::{self, Database, Identity, OpenError};
+use super::open_log::open_log;
 use super::owner::{Message, Owner, Progress};
 use super::propose;
 use super::raft::{
-    self, HandleError, LogError, LogId, Machine, Membership, Network, NoTransport, OpenedLog,
-    RaftLog, RaftRpc, RaftTransport, Snapshots, Types,
+    self, HandleError, LogId, Machine, Membership, Network, NoTransport, RaftLog, RaftRpc,
+    RaftTransport, Snapshots, Types,
 };
 use super::state::State;
 use super::stopped::Stopped;
 use super::view::View;
-use crate::storage::{Disk, StdDisk};
-use crate::types::{BrokerId, Code, NodeId, Offset, Partition, TopicId};
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{BrokerId, Code, NodeId, Offset, Partition, TopicId};
+use pilgrimage_storage::{Disk, StdDisk};
 
 /// Messages that may wait for the owner; whoever sends one more waits for room.
 const MAILBOX: usize = 1024;
@@ -88,6 +91,12 @@ impl ApplyError {
             Self::Storage(_) => Code::StorageFailed,
             Self::NoLeader | Self::Closed(_) => Code::NotReady,
         }
+    }
+}
+
+impl From<ApplyError> for AuthError {
+    fn from(error: ApplyError) -> Self {
+        Self::Failed(error.code(), error.to_string())
     }
 }
 
@@ -179,6 +188,7 @@ impl Store {
         Self::open_alone(path, database::options(path), StoreOptions::default()).await
     }
 
+    #[boxed]
     pub(super) async fn open_alone(
         path: &Path,
         sqlite: SqliteConnectOptions,
@@ -323,6 +333,7 @@ impl Store {
     }
 
     /// Whether the node was ever made part of a cluster.
+    #[boxed]
     pub async fn is_member(&self) -> bool {
         // An error means that the store has stopped, which whoever asks finds out next.
         self.inner.raft.is_initialized().await.unwrap_or(true)
@@ -333,6 +344,7 @@ impl Store {
     /// # Errors
     /// [`ApplyError::Closed`] if the store has stopped, [`ApplyError::Storage`] if it cannot be
     /// written.
+    #[boxed]
     pub async fn join(&self, cluster_id: Uuid) -> Result<(), ApplyError> {
         let (reply, answer) = oneshot::channel();
         let join = Message::Join(cluster_id, reply);
@@ -400,6 +412,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Closed`] when the store has stopped: not the same as having no position.
+    #[boxed]
     pub async fn position(
         &self,
         broker: &BrokerId,
@@ -416,6 +429,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`HandleError`].
+    #[boxed]
     pub async fn handle(&self, rpc: RaftRpc, body: Bytes) -> Result<Bytes, HandleError> {
         match rpc {
             RaftRpc::Propose => self.handle_propose(&body).await,
@@ -435,6 +449,7 @@ impl Store {
 
     /// Applies what is waiting, folds the write-ahead log into the database and closes it, for
     /// all handles. What comes later is refused with [`Closed`].
+    #[boxed]
     pub async fn close(self) {
         // It reports no error that would change what is to be done. On a full disk its log waits for room.
         let ended = self.inner.raft.shutdown();
@@ -460,29 +475,6 @@ impl Store {
 
 /// How long Raft may take to end.
 const CLOSING: Duration = Duration::from_secs(10);
-
-pub(super) async fn open_log(
-    disk: Arc<dyn Disk>,
-    dir: &Path,
-    node: NodeId,
-) -> Result<OpenedLog, OpenError> {
-    let dir = dir.to_owned();
-    let open = move || RaftLog::open(disk, &dir, node.0.into(), raft::SEGMENT);
-    let joined = tokio::task::spawn_blocking(open).await;
-    let opened = joined.map_err(|error| OpenError::Raft {
-        why: error.to_string(),
-    })?;
-    opened.map_err(log_error)
-}
-
-fn log_error(error: LogError) -> OpenError {
-    let why = error.to_string();
-    match error {
-        LogError::Amnesia { .. } => OpenError::Amnesia { why },
-        LogError::Damaged { .. } => OpenError::RaftLog { why },
-        LogError::Storage { dir, source } => OpenError::Directory { path: dir, source },
-    }
-}
 
 /// How far a database has come that has never seen a Raft log. One with something in it is that
 /// of a node that was alone: its state becomes what the log begins with.

@@ -16,17 +16,18 @@ use uuid::Uuid;
 use super::command::Command;
 use super::database::{self, Database, Identity, OpenError};
 use super::lineage::{FollowRequest, recovered_id};
+use super::open_log::open_log;
 use super::raft::{self, Proposal, RaftLog};
 use super::rows;
-use super::store::open_log;
-use crate::storage::StdDisk;
-use crate::types::{BrokerId, NodeId, Partition, TopicName};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{BrokerId, NodeId, Partition, TopicName};
+use pilgrimage_storage::StdDisk;
 
 /// The file beside the database that [`Survivor::prepare_to_follow`] writes. It holds a [`FollowRequest`].
-pub(crate) const FOLLOW_MARKER: &str = "follow";
+pub const FOLLOW_MARKER: &str = "follow";
 
 /// The advice of every error that refuses a storage directory. The node cannot know whether other replicas exist.
-pub(crate) const KEEP_STORAGE: &str = "Keep this directory, which may hold the last replica of some records, and start \
+pub const KEEP_STORAGE: &str = "Keep this directory, which may hold the last replica of some records, and start \
     the node with --join and a new --storage";
 
 /// Why nothing was changed, or why it is to be tried again.
@@ -90,6 +91,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn open(path: &Path) -> Result<Self, SurvivorError> {
         if !path.exists() {
             return Err(SurvivorError::NoNode(path.into()));
@@ -99,7 +101,8 @@ impl Survivor {
         Ok(Self { database, dir })
     }
 
-    pub(crate) fn catalog(&self) -> &super::Catalog {
+    #[doc(hidden)]
+    pub fn catalog(&self) -> &super::Catalog {
         &self.database.state.view.catalog
     }
 
@@ -117,6 +120,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn remains(&self) -> Result<Remains, SurvivorError> {
         let (log, ended) = self.log().await?;
         let (last, voters) = (log.last(), log.voters());
@@ -158,6 +162,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn go_on_alone(mut self) -> Result<Uuid, SurvivorError> {
         let progress = self.database.progress.as_ref();
         if progress.is_some_and(|progress| progress.diverged) {
@@ -207,6 +212,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn prepare_to_follow(self) -> Result<(), SurvivorError> {
         self.write_marker(None).await
     }
@@ -216,6 +222,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn prepare_to_follow_cluster(self, cluster: Uuid) -> Result<(), SurvivorError> {
         self.write_marker(Some(cluster)).await
     }
@@ -235,7 +242,8 @@ impl Survivor {
         written.map_err(|error| SurvivorError::Write(error.to_string()))
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    #[doc(hidden)]
+    pub fn identity(&self) -> Identity {
         self.database.identity
     }
 
@@ -244,6 +252,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`SurvivorError`].
+    #[boxed]
     pub async fn follow(mut self) -> Result<(), SurvivorError> {
         let failed = |error: &dyn std::fmt::Display| SurvivorError::Write(error.to_string());
         let conn = &mut self.database.conn;
@@ -266,7 +275,9 @@ impl Survivor {
         Ok(())
     }
 
-    pub(crate) async fn close(self) {
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn close(self) {
         // Everything is committed: what is left in the write-ahead log is read at the next start.
         self.database.conn.close().await.ok();
     }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::catalog::Catalog;
 use super::chunked::ChunkedMap;
-use crate::types::{
+use pilgrimage_core::types::{
     BrokerId, Incarnation, NodeId, Partition, PartitionRecord, Timestamp, TopicId, TopicName,
     TopicSettings, UncleanElection,
 };
@@ -159,13 +159,14 @@ pub struct View {
     pub(super) topics: Arc<Topics>,
     pub(super) nodes: Arc<BTreeMap<NodeId, Arc<NodeEntry>>>,
     pub(super) partitions: Arc<ChunkedMap<Key, Arc<PartitionRecord>>>,
-    pub(crate) catalog: Arc<Catalog>,
+    #[doc(hidden)]
+    pub catalog: Arc<Catalog>,
 }
 
-#[cfg(test)]
 impl View {
-    /// A cluster of these nodes that has no topics.
-    pub(crate) fn with_nodes(nodes: impl IntoIterator<Item = NodeEntry>) -> Self {
+    /// A cluster of these nodes that has no topics, for tests.
+    #[doc(hidden)]
+    pub fn with_nodes(nodes: impl IntoIterator<Item = NodeEntry>) -> Self {
         let nodes = nodes.into_iter().map(|node| (node.id, Arc::new(node)));
         Self {
             nodes: Arc::new(nodes.collect()),
@@ -305,7 +306,8 @@ impl View {
     }
 
     /// The topics that only one of the views has, or whose entry or partition records were replaced.
-    pub(crate) fn changed_topics(&self, other: &Self) -> BTreeSet<TopicName> {
+    #[doc(hidden)]
+    pub fn changed_topics(&self, other: &Self) -> BTreeSet<TopicName> {
         let mut names = BTreeSet::new();
         for (view, other) in [(self, other), (other, self)] {
             let entries = view.topics.by_name.not_in(&other.topics.by_name);

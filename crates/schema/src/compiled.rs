@@ -1,19 +1,20 @@
 //! A parsed schema of any type.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::{CompatibilityPolicy, SchemaType, Violation, avro, json, protobuf};
 
 /// A schema that another one refers to.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Import<'a> {
+pub struct Import<'a> {
     /// The name of the reference: an Avro full name, an import path or the URL of a `$ref`.
-    pub(crate) name: &'a str,
-    pub(crate) text: &'a str,
+    pub name: &'a str,
+    pub text: &'a str,
 }
 
 /// A schema, ready to be compared and to check data.
 ///
 /// `indexes` is the path to a Protobuf message type in its file. The other types ignore it.
-pub(crate) enum Compiled {
+pub enum Compiled {
     Avro(avro::Schema),
     Json(json::Schema),
     Protobuf(protobuf::Schema),
@@ -21,11 +22,7 @@ pub(crate) enum Compiled {
 
 impl Compiled {
     /// Parses `text`. `imports` has all direct and indirect references, each after those that it uses.
-    pub(crate) fn parse(
-        kind: SchemaType,
-        text: &str,
-        imports: &[Import<'_>],
-    ) -> Result<Self, String> {
+    pub fn parse(kind: SchemaType, text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         Ok(match kind {
             SchemaType::Avro => Self::Avro(avro::Schema::parse(text, imports)?),
             SchemaType::Json => Self::Json(json::Schema::parse(text, imports)?),
@@ -42,7 +39,7 @@ impl Compiled {
     }
 
     /// The text to store. It is the same for schemas that are equal once parsed, and parses to this schema.
-    pub(crate) fn text(&self, normalize: bool) -> String {
+    pub fn text(&self, normalize: bool) -> String {
         match self {
             Self::Avro(schema) => schema.text(normalize),
             Self::Json(schema) => schema.text(normalize),
@@ -51,7 +48,7 @@ impl Compiled {
     }
 
     /// A Protobuf schema as a `FileDescriptorProto` in base64.
-    pub(crate) fn serialized(&self) -> Option<String> {
+    pub fn serialized(&self) -> Option<String> {
         match self {
             Self::Protobuf(schema) => Some(schema.serialized()),
             Self::Avro(_) | Self::Json(_) => None,
@@ -79,7 +76,7 @@ impl Compiled {
     }
 
     /// Checks plain JSON. For Protobuf it is the file's first message.
-    pub(crate) fn check_json(&self, json: &[u8]) -> Result<(), Violation> {
+    pub fn check_json(&self, json: &[u8]) -> Result<(), Violation> {
         match self {
             Self::Json(schema) => schema.check(json),
             Self::Avro(_) | Self::Protobuf(_) => self.encode(json, &mut Vec::new()),
@@ -105,7 +102,7 @@ impl Compiled {
     }
 
     /// A payload as JSON.
-    pub(crate) fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
+    pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
         match self {
             Self::Avro(schema) => schema.decode(payload),
             Self::Json(_) => json::decode(payload),

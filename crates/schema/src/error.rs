@@ -1,6 +1,4 @@
-//! The errors of the registry and of records that break their schema.
-
-use std::fmt;
+//! The errors of the registry.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -62,7 +60,8 @@ impl RegistryError {
     /// The metadata has no leader.
     pub const NO_LEADER: u32 = 50004;
 
-    pub(crate) fn new(error_code: u32, message: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(error_code: u32, message: impl Into<String>) -> Self {
         let message = message.into();
         Self {
             error_code,
@@ -77,22 +76,5 @@ impl RegistryError {
             code => code / 100,
         };
         u16::try_from(status).unwrap_or(500)
-    }
-}
-
-/// Where and how data breaks a schema.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Violation {
-    /// A JSON pointer to the field; empty for the whole value.
-    pub(crate) path: String,
-    pub(crate) reason: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.path.as_str() {
-            "" => write!(f, "{:.300}", self.reason),
-            path => write!(f, "field {path:.300}: {:.300}", self.reason),
-        }
     }
 }

@@ -1,24 +1,39 @@
-//! The schema registry's rules (layer 2): parsing, compatibility, versions and the wire format. No I/O.
-#![cfg_attr(
-    not(feature = "server"),
-    expect(dead_code, reason = "some queries are used only by the HTTP API")
-)]
+//! The schema registry's rules: parsing, compatibility, versions and the wire format. No I/O.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod avro;
-mod compiled;
 mod error;
-mod json;
-pub(crate) mod limits;
-pub(crate) mod nesting;
-mod protobuf;
-pub(crate) mod registry;
-mod subject;
+#[cfg(feature = "axum")]
+mod response;
 mod types;
-pub(crate) mod wire;
 
-pub(crate) use compiled::{Compiled, Import};
 pub use error::RegistryError;
-pub(crate) use error::Violation;
-pub(crate) use registry::Registry;
-pub(crate) use subject::SubjectName;
 pub use types::*;
+
+#[cfg(feature = "engine")]
+mod avro;
+#[cfg(feature = "engine")]
+mod compiled;
+#[cfg(feature = "engine")]
+mod json;
+#[cfg(feature = "engine")]
+pub mod limits;
+#[cfg(feature = "engine")]
+pub mod nesting;
+#[cfg(feature = "engine")]
+mod protobuf;
+#[cfg(feature = "engine")]
+pub mod registry;
+#[cfg(feature = "engine")]
+mod subject;
+#[cfg(feature = "engine")]
+mod violation;
+#[cfg(feature = "engine")]
+pub mod wire;
+
+#[cfg(feature = "engine")]
+pub use self::{
+    compiled::Compiled, compiled::Import, registry::Registry, subject::SubjectName,
+    violation::Violation,
+};

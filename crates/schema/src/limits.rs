@@ -1,15 +1,15 @@
 //! Bounds on schemas and on the data that is checked against them.
 
 /// The text of one schema.
-pub(crate) const SCHEMA_BYTES: usize = 1 << 20;
+pub const SCHEMA_BYTES: usize = 1 << 20;
 /// Levels of JSON objects and arrays, or of Protobuf messages, in a schema's text.
 pub(crate) const SCHEMA_DEPTH: usize = 100;
 /// Levels of objects and arrays in a record.
-pub(crate) const DATA_DEPTH: usize = 64;
+pub const DATA_DEPTH: usize = 64;
 /// The longest chain of references.
 pub(crate) const REFERENCE_DEPTH: usize = 16;
 /// The schemas that one schema uses, directly or not.
-pub(crate) const IMPORTS: usize = 256;
+pub const IMPORTS: usize = 256;
 /// Their texts together.
 pub(crate) const IMPORT_BYTES: usize = 4 << 20;
 /// The JSON of one decoded record.

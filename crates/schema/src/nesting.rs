@@ -6,7 +6,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use serde_json::{Map, Value};
 
 /// Parses JSON that has at most `max_depth` levels of objects and arrays.
-pub(crate) fn parse_json(json: &[u8], max_depth: usize) -> Result<Value, String> {
+pub fn parse_json(json: &[u8], max_depth: usize) -> Result<Value, String> {
     let mut parser = serde_json::Deserializer::from_slice(json);
     let value = Levels(max_depth).deserialize(&mut parser);
     match value.and_then(|value| parser.end().map(|()| value)) {

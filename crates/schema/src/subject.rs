@@ -1,4 +1,5 @@
 //! Names of subjects and contexts.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use super::{RegistryError, limits};
 ///
 /// Configuration and modes also apply to a whole context, `:.context:`, and to the registry, whose name is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct SubjectName(String);
+pub struct SubjectName(String);
 
 /// The context and the rest of a qualified name.
 fn split(text: &str) -> Option<(&str, &str)> {
@@ -16,12 +17,12 @@ fn split(text: &str) -> Option<(&str, &str)> {
 }
 
 impl SubjectName {
-    pub(crate) fn parse(text: &str) -> Result<Self, RegistryError> {
+    pub fn parse(text: &str) -> Result<Self, RegistryError> {
         Self::parse_in("", text)
     }
 
     /// A subject that is in `context` unless it names its own.
-    pub(crate) fn parse_in(context: &str, text: &str) -> Result<Self, RegistryError> {
+    pub fn parse_in(context: &str, text: &str) -> Result<Self, RegistryError> {
         let subject = Self::parse_scope(context, text)?;
         match subject.name() {
             "" => Err(invalid(text, "it is empty")),
@@ -32,7 +33,7 @@ impl SubjectName {
     }
 
     /// A subject, a context or the registry.
-    pub(crate) fn parse_scope(context: &str, text: &str) -> Result<Self, RegistryError> {
+    pub fn parse_scope(context: &str, text: &str) -> Result<Self, RegistryError> {
         let (context, name) = split(text).unwrap_or((context, text));
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         if !context.chars().all(is_plain) {
@@ -61,17 +62,17 @@ impl SubjectName {
         Self(text.to_owned())
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The context without its dot; empty for the default context.
-    pub(crate) fn context(&self) -> &str {
+    pub fn context(&self) -> &str {
         split(&self.0).map_or("", |(context, _)| context)
     }
 
     /// The name within the context; empty for a context or the registry.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         split(&self.0).map_or(&self.0, |(_, name)| name)
     }
 
@@ -85,7 +86,7 @@ impl SubjectName {
     }
 
     /// Whether the subject matches a `subjectPrefix`. The context `:*:` stands for all.
-    pub(crate) fn has_prefix(&self, prefix: &str) -> bool {
+    pub fn has_prefix(&self, prefix: &str) -> bool {
         if let Some(prefix) = prefix.strip_prefix(":*:") {
             return self.name().starts_with(prefix);
         }

@@ -9,6 +9,9 @@ use utoipa::ToSchema;
 
 use super::RegistryError;
 
+/// Media type of the schema registry's responses.
+pub const SCHEMA_REGISTRY: &str = "application/vnd.schemaregistry.v1+json";
+
 /// Defines an enum whose variants have upper-case names in JSON, and parse in any case.
 macro_rules! named {
     ($(#[$meta:meta])* $name:ident, $code:expr, $what:literal {

@@ -2,29 +2,30 @@
 //!
 //! The prefix is `00` and an id, or `01` and a GUID. For Protobuf, the indexes of the message type follow. It
 //! stands in front of the payload, or in a header of the record.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::limits::SCHEMA_DEPTH;
 use super::{Compiled, SchemaType, Violation};
 
 /// The header that holds the prefix of a key.
-pub(crate) const KEY_HEADER: &str = "__key_schema_id";
+pub const KEY_HEADER: &str = "__key_schema_id";
 /// The header that holds the prefix of a value.
-pub(crate) const VALUE_HEADER: &str = "__value_schema_id";
+pub const VALUE_HEADER: &str = "__value_schema_id";
 
 const BY_ID: u8 = 0;
 const BY_GUID: u8 = 1;
 
 /// How a prefix names its schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SchemaKey {
+pub enum SchemaKey {
     Id(u32),
     Guid([u8; 16]),
 }
 
 /// A key or value in the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Framed<'a> {
-    pub(crate) schema: SchemaKey,
+pub struct Framed<'a> {
+    pub schema: SchemaKey,
     /// What follows the id or GUID.
     rest: &'a [u8],
     /// The payload, if the prefix came from a header.
@@ -41,10 +42,7 @@ fn violation(reason: &str) -> Violation {
 impl<'a> Framed<'a> {
     /// Parses `data`, whose schema header has the value `header`. None if it does not claim to be in the wire
     /// format: no JSON text starts with one of the two magic bytes.
-    pub(crate) fn parse(
-        data: &'a [u8],
-        header: Option<&'a [u8]>,
-    ) -> Result<Option<Self>, Violation> {
+    pub fn parse(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Option<Self>, Violation> {
         let split = match header.unwrap_or(data) {
             [BY_ID, rest @ ..] => rest
                 .split_first_chunk()
@@ -64,13 +62,13 @@ impl<'a> Framed<'a> {
     }
 
     /// Checks the payload against the schema that the prefix names.
-    pub(crate) fn check(&self, schema: &Compiled) -> Result<(), Violation> {
+    pub fn check(&self, schema: &Compiled) -> Result<(), Violation> {
         let (indexes, payload) = self.split(schema.kind())?;
         schema.check_payload(&indexes, payload)
     }
 
     /// The payload as JSON.
-    pub(crate) fn decode(&self, schema: &Compiled) -> Result<String, Violation> {
+    pub fn decode(&self, schema: &Compiled) -> Result<String, Violation> {
         let (indexes, payload) = self.split(schema.kind())?;
         schema.decode(&indexes, payload)
     }
@@ -112,7 +110,7 @@ fn take_zigzag(rest: &mut &[u8]) -> Option<usize> {
 }
 
 /// Checks plain JSON and encodes it with a prefix by id. For Protobuf it is the file's first message.
-pub(crate) fn encode(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violation> {
+pub fn encode(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violation> {
     let mut data = Vec::with_capacity(json.len() + 6);
     data.push(BY_ID);
     data.extend_from_slice(&id.to_be_bytes());

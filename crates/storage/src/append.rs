@@ -12,8 +12,8 @@ use super::index::Entry;
 use super::log::{Active, Durable, LONG_AGO, PartitionLog, remove_if_there};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::Expect;
-use crate::record::{Assignment, BatchError, Header, Mark, assign};
-use crate::types::{LeaderEpoch, Timestamp};
+use pilgrimage_core::record::{Assignment, BatchError, Header, Mark, assign};
+use pilgrimage_core::types::{LeaderEpoch, Timestamp};
 
 /// Disk space is reserved in steps that double from the smaller to the larger of these: writing
 /// into reserved space makes fdatasync two to four times faster than extending the file.
@@ -40,7 +40,7 @@ impl PartitionLog {
     /// Appends `batches` in this order, into the page cache only; all of them or none. Readers do
     /// not see them before [`PartitionLog::publish`]. Returns their headers as they stand.
     ///
-    /// Batches must have passed [`crate::record::Batch::check`]; only their form is looked at
+    /// Batches must have passed [`pilgrimage_core::record::Batch::check`]; only their form is looked at
     /// again. A segment that is sealed on the way is synced.
     ///
     /// # Errors
@@ -448,9 +448,9 @@ fn reserve(file: &dyn DiskFile, active: &mut Active, segment_bytes: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::tests::sim::SimDisk;
-    use crate::storage::tests::{EPOCH, batch, numbered, open_on, options, read_from};
-    use crate::types::Offset;
+    use crate::testing::sim::SimDisk;
+    use crate::tests::{EPOCH, batch, numbered, open_on, options, read_from};
+    use pilgrimage_core::types::Offset;
 
     #[test]
     fn a_reader_that_saw_a_segment_sealed_reads_it_after_the_seal_is_taken_back() {

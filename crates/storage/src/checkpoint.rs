@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::disk::{Disk, OpenMode, read_full};
 use super::segment::{array, u32_at, u64_at};
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// The first four bytes of a slot: `PLC` and the format version.
 const MAGIC: [u8; 4] = *b"PLC\x03";

@@ -210,7 +210,7 @@ pub(super) fn copy_range(
 
 /// Creates `dir` and what is missing above it, and makes their names durable. That of a directory
 /// that is there already as well: who created it may still be about to, or may have died before.
-pub(crate) fn create_dirs(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+pub fn create_dirs(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let above = parent.unwrap_or(Path::new("."));
     if disk.exists(dir)? {
@@ -367,7 +367,7 @@ impl DiskFile for StdFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::tests::sim::{Crash, Faults, SimDisk};
+    use crate::testing::sim::{Crash, Faults, SimDisk};
 
     #[test]
     fn a_directory_that_somebody_else_has_just_created_is_durable_before_it_is_used() {

@@ -11,12 +11,12 @@ use super::error::{ReadError, StorageError};
 use super::log::PartitionLog;
 use super::reader::LogReader;
 use super::segment::FIRST;
-use crate::record::Batch;
-use crate::record::cipher::{self, DataKey, DecryptError, Encryptor, KeyError};
-use crate::types::{Offset, TopicId};
+use pilgrimage_core::record::Batch;
+use pilgrimage_core::record::cipher::{self, DataKey, DecryptError, Encryptor, KeyError};
+use pilgrimage_core::types::{Offset, TopicId};
 
 /// Where logs get their topics' data keys.
-pub(crate) trait KeySource: Send + Sync {
+pub trait KeySource: Send + Sync {
     /// Whether new records must be encrypted. Never becomes false again.
     fn is_enabled(&self) -> bool;
 
@@ -34,14 +34,16 @@ pub(crate) trait KeySource: Send + Sync {
 
 impl PartitionLog {
     /// Lets this log's readers decrypt. Only the first call counts.
-    pub(crate) fn set_key_source(&mut self, source: Arc<dyn KeySource>) {
+    #[doc(hidden)]
+    pub fn set_key_source(&mut self, source: Arc<dyn KeySource>) {
         let _ = self.shared.key_source.set(source);
     }
 }
 
 impl ReadError {
     /// Whether the read failed for want of a data key, which says nothing about the disk.
-    pub(crate) fn lacks_key(&self) -> bool {
+    #[doc(hidden)]
+    pub fn lacks_key(&self) -> bool {
         matches!(self, Self::Io(StorageError::Io { source, .. })
             if source.get_ref().is_some_and(|cause| cause.is::<KeyError>()))
     }
@@ -49,13 +51,15 @@ impl ReadError {
 
 impl LogReader {
     /// The source of data keys, if new records must be encrypted.
-    pub(crate) fn encrypting(&self) -> Option<&dyn KeySource> {
+    #[doc(hidden)]
+    pub fn encrypting(&self) -> Option<&dyn KeySource> {
         let source = self.shared.key_source.get()?;
         source.is_enabled().then_some(&**source)
     }
 
     /// See [`KeySource::pending_key`].
-    pub(crate) fn pending_key(&self) -> Option<BoxFuture<'static, ()>> {
+    #[doc(hidden)]
+    pub fn pending_key(&self) -> Option<BoxFuture<'static, ()>> {
         self.shared.key_source.get()?.pending_key(self.topic_id())
     }
 
@@ -67,7 +71,8 @@ impl LogReader {
     }
 
     /// Encrypts for this log under the newest data key.
-    pub(crate) fn encryptor(&self) -> Result<Encryptor, KeyError> {
+    #[doc(hidden)]
+    pub fn encryptor(&self) -> Result<Encryptor, KeyError> {
         let (key, place) = (self.data_key(None)?, &self.shared.place);
         Ok(Encryptor::new(&key, place.topic_id, place.partition))
     }
@@ -97,7 +102,8 @@ impl LogReader {
 
     /// The offset of the first stored batch that is encrypted, or else the log's end. Encryption is never
     /// switched off, so it is found by bisection. Blocking.
-    pub(crate) fn encrypted_from(&self) -> Result<Offset, ReadError> {
+    #[doc(hidden)]
+    pub fn encrypted_from(&self) -> Result<Offset, ReadError> {
         self.attempt(|| {
             let (place, end) = (&self.shared.place, self.log_end());
             let segments = self.shared.segments.load_full();

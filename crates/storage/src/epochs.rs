@@ -9,8 +9,8 @@ use super::index::Entry;
 use super::log::PartitionLog;
 use super::segment::{FIRST, Place, Segment};
 use super::walk::{Expect, Walk};
-use crate::record::Header;
-use crate::types::{LeaderEpoch, Offset};
+use pilgrimage_core::record::Header;
+use pilgrimage_core::types::{LeaderEpoch, Offset};
 
 impl PartitionLog {
     /// The epoch of the last record; none when the log never had one since it began or was

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::record::BatchError;
-use crate::types::{LeaderEpoch, Offset};
+use pilgrimage_core::record::BatchError;
+use pilgrimage_core::types::{LeaderEpoch, Offset};
 
 /// Why the disk would not do what was asked.
 #[derive(Debug, thiserror::Error)]

@@ -123,7 +123,7 @@ impl FileCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Offset, Timestamp};
+    use pilgrimage_core::types::{Offset, Timestamp};
 
     #[test]
     fn the_index_of_the_largest_segment_is_loaded_once() {

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::disk::{Disk, OpenMode, read_full};
 use super::segment::{u32_at, u64_at};
-use crate::types::{Offset, Timestamp};
+use pilgrimage_core::types::{Offset, Timestamp};
 
 /// The first four bytes of an index: `PLI` and the format version.
 const MAGIC: [u8; 4] = *b"PLI\x01";
@@ -192,7 +192,7 @@ pub(super) fn floor_time(entries: &[Entry], time: Timestamp) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::StdDisk;
+    use crate::disk::StdDisk;
 
     #[test]
     fn an_index_has_these_bytes() {

@@ -15,8 +15,8 @@ use super::error::{Attempt, StorageError};
 pub use super::journal::JournalView;
 use super::segment::{FIRST, SEGMENT_HEADER_LEN, SegmentHeader, parse_file_name};
 use super::walk::{Expect, Walk};
-use crate::record::{Batch, Codec, HEADER_LEN, Header};
-use crate::types::{Offset, Partition, TopicId};
+use pilgrimage_core::record::{Batch, Codec, HEADER_LEN, Header};
+use pilgrimage_core::types::{Offset, Partition, TopicId};
 
 /// Why bytes of a segment are not what they should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

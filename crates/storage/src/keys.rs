@@ -9,9 +9,9 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 
 use super::encryption::KeySource;
 use super::log::PartitionLog;
-use crate::producer::{EXPIRE_KEYS_MS, Producers};
-use crate::record::{Key, Mark};
-use crate::types::{Timestamp, TopicId};
+use pilgrimage_core::producer::{EXPIRE_KEYS_MS, Producers};
+use pilgrimage_core::record::{Key, Mark};
+use pilgrimage_core::types::{Timestamp, TopicId};
 
 /// How many keys are known across partitions.
 const KEYS: usize = 100_000;
@@ -46,7 +46,8 @@ impl Default for KnownKeys {
 }
 
 impl KnownKeys {
-    pub(crate) fn with_key_source(source: Arc<dyn KeySource>) -> Self {
+    #[doc(hidden)]
+    pub fn with_key_source(source: Arc<dyn KeySource>) -> Self {
         Self {
             key_source: Some(AssertUnwindSafe(source)),
             ..Self::default()

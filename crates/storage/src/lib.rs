@@ -1,4 +1,4 @@
-//! The partition log on disk (layer 3).
+//! The partition log on disk.
 //!
 //! One [`PartitionLog`] per partition is its only writer and is owned by one task; any number of
 //! [`LogReader`]s read beside it. Everything here blocks, nothing reads a wall clock, and every
@@ -6,6 +6,9 @@
 //!
 //! What an fsync has confirmed is found again after a crash, byte for byte; what the disk has
 //! damaged since is reported and stepped over, never served and never silently cut off.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod append;
 mod checkpoint;
@@ -36,13 +39,18 @@ mod segment;
 mod truncate;
 mod walk;
 
-pub(crate) use compaction::{CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner};
-pub(crate) use disk::create_dirs;
+pub use compaction::CompactionRules;
+pub use compaction::CompactionStats;
+pub use compaction::Horizon;
+pub use compaction::INDEX_BYTES;
+pub use compaction::LogOwner;
+pub use disk::create_dirs;
 pub use disk::{Disk, DiskDir, DiskFile, OpenMode, StdDisk};
-pub(crate) use encryption::KeySource;
+pub use encryption::KeySource;
 pub use error::{AppendError, OpenError, ReadError, ReplicateError, StorageError};
 pub use files::FileCache;
-pub(crate) use journal::{Journal, Replayed};
+pub use journal::Journal;
+pub use journal::Replayed;
 pub use keys::KnownKeys;
 pub use log::{LogOptions, PartitionLog};
 pub use loss::loss_is_known;
@@ -53,8 +61,10 @@ pub use repair::{Damage, Mended, Survey};
 pub use replicate::{Digest, Gap, ReplicaBatches};
 pub use retention::{Deleted, destroy};
 pub use rewrite::Recompressed;
-pub(crate) use rewrite::RecordDigest;
+pub use rewrite::RecordDigest;
 pub use segment::SegmentHeader;
 
+#[doc(hidden)]
+pub mod testing;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -8,7 +8,7 @@ use super::journal::marker_token;
 use super::segment::{
     PRODUCERS, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, base_of, parse_file_name,
 };
-use crate::types::{LeaderEpoch, Offset, Timestamp};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 
 /// The base offsets of the log's segments, in order. Removes what earlier runs left behind:
 /// unfinished rewrites, and segments that had been deleted by name but not yet on disk.

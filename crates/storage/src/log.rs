@@ -15,7 +15,7 @@ use super::reader::{HighWatermark, LogReader, Shared};
 use super::recovery::{self, Recovery};
 use super::segment::{FIRST, Place, Points4k, Segment};
 use super::walk::Expect;
-use crate::types::{Compression, LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_core::types::{Compression, LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// Milliseconds between checkpoints that are written in passing.
 const CHECKPOINT_MS: i64 = 100;

@@ -20,8 +20,8 @@ use super::producers::mark_at;
 use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, Segment};
 use super::walk::{Expect, Walk};
-use crate::record::{Header, Mark, PartOf};
-use crate::types::Offset;
+use pilgrimage_core::record::{Header, Mark, PartOf};
+use pilgrimage_core::types::Offset;
 
 /// The parts that are not known to belong to complete transactions, by where they stand.
 pub(super) struct OpenParts {

@@ -25,9 +25,9 @@ use super::log::PartitionLog;
 use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, PRODUCERS, Place, Segment, u32_at, u64_at};
 use super::walk::{Expect, Walk};
-use crate::producer::Producers;
-use crate::record::{Extension, HEADER_LEN, Header, Mark};
-use crate::types::{Offset, Timestamp};
+use pilgrimage_core::producer::Producers;
+use pilgrimage_core::record::{Extension, HEADER_LEN, Header, Mark};
+use pilgrimage_core::types::{Offset, Timestamp};
 
 /// The first four bytes of a file: `PLP` and the format version.
 const MAGIC: [u8; 4] = *b"PLP\x01";
@@ -124,7 +124,8 @@ impl PartitionLog {
     }
 
     /// Whether [`producers`](Self::producers) returns without reading the log.
-    pub(crate) fn has_producers_loaded(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_producers_loaded(&self) -> bool {
         self.marks.state.is_some()
     }
 

@@ -7,7 +7,7 @@ use super::disk::{DiskFile, OpenMode, copy_range, create_dirs};
 use super::error::{Attempt, StorageError};
 use super::recovery::Recovery;
 use super::segment::Place;
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// The directory's name in the log's directory.
 pub(super) const DIR: &str = "quarantine";

@@ -15,8 +15,8 @@ use super::index::{self, Entry};
 use super::parts::OpenParts;
 use super::segment::{FIRST, Place, Segment, record_time};
 use super::walk::{Expect, Walk};
-use crate::record::{Batch, HEADER_LEN, Header};
-use crate::types::{Offset, Timestamp, TopicId};
+use pilgrimage_core::record::{Batch, HEADER_LEN, Header};
+use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 
 /// A read that finds a segment replaced or deleted under it looks again this often.
 const ATTEMPTS: usize = 10_000;

@@ -10,7 +10,7 @@ use super::log::PartitionLog;
 use super::reader::LogReader;
 use super::rewrite::{Compress, Everything, Recompressed, Rewrite};
 use super::segment::Segment;
-use crate::types::{Compression, Offset};
+use pilgrimage_core::types::{Compression, Offset};
 
 /// A sealed segment that may be rewritten.
 pub struct Recompression {
@@ -54,7 +54,8 @@ impl Recompression {
 
 impl LogReader {
     /// Suspends recompression of a replicated log while other nodes may not be able to read its result.
-    pub(crate) fn set_has_older_peers(&self, has: bool) {
+    #[doc(hidden)]
+    pub fn set_has_older_peers(&self, has: bool) {
         self.shared.has_older_peers.store(has, Ordering::Relaxed);
     }
 }
@@ -112,14 +113,14 @@ impl Drop for PartitionLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::tests::sim::SimDisk;
-    use crate::storage::tests::{EPOCH, batch, open_on, small_segments};
-    use crate::types::Timestamp;
+    use crate::testing::sim::SimDisk;
+    use crate::tests::{EPOCH, batch, open_on, small_segments};
+    use pilgrimage_core::types::Timestamp;
 
     #[test]
     fn a_rewrite_ends_when_its_log_is_closed_and_leaves_nothing() {
         let disk = SimDisk::default();
-        let options = crate::storage::LogOptions {
+        let options = crate::LogOptions {
             compression: Compression::Zstd,
             ..small_segments(4096)
         };

@@ -23,7 +23,7 @@ use super::rewrite::remove_if_merged;
 use super::segment::{FIRST, Place, Points4k, SEGMENT_HEADER_LEN, Segment, SegmentHeader};
 use super::truncate::remove_segments;
 use super::walk::{Expect, SECTOR, Walk};
-use crate::types::{Offset, Timestamp};
+use pilgrimage_core::types::{Offset, Timestamp};
 
 /// What opening a log found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

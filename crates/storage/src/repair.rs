@@ -22,8 +22,8 @@ use super::quarantine;
 use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::{Expect, Walk};
-use crate::record::{Batch, Header};
-use crate::types::{LeaderEpoch, Offset};
+use pilgrimage_core::record::{Batch, Header};
+use pilgrimage_core::types::{LeaderEpoch, Offset};
 
 /// Records of a segment that cannot be read, and what other copies have of them.
 #[derive(Debug, Clone)]
@@ -439,7 +439,8 @@ pub struct Mended {
     tail: Expect,
     left: Vec<Damage>,
     /// Where each piece from another replica starts, and that replica's horizon.
-    pub(crate) sources: Vec<(Offset, Horizon)>,
+    #[doc(hidden)]
+    pub sources: Vec<(Offset, Horizon)>,
 }
 
 impl Mended {

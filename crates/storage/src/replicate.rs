@@ -11,8 +11,8 @@ use super::error::{AppendError, ReadError, ReplicateError, StorageError};
 use super::log::{PartitionLog, remove_if_there};
 use super::reader::LogReader;
 use super::segment::{FIRST, Segment};
-use crate::record::{Batch, Header, Mark};
-use crate::types::{LeaderEpoch, Offset, Timestamp};
+use pilgrimage_core::record::{Batch, Header, Mark};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 
 /// Whole batches as they stand in a log, on their way to another.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

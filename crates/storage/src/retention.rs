@@ -11,7 +11,7 @@ use super::error::{Attempt, StorageError};
 use super::log::{LONG_AGO, PartitionLog, Standing, remove_if_there};
 use super::quarantine;
 use super::segment::{FIRST, Segment};
-use crate::types::{Offset, Timestamp};
+use pilgrimage_core::types::{Offset, Timestamp};
 
 /// Segments whose times say how old one is that does not say it. Among more there would always be a young one, and
 /// nothing would be deleted as long as somebody writes.

@@ -2,6 +2,7 @@
 //!
 //! The new file is written beside the log's writer, which only renames it. Its batches cover the same offsets
 //! as the old ones, so the rest of the storage layer still sees a log without gaps.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -18,11 +19,11 @@ use super::log::{PartitionLog, remove_if_there};
 use super::reader::LogReader;
 use super::segment::{FIRST, Place, Points4k, Segment, SegmentHeader};
 use super::walk::Walk;
-use crate::record::cipher::Encryptor;
-use crate::record::{
+use pilgrimage_core::record::cipher::Encryptor;
+use pilgrimage_core::record::{
     Batch, Fingerprint, HEADER_LEN, Header, RecordRef, Span, Unpacked, split_batches,
 };
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// Uncompressed bytes up to which batches are merged: enough for zstd, and cheap to read for one record.
 const MERGE_BYTES: usize = 128 * 1024;
@@ -328,10 +329,10 @@ fn read_back(file: &dyn DiskFile, new: &Recompressed) -> Result<(), StorageError
 
 /// A hash of the records in a range. Unlike a [`Digest`](super::Digest), it survives recompression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct RecordDigest {
-    pub(crate) hash: [u8; 16],
+pub struct RecordDigest {
+    pub hash: [u8; 16],
     /// Whether any of the batches was rewritten.
-    pub(crate) is_rewritten: bool,
+    pub is_rewritten: bool,
 }
 
 impl LogReader {
@@ -425,7 +426,8 @@ impl LogReader {
     }
 
     /// Digests the records in `offsets`. None if some are not committed here, or may be compacted. Blocking.
-    pub(crate) fn digest_records(
+    #[doc(hidden)]
+    pub fn digest_records(
         &self,
         offsets: Range<Offset>,
     ) -> Result<Option<RecordDigest>, ReadError> {
@@ -460,7 +462,8 @@ impl LogReader {
 
 impl PartitionLog {
     /// Replaces the old segments by the new one, durably. Returns false if they are no longer in the log.
-    pub(crate) fn install_rewritten(&mut self, new: Recompressed) -> Result<bool, StorageError> {
+    #[doc(hidden)]
+    pub fn install_rewritten(&mut self, new: Recompressed) -> Result<bool, StorageError> {
         let renamed = self.rename_rewritten(&new);
         if !matches!(renamed, Ok(true)) {
             self.place().remove_quietly(&new.path);

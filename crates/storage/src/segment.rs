@@ -11,8 +11,8 @@ use super::error::{Attempt, StorageError};
 use super::files::{FileCache, FileId};
 use super::index::{self, Entry};
 use super::walk::{self, Expect, Walk};
-use crate::record::{Header, flags};
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_core::record::{Header, flags};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// The first four bytes of a segment: `PLS` and the format version.
 pub(super) const MAGIC: [u8; 4] = *b"PLS\x01";

@@ -16,7 +16,7 @@ use super::index::{self, Entry};
 use super::log::{Durable, PartitionLog, Standing, remove_if_there};
 use super::segment::{FIRST, Place, Points4k, Segment, parse_file_name};
 use super::walk::{Expect, Walk};
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// Where a log is cut.
 struct Cut {

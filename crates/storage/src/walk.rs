@@ -3,8 +3,8 @@
 use std::io::{self, BufRead};
 
 use super::disk::{DiskFile, read_full, read_readable};
-use crate::record::{HEADER_LEN, Header, MAGIC};
-use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_core::record::{HEADER_LEN, Header, MAGIC};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// Bytes of the first read, which is all that a clean log needs, and of later ones.
 const SMALL: usize = 4 * 1024;

@@ -72,7 +72,10 @@ fn tools() -> PathBuf {
 /// A client that trusts only this CA.
 pub fn trusting(ca: &str) -> reqwest::ClientBuilder {
     let roots = Certificate::from_pem_bundle(ca.as_bytes()).unwrap();
-    reqwest::Client::builder().no_proxy().tls_certs_only(roots)
+    let builder = reqwest::Client::builder().no_proxy();
+    roots
+        .into_iter()
+        .fold(builder, reqwest::ClientBuilder::add_root_certificate)
 }
 
 impl ControlPlane {

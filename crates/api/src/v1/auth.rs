@@ -3,12 +3,14 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub use crate::auth::{AclOperation, AclResource, AclRule, AuthMethod, Effect, Quota};
-use crate::types::Secret;
+use crate::fields::{Fields, macro_rules_derive};
+pub use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, AuthMethod, Effect, Quota};
+use pilgrimage_core::types::Secret;
 
 /// The body of `POST /v1/login`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Login {
     /// The user's name.
@@ -19,6 +21,7 @@ pub struct Login {
 
 /// A login session.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Session {
     /// The token, for `Authorization: Bearer`.
@@ -29,6 +32,7 @@ pub struct Session {
 
 /// The caller's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Identity {
     /// The user's name; `oidc:NAME` for an OIDC token; `anonymous` on a node without authentication.
@@ -45,6 +49,7 @@ pub struct Identity {
 /// The body of `POST /v1/password`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct PasswordChange {
     /// The caller's present password.
@@ -95,6 +100,7 @@ impl UserPatch {
 
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct User {
     /// The name: 1 to 128 letters, digits and `. _ - @ +`.
@@ -111,6 +117,7 @@ pub struct User {
 
 /// All users, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct UserList {
     /// The users.
@@ -144,6 +151,7 @@ impl NewApiKey {
 
 /// An API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct ApiKey {
     /// The key's public id.
@@ -164,6 +172,7 @@ pub struct ApiKey {
 
 /// All API keys, by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct ApiKeyList {
     /// The keys, without their secrets.
@@ -172,6 +181,7 @@ pub struct ApiKeyList {
 
 /// A stored ACL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Acl {
     /// The ACL's id. Equal rules have the same id.
@@ -183,6 +193,7 @@ pub struct Acl {
 
 /// All ACLs, by principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct AclList {
     /// The ACLs.

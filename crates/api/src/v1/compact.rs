@@ -6,7 +6,7 @@ use std::fmt::Write;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::types::limits;
+use pilgrimage_core::types::limits;
 
 /// Marks the short form; no other position starts with it.
 const PREFIX: &str = "z.";
@@ -16,7 +16,7 @@ const PLAIN_BYTES: usize = 2048;
 const EXPANDED_BYTES: usize = 40 * limits::PARTITIONS_PER_TOPIC as usize;
 
 /// The position as it goes into a header or a URL.
-pub(crate) fn shorten(position: &str) -> Cow<'_, str> {
+pub fn shorten(position: &str) -> Cow<'_, str> {
     if position.len() <= PLAIN_BYTES {
         return position.into();
     }
@@ -31,7 +31,7 @@ pub(crate) fn shorten(position: &str) -> Cow<'_, str> {
 }
 
 /// The plain form of a position. Anything but a valid short form is returned as it is.
-pub(crate) fn expand(position: &str) -> Cow<'_, str> {
+pub fn expand(position: &str) -> Cow<'_, str> {
     let expanded = position.strip_prefix(PREFIX).and_then(|encoded| {
         let compressed = URL_SAFE_NO_PAD.decode(encoded).ok()?;
         let gaps = zstd::bulk::decompress(&compressed, EXPANDED_BYTES).ok()?;

@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Topic;
-pub use crate::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
+use crate::fields::{Fields, macro_rules_derive};
+pub use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
 
 /// A topic with all its settings, as `GET /v1/topics/{topic}` returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct TopicDetails {
     /// The topic and its other settings.
@@ -23,6 +25,7 @@ pub struct TopicDetails {
 
 /// What compaction has done to the leaders' replicas of a topic. Only in `GET` of one compacted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct CompactionStatus {
     /// Bytes removed by all runs.
@@ -39,6 +42,7 @@ pub struct CompactionStatus {
 
 /// The result of compacting a topic on request, measured on the leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Compacted {
     /// Bytes removed during this request.
@@ -53,6 +57,7 @@ pub struct Compacted {
 
 /// The result of compacting one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct CompactedPartition {
     /// The partition's index.

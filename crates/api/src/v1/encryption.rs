@@ -1,10 +1,12 @@
 //! Encryption at rest.
 
+use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The cluster's encryption at rest. Master keys are named by ids, which are no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Encryption {
     /// Whether new records are encrypted.
@@ -19,6 +21,7 @@ pub struct Encryption {
 
 /// The master keys that a node has loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct NodeMasterKeys {
     /// The node's name.
@@ -29,6 +32,7 @@ pub struct NodeMasterKeys {
 
 /// What is encrypted of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct TopicEncryption {
     /// Whether new records are encrypted.
@@ -41,6 +45,7 @@ pub struct TopicEncryption {
 
 /// What is encrypted in the leader's replica of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct PartitionEncryption {
     /// The partition's index.
@@ -53,6 +58,7 @@ pub struct PartitionEncryption {
 
 /// The result of a rotation of data keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct RotatedKeys {
     /// The number of topics that have a new data key.
@@ -61,6 +67,7 @@ pub struct RotatedKeys {
 
 /// The result of a replacement of the master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct RewrappedKeys {
     /// The only master key that the cluster needs from now on.

@@ -1,10 +1,12 @@
 //! Unfinished work as one number, for autoscalers of consumers such as KEDA.
 
+use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The lag of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct GroupLag {
     /// Records that the group has not committed.
@@ -13,6 +15,7 @@ pub struct GroupLag {
 
 /// The backlog of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct QueueBacklog {
     /// Messages that are ready or in flight. Delayed messages count once they are due.

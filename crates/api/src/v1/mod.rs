@@ -4,7 +4,8 @@ mod auth;
 mod autoscaler;
 mod brokers;
 mod cluster;
-pub(crate) mod compact;
+#[doc(hidden)]
+pub mod compact;
 mod compaction;
 mod decoded;
 mod encryption;
@@ -12,13 +13,15 @@ mod groups;
 mod lag;
 mod node;
 mod overview;
-pub(crate) mod parse;
+#[doc(hidden)]
+pub mod parse;
 mod problem;
 mod producers;
 mod queues;
 mod records;
 mod schemas;
-pub(crate) mod size;
+#[doc(hidden)]
+pub mod size;
 mod subscriptions;
 mod topics;
 mod transactions;

@@ -1,10 +1,12 @@
 //! What dashboards need: the load of the last hour, and the health of each topic.
 
+use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The load of every node over the last hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct ClusterHistory {
     /// The current time on the responding node, in milliseconds since 1970.
@@ -19,6 +21,7 @@ pub struct ClusterHistory {
 
 /// The load of one node. It is kept in memory, so it starts again when the node restarts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct NodeHistory {
     /// The node's name.
@@ -29,6 +32,7 @@ pub struct NodeHistory {
 
 /// A node's mean load per second over one interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct LoadPoint {
     /// The end of the interval, in milliseconds since 1970. It is a multiple of `interval_ms` on every node.
@@ -51,6 +55,7 @@ pub struct LoadPoint {
 
 /// The topics that have an offline or under-replicated partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct TopicHealthList {
     /// By name; empty when all topics are healthy.

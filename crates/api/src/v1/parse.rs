@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::record::{Format, Record, check_json};
-use crate::types::{Partition, Timestamp, limits, parse_date};
+use pilgrimage_core::record::{Format, Record, check_json};
+use pilgrimage_core::types::{Partition, Timestamp, limits, parse_date};
 
 /// A record and the partition that it asks for.
 pub type Addressed = (Option<Partition>, Record);
@@ -16,7 +16,7 @@ pub type Addressed = (Option<Partition>, Record);
 /// One record as it stands in a body: [`NewRecord`](super::NewRecord), borrowed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct WireRecord<'a> {
+pub struct WireRecord<'a> {
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
     #[serde(borrow, default)]
@@ -191,7 +191,7 @@ type Refused = String;
 const ONE_VALUE: &str = "give exactly one of value and value_base64";
 
 /// The raw JSON as a slice of the body that it was parsed from.
-pub(crate) fn slice_of(body: &Bytes, part: &str) -> Bytes {
+pub fn slice_of(body: &Bytes, part: &str) -> Bytes {
     body.slice_ref(part.as_bytes())
 }
 
@@ -219,7 +219,7 @@ fn decode_base64(body: &Bytes, raw: &str, what: &str) -> Result<Bytes, Refused> 
 
 /// A JSON value as a record's value: text as text, `null` as a tombstone, anything else kept as it
 /// is written.
-pub(crate) fn value_of(body: &Bytes, raw: &RawValue) -> Result<(Option<Bytes>, Format), Refused> {
+pub fn value_of(body: &Bytes, raw: &RawValue) -> Result<(Option<Bytes>, Format), Refused> {
     let raw = raw.get();
     match raw.as_bytes().first() {
         Some(b'n') => Ok((None, Format::Binary)),
@@ -253,7 +253,7 @@ fn verbatim_of(body: &Bytes, raw: &RawValue) -> Result<Bytes, Refused> {
 }
 
 impl WireRecord<'_> {
-    pub(crate) fn into_record(self, body: &Bytes) -> Result<Addressed, Refused> {
+    pub fn into_record(self, body: &Bytes) -> Result<Addressed, Refused> {
         let key = match (self.key, self.key_base64) {
             (Some(_), Some(_)) => return Err("give key or key_base64, not both".into()),
             // A number is the key that its digits spell.
@@ -330,7 +330,7 @@ pub fn record_of_line(line: &Bytes) -> Result<Addressed, String> {
 }
 
 /// The error without the names of our types, which tell a client nothing.
-pub(crate) fn plain(error: &serde_json::Error) -> String {
+pub fn plain(error: &serde_json::Error) -> String {
     let why = error.to_string();
     match why.split_once("expected struct ") {
         Some((front, rest)) => {

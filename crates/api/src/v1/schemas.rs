@@ -1,10 +1,7 @@
 //! The schema registry, and the schemas of topics.
 
-pub use crate::schema::{
+pub use pilgrimage_schema::{
     CompatibilityLevel, CompatibilityPolicy, CompatibilityReport, RegistryConfig, RegistryError,
-    RegistryMode, SchemaDefinition, SchemaReference, SchemaType, SchemaVersion, SubjectBinding,
-    TopicSchema, VersionId,
+    RegistryMode, SCHEMA_REGISTRY, SchemaDefinition, SchemaReference, SchemaType, SchemaVersion,
+    SubjectBinding, TopicSchema, VersionId,
 };
-
-/// Media type of the schema registry's responses.
-pub const SCHEMA_REGISTRY: &str = "application/vnd.schemaregistry.v1+json";

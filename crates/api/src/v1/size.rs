@@ -2,10 +2,10 @@
 
 use serde::de::{Deserializer, Error, Unexpected, Visitor};
 
-use crate::types::parse_size;
+use pilgrimage_core::types::parse_size;
 
 /// Deserializes an optional size from JSON or from a query string.
-pub(crate) fn optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
+pub fn optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
     from.deserialize_any(Size)
 }
 

@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use super::{HeaderValues, QueueCounts};
-use crate::types::Secret;
+use crate::fields::{Fields, macro_rules_derive};
+use pilgrimage_core::types::Secret;
 
 /// Header of a delivery: the subscription's name.
 pub const HEADER_SUBSCRIPTION: &str = "pilgrimage-subscription";
@@ -133,6 +134,7 @@ impl SubscriptionState {
 
 /// A push subscription. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct Subscription {
     /// The subscription's name.
@@ -204,6 +206,7 @@ pub struct Subscription {
 
 /// One request to an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct DeliveryAttempt {
     /// When it was sent, in milliseconds since the epoch.
@@ -235,6 +238,7 @@ pub struct DeliveryAttempt {
 
 /// The subscriptions, by name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct SubscriptionList {
     /// The subscriptions.

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::CopyInfo;
-use crate::types::{
+use pilgrimage_core::types::{
     Compression, Durability, TimestampType, TopicName, TopicSettings, UncleanElection,
 };
 
-pub use crate::types::TopicPatch;
+pub use pilgrimage_core::types::TopicPatch;
 
 /// A topic and its effective settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

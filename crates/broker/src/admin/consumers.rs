@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use crate::broker::coordinators::question;
-use crate::broker::groups::offsets::{AT_ONCE, lag, places};
-use crate::broker::queues::backlog::Backlog;
-use crate::broker::{Broker, Listed, QueuePartition};
-use crate::coordinator::Held;
-use crate::group::{Description, Phase};
-use crate::queue::Standing;
-use crate::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use crate::coordinators::question;
+use crate::groups::offsets::{AT_ONCE, lag, places};
+use crate::queues::backlog::Backlog;
+use crate::{Broker, Listed, QueuePartition};
+use pilgrimage_core::group::{Description, Phase};
+use pilgrimage_core::queue::Standing;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_node::coordinator::Held;
 
 /// A part of a list by name. The default is all of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Page {
 
 /// What groups the coordinator has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::broker) struct ListGroups(Page);
+pub(crate) struct ListGroups(Page);
 
 question!(
     ListGroups,
@@ -63,7 +63,7 @@ question!(
 
 /// What queues the coordinator has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::broker) struct ListQueues {
+pub(crate) struct ListQueues {
     #[serde(flatten)]
     page: Page,
     /// Includes the queues of push subscriptions.
@@ -191,7 +191,7 @@ impl Broker {
         self.with_bounds(listed).await.all
     }
 
-    pub(in crate::broker) async fn with_bounds(
+    pub(crate) async fn with_bounds(
         &self,
         Listed {
             all: queues,

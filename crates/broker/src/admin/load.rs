@@ -9,9 +9,9 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::broker::Broker;
-use crate::node::Node;
-use crate::telemetry::Stats;
+use crate::Broker;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_node::node::Node;
 
 /// What a node does in a second, as the mean of the last few.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
@@ -123,7 +123,7 @@ fn rates(before: &Counters, now: &Counters, seconds: f64) -> Load {
 
 /// The rates that [`measure`] computed last.
 #[derive(Clone, Default)]
-pub(in crate::broker) struct LoadMeter(Arc<ArcSwap<Load>>);
+pub(crate) struct LoadMeter(Arc<ArcSwap<Load>>);
 
 impl LoadMeter {
     pub(super) fn current(&self) -> Load {
@@ -132,7 +132,7 @@ impl LoadMeter {
 }
 
 /// Looks at the counters for as long as the broker is open.
-pub(in crate::broker) async fn measure(local: Arc<Node>, meter: LoadMeter) {
+pub(crate) async fn measure(local: Arc<Node>, meter: LoadMeter) {
     let stop = local.tasks().stopping();
     let mut every = tokio::time::interval(LOOK);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

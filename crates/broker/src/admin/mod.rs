@@ -1,6 +1,6 @@
 //! Administration: the state of the cluster, and the changes that operators request.
 
-pub(crate) mod autoscaler;
+pub mod autoscaler;
 pub(super) mod consumers;
 mod health;
 pub(super) mod load;
@@ -26,11 +26,14 @@ use uuid::Uuid;
 
 use self::health::Ailing;
 use super::Broker;
-use crate::metadata::{ApplyError, NodeEntry, NodeStatus, View};
-use crate::node::rpc::PartitionKey;
-use crate::node::{Node, UnknownPartition, name_of};
-use crate::types::{BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition};
-use crate::{partition, telemetry};
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{
+    BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition,
+};
+use pilgrimage_metadata::{ApplyError, NodeEntry, NodeStatus, View};
+use pilgrimage_node::node::rpc::PartitionKey;
+use pilgrimage_node::node::{Node, UnknownPartition, name_of};
+use pilgrimage_node::partition;
 
 /// The cluster, as the node knows it that was asked.
 #[derive(Debug, Clone, PartialEq)]

@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::ClusterError;
-use crate::broker::{Broker, WeakBroker};
-use crate::metadata::{Applied, ApplyError, Command, NodeEntry, NodeStatus};
-use crate::node::rpc::ask;
-use crate::node::{Topic, TopicError};
-use crate::partition;
-use crate::replication::control::{self, Extent};
-use crate::types::{
+use crate::{Broker, WeakBroker};
+use pilgrimage_core::replication::control::{self, Extent};
+use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, TopicId, TopicName,
 };
+use pilgrimage_metadata::{Applied, ApplyError, Command, NodeEntry, NodeStatus};
+use pilgrimage_node::node::rpc::ask;
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition;
 
 /// End in order, as somebody has asked this node for.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::broker) struct End {}
+pub(crate) struct End {}
 
 ask!(End, "/node/end", Control, ());
 
 /// Request: whether the node's process has returned with a new disk, to replace its former self.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::broker) struct WasWiped {}
+pub(crate) struct WasWiped {}
 
 ask!(WasWiped, "/node/was-wiped", Control, bool);
 
@@ -54,7 +54,8 @@ impl Broker {
         self.forget_node(self.node_named(name)?).await
     }
 
-    pub(crate) async fn forget_node(&self, id: NodeId) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn forget_node(&self, id: NodeId) -> Result<(), ClusterError> {
         self.order(Command::RemoveNode { id }).await?;
         // The controller sends it nothing any more. Elsewhere that is found out in time.
         if let Err(error) = self.node().store().remove_learner(id).await {
@@ -236,7 +237,7 @@ impl Broker {
         let elected = elected.await?;
         let node = self.name_of(leader);
         tracing::warn!(%topic, %partition, node, end = %end.end, "unclean election: records that only other replicas have are lost");
-        metrics::counter!(crate::telemetry::UNCLEAN_ELECTIONS).increment(1);
+        metrics::counter!(pilgrimage_core::telemetry::UNCLEAN_ELECTIONS).increment(1);
         Ok(elected)
     }
 
@@ -364,7 +365,7 @@ impl Broker {
         found.map_err(|error| match error {
             TopicError::NotFound(name) => ClusterError::TopicNotFound(name),
             TopicError::Apply(error) => ClusterError::Apply(error),
-            _ => ClusterError::Apply(ApplyError::Closed(crate::metadata::Closed)),
+            _ => ClusterError::Apply(ApplyError::Closed(pilgrimage_metadata::Closed)),
         })
     }
 
@@ -387,7 +388,7 @@ impl Broker {
 }
 
 /// Runs the elections that the controller finds due, each in a task of its own.
-pub(in crate::broker) async fn run_elections(
+pub(crate) async fn run_elections(
     broker: WeakBroker,
     mut leaderless: mpsc::Receiver<(TopicName, Partition)>,
 ) {

@@ -7,11 +7,13 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::ClusterError;
-use crate::broker::Broker;
-use crate::coordinator;
-use crate::metadata::{Command, NodeEntry, NodeStatus, Successor, View};
-use crate::replication::control;
-use crate::types::{Code, NodeId, Offset, Partition, PartitionRecord, TopicName, UncleanElection};
+use crate::Broker;
+use pilgrimage_core::replication::control;
+use pilgrimage_core::types::{
+    Code, NodeId, Offset, Partition, PartitionRecord, TopicName, UncleanElection,
+};
+use pilgrimage_metadata::{Command, NodeEntry, NodeStatus, Successor, View};
+use pilgrimage_node::coordinator;
 
 /// A partition that goes on after a loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

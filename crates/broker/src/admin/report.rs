@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use super::load::Load;
 use super::status::Status;
-use crate::broker::Broker;
-use crate::node::kept_free;
-use crate::node::rpc::{PartitionKey, ask};
-use crate::partition::ReplicaProgress;
-use crate::replica::DamagedRange;
-use crate::types::{NodeId, Offset};
+use crate::Broker;
+use pilgrimage_core::types::{NodeId, Offset};
+use pilgrimage_node::node::kept_free;
+use pilgrimage_node::node::rpc::{PartitionKey, ask};
+use pilgrimage_node::partition::ReplicaProgress;
+use pilgrimage_node::replica::DamagedRange;
 
 /// How the node is.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::broker) struct Report {}
+pub(crate) struct Report {}
 
 ask!(Report, "/node/report", Control, NodeReport);
 
 /// How far the copies are of those of these partitions that the node leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Progress {
-    pub(in crate::broker) keys: Vec<PartitionKey>,
+pub(crate) struct Progress {
+    pub(crate) keys: Vec<PartitionKey>,
 }
 
 ask!(
@@ -124,7 +124,7 @@ const PROGRESS: Duration = Duration::from_millis(500);
 
 impl Broker {
     /// How this node is.
-    pub(in crate::broker) async fn report(&self) -> NodeReport {
+    pub(crate) async fn report(&self) -> NodeReport {
         let local = self.node();
         let status: Status = self.status();
         let raft = local.store().status();
@@ -157,7 +157,7 @@ impl Broker {
     }
 
     /// How far the copies are of those of these partitions that this node leads.
-    pub(in crate::broker) async fn copied(
+    pub(crate) async fn copied(
         &self,
         keys: Vec<PartitionKey>,
     ) -> Vec<(PartitionKey, PartitionProgress)> {

@@ -3,14 +3,14 @@
 use futures_util::future::join_all;
 
 use super::consumers::{ListGroups, ListQueues};
-use crate::broker::coordinators::error::Denial;
-use crate::broker::groups::requests::Reset;
-use crate::broker::queues::{CutQueue, ResetQueue};
-use crate::broker::{Broker, FetchError, From, GroupDescription, GroupError, Place};
-use crate::group::Offsets;
-use crate::node::TopicError;
-use crate::queue::Position;
-use crate::types::{GroupName, Offset, Partition, TopicName, TopicPartition, epoch_hint};
+use crate::coordinators::error::Denial;
+use crate::groups::requests::Reset;
+use crate::queues::{CutQueue, ResetQueue};
+use crate::{Broker, FetchError, From, GroupDescription, GroupError, Place};
+use pilgrimage_core::group::Offsets;
+use pilgrimage_core::queue::Position;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, TopicPartition, epoch_hint};
+use pilgrimage_node::node::TopicError;
 
 /// Which offsets are set, and to what.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -199,7 +199,7 @@ impl Broker {
     /// The partition will end at `end`, before places that groups and queues have reached: they go back
     /// there, or they would pass over what comes next. Whoever cannot be told now is left as it is; answers
     /// whether there is nobody.
-    pub(in crate::broker) async fn set_back(
+    pub(crate) async fn set_back(
         &self,
         topic: &TopicName,
         partition: Partition,

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::broker::Broker;
-use crate::metadata::NodeStatus;
-use crate::partition::State;
-use crate::replica::DamagedRange;
-use crate::types::{BrokerId, Partition, Timestamp};
+use crate::Broker;
+use pilgrimage_core::types::{BrokerId, Partition, Timestamp};
+use pilgrimage_metadata::NodeStatus;
+use pilgrimage_node::partition::State;
+use pilgrimage_node::replica::DamagedRange;
 
 /// How a broker is, in numbers and in words.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,8 +123,8 @@ impl Broker {
     }
 
     /// The bytes and the records ever committed of this node's replicas, by topic.
-    #[cfg(feature = "server")]
-    pub(crate) fn local_topic_sizes(&self) -> Vec<(crate::types::TopicName, u64, u64)> {
+    #[doc(hidden)]
+    pub fn local_topic_sizes(&self) -> Vec<(pilgrimage_core::types::TopicName, u64, u64)> {
         let topics = self.node().topics();
         let sizes = topics.entries().filter_map(|(name, topic)| {
             let logs = topic.hosted().map(|replica| replica.reader());

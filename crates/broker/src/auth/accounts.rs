@@ -3,34 +3,36 @@
 use uuid::Uuid;
 
 use super::random_hex;
-use crate::api::v1::{Acl, ApiKey, NewApiKey, User, UserPatch};
-use crate::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
-use crate::auth::{AclRule, AuthError};
-use crate::broker::Broker;
-use crate::types::{Timestamp, parse_span};
+use crate::Broker;
+use pilgrimage_api::v1::{
+    Acl, AclFields, ApiKey, ApiKeyFields, NewApiKey, User, UserFields, UserPatch,
+};
+use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
+use pilgrimage_core::auth::{AclRule, AuthError};
+use pilgrimage_core::types::{Timestamp, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
 
 fn user_of(name: &str, user: &UserRecord) -> User {
-    User {
+    User::from(UserFields {
         name: name.to_owned(),
         roles: user.roles.clone(),
         has_password: user.password_hash.is_some(),
         limits: user.limits,
         created_at: user.created_at.rfc3339(),
-    }
+    })
 }
 
 fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
-    ApiKey {
+    ApiKey::from(ApiKeyFields {
         id: id.to_owned(),
         key: None,
         user: key.user.clone(),
         name: key.name.clone(),
         created_at: key.created_at.rfc3339(),
         expires_at: key.expires_at.map(Timestamp::rfc3339),
-    }
+    })
 }
 
 impl Broker {
@@ -113,10 +115,9 @@ impl Broker {
         };
         self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
             .await?;
-        Ok(ApiKey {
-            key: Some(key.into()),
-            ..key_of(&id, &record)
-        })
+        let mut created = key_of(&id, &record);
+        created.key = Some(key.into());
+        Ok(created)
     }
 
     /// All API keys, by id.
@@ -150,7 +151,7 @@ impl Broker {
             Ok((Vec::from_iter(write), (is_new, id)))
         });
         let (is_new, id) = edit.await?;
-        Ok((is_new, Acl { id, rule }))
+        Ok((is_new, Acl::from(AclFields { id, rule })))
     }
 
     /// All ACLs, by principal and name.
@@ -158,7 +159,7 @@ impl Broker {
         let acls = self.latest_directory().await.acls.clone();
         let mut acls: Vec<_> = acls
             .into_iter()
-            .map(|(id, rule)| Acl { id, rule })
+            .map(|(id, rule)| Acl::from(AclFields { id, rule }))
             .collect();
         acls.sort_by(|a, b| {
             (&a.rule.principal, &a.rule.name).cmp(&(&b.rule.principal, &b.rule.name))

@@ -7,11 +7,11 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
 use super::limiter::Limiter;
-use crate::auth::{AUDIT_TOPIC, Rate};
-use crate::broker::{Broker, ProduceError, TopicError, WeakBroker};
-use crate::record::Record;
-use crate::telemetry;
-use crate::types::{TopicName, TopicPatch};
+use crate::{Broker, ProduceError, TopicError, WeakBroker};
+use pilgrimage_core::auth::{AUDIT_TOPIC, Rate};
+use pilgrimage_core::record::Record;
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{TopicName, TopicPatch};
 
 /// Events that wait while the topic cannot be written.
 const WAITING: usize = 10_000;
@@ -31,7 +31,7 @@ const RETENTION_BYTES: u64 = 1 << 30;
 
 /// One entry, apart from its time and node.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct AuditEvent {
+pub struct AuditEvent {
     /// `login`, `logout`, `denied` or `change`.
     pub(crate) event: &'static str,
     pub(crate) principal: Option<String>,
@@ -131,7 +131,7 @@ impl Broker {
     }
 
     /// Waits a short while for the events so far to be stored.
-    pub(in crate::broker) async fn flush_audit(&self) {
+    pub(crate) async fn flush_audit(&self) {
         let (flushed, done) = oneshot::channel();
         if let Some(enabled) = self.parts.auth.enabled.get()
             && enabled
@@ -146,7 +146,7 @@ impl Broker {
 
     async fn append_audit(
         &self,
-        records: &[crate::api::v1::Addressed],
+        records: &[pilgrimage_api::v1::Addressed],
     ) -> Result<(), ProduceError> {
         let name = TopicName::try_from(AUDIT_TOPIC).map_err(TopicError::from)?;
         if self.node().find_topic(&name).is_none() {
@@ -158,10 +158,7 @@ impl Broker {
                 retention_bytes: Some(Some(RETENTION_BYTES)),
                 ..TopicPatch::default()
             };
-            match self
-                .put_any_topic(&name, &settings, &crate::types::CleanupPatch::default())
-                .await
-            {
+            match self.put_any_topic(&name, &settings.into()).await {
                 Ok(_) | Err(TopicError::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::oidc::Provider;
 use super::{AuditEvent, UserBroker};
-use crate::api::v1::{PasswordChange, Session};
-use crate::auth::directory::{KEY_PREFIX, UserChange};
-use crate::auth::{AuthError, Credentials, Proof, token};
-use crate::broker::Broker;
-use crate::types::{Secret, Timestamp};
+use crate::Broker;
+use pilgrimage_api::v1::{PasswordChange, Session, SessionFields};
+use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
+use pilgrimage_core::auth::{AuthError, Credentials, Proof, token};
+use pilgrimage_core::types::{Secret, Timestamp};
 
 const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
 const CACHED_PROOFS: usize = 10_000;
@@ -61,11 +61,11 @@ impl Broker {
     /// # Errors
     /// [`AuthError::Unauthenticated`]; [`AuthError::Throttled`] after many wrong passwords.
     pub async fn authenticate(&self, credentials: &Credentials) -> Result<UserBroker, AuthError> {
-        match credentials {
-            Credentials::Password { username, password } => {
+        match credentials.parts() {
+            (Some(username), password) => {
                 self.authenticate_password(username, password, None).await
             }
-            Credentials::Token(token) => self.authenticate_token(token.expose().trim(), None).await,
+            (None, token) => self.authenticate_token(token.expose().trim(), None).await,
         }
     }
 
@@ -75,7 +75,8 @@ impl Broker {
         UserBroker::new(self, &self.directory(), proof, from).ok()
     }
 
-    pub(crate) async fn authenticate_token(
+    #[doc(hidden)]
+    pub async fn authenticate_token(
         &self,
         token: &str,
         from: Option<SocketAddr>,
@@ -130,8 +131,8 @@ impl Broker {
     }
 
     /// The caller whose verified client certificate has this common name.
-    #[cfg(feature = "server")]
-    pub(crate) async fn authenticate_certificate(
+    #[doc(hidden)]
+    pub async fn authenticate_certificate(
         &self,
         name: &str,
         from: SocketAddr,
@@ -143,7 +144,8 @@ impl Broker {
             .await
     }
 
-    pub(crate) async fn authenticate_password(
+    #[doc(hidden)]
+    pub async fn authenticate_password(
         &self,
         name: &str,
         password: &Secret,
@@ -204,7 +206,8 @@ impl Broker {
         self.login_from(username, password, None).await
     }
 
-    pub(crate) async fn login_from(
+    #[doc(hidden)]
+    pub async fn login_from(
         &self,
         username: &str,
         password: &Secret,
@@ -231,11 +234,13 @@ impl Broker {
     }
 
     /// `name`, if it is a user's. Any other may be a password in the wrong field, and must not be recorded.
-    pub(crate) fn known_user(&self, name: &str) -> Option<String> {
+    #[doc(hidden)]
+    pub fn known_user(&self, name: &str) -> Option<String> {
         self.directory().user(name).ok().map(|_| name.to_owned())
     }
 
-    pub(crate) fn session_ttl(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn session_ttl(&self) -> Duration {
         let enabled = self.parts.auth.enabled.get();
         enabled
             .and_then(|enabled| enabled.session_ttl)
@@ -249,10 +254,10 @@ impl Broker {
         };
         let seconds = self.session_ttl().as_secs().min(u32::MAX.into()) as i64;
         let expires_at = Timestamp(((self.node().now().0 + 999) / 1000 + seconds) * 1000);
-        Ok(Session {
+        Ok(Session::from(SessionFields {
             token: token::issue_session(key, (user, *epoch), Uuid::new_v4(), expires_at)?,
             expires_at: expires_at.rfc3339(),
-        })
+        }))
     }
 }
 

@@ -1,17 +1,15 @@
 //! The rights that groups and queues need: on the group itself, and on every topic that it hands out.
 
 use super::{AccessError, UserBroker};
-use crate::auth::{AuthError, Operation, Resource};
-use crate::broker::{Acquire, GroupError, Message, Place, Poll, Polled};
-use crate::group::{MemberId, Subscription};
-use crate::queue::{Action, LockLost, Settings, Token};
-use crate::types::{Code, GroupName, TopicName};
+use crate::{Acquire, GroupError, Message, Place, Poll, Polled};
+use pilgrimage_core::auth::{AuthError, Operation, Resource};
+use pilgrimage_core::group::{MemberId, Subscription};
+use pilgrimage_core::queue::{Action, LockLost, Settings, Token};
+use pilgrimage_core::types::{Code, GroupName, TopicName};
 
 impl UserBroker {
-    pub(crate) async fn authorize_reads(
-        &self,
-        mut topics: Vec<TopicName>,
-    ) -> Result<(), AuthError> {
+    #[doc(hidden)]
+    pub async fn authorize_reads(&self, mut topics: Vec<TopicName>) -> Result<(), AuthError> {
         topics.dedup();
         for topic in topics {
             self.authorize(Operation::Read, &Resource::Topic(topic))
@@ -26,7 +24,8 @@ impl UserBroker {
     }
 
     /// Checks the topics that a poll names, and limits its patterns to what the caller may read.
-    pub(crate) async fn authorize_poll(&self, poll: &mut Poll) -> Result<(), AuthError> {
+    #[doc(hidden)]
+    pub async fn authorize_poll(&self, poll: &mut Poll) -> Result<(), AuthError> {
         let places = poll
             .commit
             .iter()
@@ -47,7 +46,8 @@ impl UserBroker {
     }
 
     /// Checks an acquire before it locks messages, which would use up their deliveries.
-    pub(crate) async fn authorize_acquire(
+    #[doc(hidden)]
+    pub async fn authorize_acquire(
         &self,
         queue: &GroupName,
         acquire: &Acquire,
@@ -82,7 +82,8 @@ impl UserBroker {
     }
 
     /// Checks messages before they are handed out: the queue may have got other topics meanwhile.
-    pub(crate) async fn authorize_messages(&self, messages: &[Message]) -> Result<(), AuthError> {
+    #[doc(hidden)]
+    pub async fn authorize_messages(&self, messages: &[Message]) -> Result<(), AuthError> {
         self.authorize_reads(
             messages
                 .iter()
@@ -93,7 +94,8 @@ impl UserBroker {
     }
 
     /// Checks the queue and its topics. Tokens can be guessed, and a rejected message is copied to another topic.
-    pub(crate) async fn authorize_acknowledge(
+    #[doc(hidden)]
+    pub async fn authorize_acknowledge(
         &self,
         queue: &GroupName,
     ) -> Result<(), AccessError<GroupError>> {
@@ -109,7 +111,8 @@ impl UserBroker {
     }
 
     /// Checks the topics that a queue with these settings reads, writes and creates.
-    pub(crate) async fn authorize_queue(&self, settings: &Settings) -> Result<(), AuthError> {
+    #[doc(hidden)]
+    pub async fn authorize_queue(&self, settings: &Settings) -> Result<(), AuthError> {
         for topic in &settings.topics {
             self.authorize_creating(Operation::Read, topic).await?;
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 
-use crate::auth::{AuthError, Rate, Subject};
+use pilgrimage_core::auth::{AuthError, Rate, Subject};
 
 /// Keys that a limiter remembers. Rarely used ones are forgotten first.
 const KEYS: usize = 20_000;

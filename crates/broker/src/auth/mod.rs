@@ -4,11 +4,11 @@ mod accounts;
 mod audit;
 mod authenticate;
 mod consuming;
+pub mod gate;
 mod limiter;
 mod oidc;
 mod passwords;
 mod setup;
-#[cfg(feature = "server")]
 mod subscriptions;
 mod user_broker;
 
@@ -21,21 +21,19 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use self::audit::Audit;
-pub(crate) use self::audit::AuditEvent;
+pub use self::audit::AuditEvent;
 use self::authenticate::ProofCache;
 use self::limiter::Quotas;
 use self::oidc::Provider;
 use self::passwords::Passwords;
 pub use self::setup::AuthOptions;
-#[cfg(feature = "server")]
 pub(super) use self::subscriptions::Owner;
 pub use self::user_broker::{AccessError, UserBroker};
-use super::{Broker, TopicError};
-use crate::auth::directory::{self, Write};
-use crate::auth::{AuthError, Directory};
-use crate::metadata::data_keys::SESSION_KEY;
-use crate::metadata::{ApplyError, Catalog};
-use crate::node::CatalogError;
+use super::Broker;
+use pilgrimage_core::auth::directory::{self, Write};
+use pilgrimage_core::auth::{AuthError, Directory};
+use pilgrimage_metadata::Catalog;
+use pilgrimage_metadata::data_keys::SESSION_KEY;
 
 pub(super) struct Auth {
     /// The directory, with the last catalog that had its revision.
@@ -65,27 +63,6 @@ impl Default for Auth {
             quotas: Quotas::default(),
             enabled: OnceLock::new(),
         }
-    }
-}
-
-impl From<CatalogError> for AuthError {
-    fn from(error: CatalogError) -> Self {
-        match error {
-            CatalogError::Contended => Self::Throttled(error.to_string(), Duration::from_secs(1)),
-            error => Self::Failed(error.code(), error.to_string()),
-        }
-    }
-}
-
-impl From<ApplyError> for AuthError {
-    fn from(error: ApplyError) -> Self {
-        Self::Failed(error.code(), error.to_string())
-    }
-}
-
-impl From<TopicError> for AuthError {
-    fn from(error: TopicError) -> Self {
-        Self::Failed(error.code(), error.to_string())
     }
 }
 

@@ -8,9 +8,9 @@ use reqwest::Url;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use crate::auth::token::KeySet;
-use crate::auth::{AuthError, OidcOptions, Proof};
-use crate::types::{Code, Timestamp};
+use pilgrimage_core::auth::token::KeySet;
+use pilgrimage_core::auth::{AuthError, OidcOptions, Proof};
+use pilgrimage_core::types::{Code, Timestamp};
 
 /// The least time between two fetches, whatever key ids tokens name.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ fn trusted(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
     match url.scheme() {
         "https" => Ok(url),
-        "http" if crate::tls::is_loopback(&url) => Ok(url),
+        "http" if pilgrimage_tls::is_loopback(&url) => Ok(url),
         _ => Err(format!(
             "{text} must be an https URL, unless it is on loopback"
         )),
@@ -64,9 +64,13 @@ impl Provider {
         let mut http = reqwest::Client::builder()
             .timeout(FETCH_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none());
-        if issuer.scheme() == "http" {
-            http = http.no_proxy().tls_certs_only([]);
-        }
+        let roots = if issuer.scheme() == "http" {
+            http = http.no_proxy();
+            Vec::new()
+        } else {
+            pilgrimage_tls::system_roots().map_err(|why| invalid(why.into()))?
+        };
+        let http = pilgrimage_tls::trust_only(http, roots);
         Ok(Self {
             options,
             http: http.build().map_err(|error| invalid(causes(&error)))?,

@@ -10,8 +10,8 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::limiter::Limiter;
-use crate::auth::{AuthError, Rate, names};
-use crate::types::{Code, Secret};
+use pilgrimage_core::auth::{AuthError, Rate, names};
+use pilgrimage_core::types::{Code, Secret};
 
 /// Most hashes at once, however many cores there are: each takes 19 MiB.
 const HASHERS: usize = 4;

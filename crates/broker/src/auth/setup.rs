@@ -12,10 +12,10 @@ use uuid::Uuid;
 use super::audit::{self, Audit};
 use super::oidc::Provider;
 use super::{AuditEvent, Enabled, random_hex};
-use crate::auth::directory::{self, UserChange};
-use crate::auth::{ADMIN, AuthError, Directory, OidcOptions, Quota};
-use crate::broker::Broker;
-use crate::types::{Code, Secret};
+use crate::Broker;
+use pilgrimage_core::auth::directory::{self, UserChange};
+use pilgrimage_core::auth::{ADMIN, AuthError, Directory, OidcOptions, Quota};
+use pilgrimage_core::types::{Code, Secret};
 
 /// The file in the storage directory that a generated password is written to.
 const PASSWORD_FILE: &str = "admin-password";

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::UserBroker;
-use crate::auth::{AuthError, Directory, Operation, Proof, Quota, Resource, Subject};
-use crate::broker::Broker;
-use crate::types::{GroupName, Timestamp, TopicName};
+use crate::Broker;
+use pilgrimage_core::auth::{AuthError, Directory, Operation, Proof, Quota, Resource, Subject};
+use pilgrimage_core::types::{GroupName, Timestamp, TopicName};
 
 /// A caller in a form that outlives sessions, passwords and OIDC tokens.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) name: String,
+pub struct Owner {
+    pub name: String,
     /// Tells a user from a later one of the same name. None for an OIDC identity.
     user_created_at: Option<Timestamp>,
     /// The id of the API key that it used, which has to stay valid.
@@ -121,7 +121,7 @@ impl UserBroker {
 
 impl Broker {
     /// Says why a subscription of this owner may not deliver these topics now.
-    pub(in crate::broker) fn check_owner(
+    pub(crate) fn check_owner(
         &self,
         owner: Option<&Owner>,
         name: &GroupName,

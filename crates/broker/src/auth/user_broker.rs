@@ -8,15 +8,15 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 
 use super::AuditEvent;
-use crate::api::v1::Identity;
-use crate::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
-use crate::broker::{
+use crate::{
     Broker, ConsumeError, FetchError, Fetched, LookupError, Once, Placed, Produce, ProduceError,
     Produced, TopicDescription, TopicError,
 };
-use crate::record::{Record, StoredRecord};
-use crate::schema::SubjectName;
-use crate::types::{FetchPosition, Partition, Timestamp, TopicName};
+use pilgrimage_api::v1::{Identity, IdentityFields};
+use pilgrimage_core::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
+use pilgrimage_core::record::{Record, StoredRecord};
+use pilgrimage_core::types::{FetchPosition, Partition, Timestamp, TopicName};
+use pilgrimage_schema::SubjectName;
 
 /// Why a method of [`UserBroker`] failed.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +28,21 @@ pub enum AccessError<E> {
     /// The error of the same method of [`Broker`].
     #[error(transparent)]
     Broker(E),
+}
+
+impl<E> AccessError<E> {
+    /// Converts either kind of error.
+    #[doc(hidden)]
+    pub fn map_either<T>(
+        self,
+        auth: impl FnOnce(AuthError) -> T,
+        broker: impl FnOnce(E) -> T,
+    ) -> T {
+        match self {
+            Self::Auth(error) => auth(error),
+            Self::Broker(error) => broker(error),
+        }
+    }
 }
 
 /// A broker that is limited to the rights of one caller; see [`Broker::authenticate`].
@@ -85,12 +100,12 @@ impl UserBroker {
 
     /// Who the caller was when it was authenticated.
     pub fn identity(&self) -> Identity {
-        Identity {
+        Identity::from(IdentityFields {
             name: self.subject.name.clone(),
             roles: self.subject.roles.clone(),
             method: self.proof.method(),
             expires_at: self.proof.expires_at().map(Timestamp::rfc3339),
-        }
+        })
     }
 
     pub(crate) fn event(
@@ -186,7 +201,8 @@ impl UserBroker {
     }
 
     /// Checks `operation` on a topic that using it would create if it does not exist.
-    pub(crate) async fn authorize_creating(
+    #[doc(hidden)]
+    pub async fn authorize_creating(
         &self,
         operation: Operation,
         topic: &TopicName,
@@ -197,7 +213,8 @@ impl UserBroker {
     }
 
     /// Checks `create` if producing through `broker` would create `topic`.
-    pub(crate) async fn authorize_creation(
+    #[doc(hidden)]
+    pub async fn authorize_creation(
         &self,
         broker: &Broker,
         topic: &TopicName,
@@ -347,24 +364,23 @@ impl UserBroker {
 }
 
 /// For requests that last, and for quotas.
-#[cfg_attr(
-    not(feature = "server"),
-    expect(dead_code, reason = "used by the HTTP API")
-)]
 impl UserBroker {
     /// As [`may`](Self::may), for a subject of the schema registry.
-    pub(crate) fn may_on_subject(&self, operation: Operation, subject: &str) -> bool {
+    #[doc(hidden)]
+    pub fn may_on_subject(&self, operation: Operation, subject: &str) -> bool {
         self.check_subject(&self.broker.directory(), operation, subject)
             .is_ok()
     }
 
     /// Remembers what is authorized from now on, for [`recheck`](Self::recheck).
-    pub(crate) fn remember_grants(&mut self) {
+    #[doc(hidden)]
+    pub fn remember_grants(&mut self) {
         self.granted = Some(Default::default());
     }
 
     /// Checks that the credentials, and everything that was remembered, still hold.
-    pub(crate) fn recheck(&self) -> Result<(), AuthError> {
+    #[doc(hidden)]
+    pub fn recheck(&self) -> Result<(), AuthError> {
         let directory = self.broker.directory();
         let subject = self.subject_in(&directory)?;
         let Some(granted) = &self.granted else {
@@ -392,7 +408,8 @@ impl UserBroker {
     }
 
     /// Counts bytes against the caller's quota, and says how long a stream should pause after them.
-    pub(crate) fn count_bytes(&self, bytes: u64) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn count_bytes(&self, bytes: u64) -> Option<Duration> {
         self.broker
             .parts
             .auth

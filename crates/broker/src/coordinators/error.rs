@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::broker::{Broker, FetchError, ProduceError};
-use crate::coordinator::Lost;
-use crate::node::{RouteError, TopicError};
-use crate::types::{
+use crate::{Broker, FetchError, ProduceError};
+use pilgrimage_core::group;
+use pilgrimage_core::queue;
+use pilgrimage_core::types::{
     Code, GroupName, InvalidName, Partition, TopicId, TopicName, TopicPartition, limits,
 };
-use crate::{group, queue};
+use pilgrimage_node::coordinator::Lost;
+use pilgrimage_node::node::{RouteError, TopicError};
 
 /// What the coordinator of a group said instead of an answer.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]

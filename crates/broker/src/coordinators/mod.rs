@@ -19,16 +19,16 @@ use uuid::Uuid;
 
 use self::error::Denial;
 use super::Broker;
-use crate::cluster::Lane;
-use crate::coordinator::{self, Coordinator, Desk, Keeping, Lost};
-use crate::metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
-use crate::node::rpc::{Ask, NotLeader, PartitionKey};
-use crate::node::{Node, Round, Topic, TopicError};
-use crate::partition::{PartitionHandle, Role};
-use crate::record::partition_for_key;
-use crate::types::{
+use pilgrimage_cluster::Lane;
+use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::types::{
     COPIES, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
+use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
+use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
+use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey};
+use pilgrimage_node::node::{Node, Round, Topic, TopicError};
+use pilgrimage_node::partition::{PartitionHandle, Role};
 
 /// Coordinators by their partition of `__groups`.
 pub(super) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
@@ -84,14 +84,14 @@ macro_rules! question {
         question!($question, $path, $answer, |$asked, $desk| $body, true);
     };
     ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, $confirmed:literal) => {
-        impl $crate::broker::coordinators::Question for $question {
+        impl $crate::coordinators::Question for $question {
             const PATH: &'static str = $path;
             const CONFIRMED: bool = $confirmed;
             type Answer = $answer;
             fn answer(
                 self,
-                $desk: &mut $crate::coordinator::Desk<'_>,
-            ) -> Result<$answer, $crate::broker::coordinators::error::Denial> {
+                $desk: &mut pilgrimage_node::coordinator::Desk<'_>,
+            ) -> Result<$answer, $crate::coordinators::error::Denial> {
                 let $asked = self;
                 $body
             }

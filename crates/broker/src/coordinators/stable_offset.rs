@@ -15,19 +15,19 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::question;
-use crate::broker::{Broker, WeakBroker};
-use crate::coordinator::{self, TransactionAppend};
-use crate::node::RouteError;
-use crate::node::rpc::{NotLeader, PartitionKey, ask};
-use crate::partition::PartitionHandle;
-use crate::record::PartOf;
-use crate::types::{Offset, Partition, TopicName};
+use crate::{Broker, WeakBroker};
+use pilgrimage_core::record::PartOf;
+use pilgrimage_core::types::{Offset, Partition, TopicName};
+use pilgrimage_node::coordinator::{self, TransactionAppend};
+use pilgrimage_node::node::RouteError;
+use pilgrimage_node::node::rpc::{NotLeader, PartitionKey, ask};
+use pilgrimage_node::partition::PartitionHandle;
 
 /// A transaction is complete of which the partition has a part: readers may see it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct Complete {
-    pub(in crate::broker) key: PartitionKey,
-    pub(in crate::broker) part: PartOf,
+pub(crate) struct Complete {
+    pub(crate) key: PartitionKey,
+    pub(crate) part: PartOf,
 }
 
 ask!(
@@ -39,7 +39,7 @@ ask!(
 
 /// The ids of all transactions of a coordinator whose records are not all there.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Incomplete {}
+pub(crate) struct Incomplete {}
 
 question!(
     Incomplete,
@@ -71,7 +71,7 @@ impl Broker {
     ///
     /// # Errors
     /// [`RouteError::EndUnknown`] if nobody can tell whether the transaction is complete.
-    pub(in crate::broker) async fn stable_end(
+    pub(crate) async fn stable_end(
         &self,
         handle: &PartitionHandle,
         from: Offset,
@@ -169,7 +169,7 @@ impl Broker {
 
     /// Tells the leaders of the partitions that have a part of it that a transaction is complete, so
     /// that who waits there need not wait for the next look.
-    pub(in crate::broker) fn tell_complete(&self, complete: PartOf, appends: &[TransactionAppend]) {
+    pub(crate) fn tell_complete(&self, complete: PartOf, appends: &[TransactionAppend]) {
         let partitions = appends
             .iter()
             .map(|append| (append.topic, append.partition));
@@ -200,10 +200,7 @@ impl Broker {
     }
 
     /// Serves [`Complete`].
-    pub(in crate::broker) async fn serve_complete(
-        &self,
-        request: Complete,
-    ) -> Result<(), NotLeader> {
+    pub(crate) async fn serve_complete(&self, request: Complete) -> Result<(), NotLeader> {
         let (_, handle) = self.node().led_partition(request.key)?;
         handle.close_parts(|part| *part == request.part);
         Ok(())
@@ -211,7 +208,7 @@ impl Broker {
 }
 
 /// Does so again and again.
-pub(in crate::broker) async fn run(broker: WeakBroker) {
+pub(crate) async fn run(broker: WeakBroker) {
     loop {
         let Some(broker) = broker.upgrade() else {
             return;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Part;
-use crate::broker::Broker;
-use crate::broker::schemas::{REVISION, TOPIC_SCHEMA, registry};
-use crate::metadata::{Catalog, CatalogEntry};
-use crate::node::{CatalogError, TopicError};
-use crate::schema::{SubjectName, TopicSchema};
-use crate::types::{Code, TopicId, TopicName};
+use crate::Broker;
+use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
+use pilgrimage_core::types::{Code, TopicId, TopicName};
+use pilgrimage_metadata::{Catalog, CatalogEntry};
+use pilgrimage_node::node::{CatalogError, TopicError};
+use pilgrimage_schema::Registry;
+use pilgrimage_schema::{SubjectName, TopicSchema};
 
 /// Why the schema of a topic could not be read or changed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -71,7 +72,7 @@ fn entry(catalog: &Catalog, wanted: &TopicSchema) -> Result<Arc<str>, TopicSchem
     let mut stored = wanted.clone();
     for bound in stored.key.iter_mut().chain(&mut stored.value) {
         let name = SubjectName::parse(&bound.subject).map_err(|error| invalid(error.message))?;
-        if registry(catalog).latest_id(&name).is_none() {
+        if Registry(&Stored(catalog)).latest_id(&name).is_none() {
             return Err(invalid(format!(
                 "there is no subject {:?}; register a schema under it first",
                 name.as_str()
@@ -143,7 +144,7 @@ impl Broker {
     }
 
     /// Whether a topic is bound to a subject, as far as this node knows.
-    pub(in crate::broker) fn has_schema(&self, topic: TopicId) -> bool {
+    pub(crate) fn has_schema(&self, topic: TopicId) -> bool {
         let catalog = self.node().store().catalog();
         !catalog.is_empty()
             && catalog

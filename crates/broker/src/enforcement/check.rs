@@ -9,15 +9,16 @@ use super::binding::{binding, subject};
 use super::keys::{key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
-use crate::api::v1::Addressed;
-use crate::broker::schemas::registry;
-use crate::broker::{Broker, ProduceError};
-use crate::metadata::TopicEntry;
-use crate::node::{Topic, TopicError};
-use crate::record::{Batch, Fingerprint, Format, InvalidRecord, Record};
-use crate::schema::wire::{self, Framed, SchemaKey};
-use crate::schema::{SubjectName, TopicSchema, Violation};
-use crate::types::{Partition, TopicName, TopicPartition, limits};
+use crate::schemas::Stored;
+use crate::{Broker, ProduceError};
+use pilgrimage_api::v1::Addressed;
+use pilgrimage_core::record::{Batch, Fingerprint, Format, InvalidRecord, Record};
+use pilgrimage_core::types::{Partition, TopicName, TopicPartition, limits};
+use pilgrimage_metadata::TopicEntry;
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_schema::Registry;
+use pilgrimage_schema::wire::{self, Framed, SchemaKey};
+use pilgrimage_schema::{SubjectName, TopicSchema, Violation};
 
 /// Bytes and records of a request up to which it is checked on the async thread.
 const INLINE_BYTES: usize = 4096;
@@ -25,22 +26,22 @@ const INLINE_RECORDS: usize = 4;
 
 /// The records of a request after the check.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub struct Checked {
     /// As they are to be stored, unless there is a `refusal`.
-    pub(in crate::broker) records: Vec<Addressed>,
+    pub(crate) records: Vec<Addressed>,
     /// With encoding, the request's fingerprint. It covers the values as they were sent, so a retry is recognised
     /// after the subject has got a new version.
-    pub(in crate::broker) fingerprint: Option<[u8; 16]>,
+    pub(crate) fingerprint: Option<[u8; 16]>,
     /// Why the records must not be appended. A retry may still find them in the log, from before the schema
     /// changed.
-    pub(crate) refusal: Option<ProduceError>,
+    pub refusal: Option<ProduceError>,
     /// The topic did not exist at the check. Another request may create it as a compacted topic.
-    pub(in crate::broker) was_missing: bool,
+    pub(crate) was_missing: bool,
 }
 
 impl Checked {
     /// Records that need no check.
-    pub(in crate::broker) fn exempt(records: Vec<Addressed>) -> Self {
+    pub(crate) fn exempt(records: Vec<Addressed>) -> Self {
         Self {
             records,
             fingerprint: None,
@@ -77,7 +78,7 @@ impl<'a> Rule<'a> {
         Some(Self {
             topic,
             part,
-            latest: registry(&schemas.catalog).latest_id(&subject),
+            latest: Registry(&Stored(&schemas.catalog)).latest_id(&subject),
             resolver: Resolver::of_subject(subject.clone()),
             subject,
         })
@@ -284,7 +285,8 @@ fn check_in_batches(
 impl Broker {
     /// Checks records against the schema of their topic, if it has one, and that they have keys if it is
     /// compacted. With `encode` it must have a schema.
-    pub(crate) async fn check_records(
+    #[doc(hidden)]
+    pub async fn check_records(
         &self,
         name: &TopicName,
         records: Vec<Addressed>,
@@ -329,7 +331,7 @@ impl Broker {
     }
 
     /// Why the records of a client's batches must not be appended, as in [`Checked::refusal`].
-    pub(in crate::broker) async fn check_batches(
+    pub(crate) async fn check_batches(
         &self,
         topic: Arc<Topic>,
         batches: Vec<Batch>,

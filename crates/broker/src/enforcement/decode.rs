@@ -1,4 +1,5 @@
 //! Decodes keys and values in the wire format to JSON.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
@@ -7,11 +8,11 @@ use bytes::Bytes;
 use super::binding::{binding, subject};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
-use crate::broker::{Broker, FetchError};
-use crate::metadata::View;
-use crate::record::{Format, Record};
-use crate::schema::wire::Framed;
-use crate::types::TopicName;
+use crate::{Broker, FetchError};
+use pilgrimage_core::record::{Format, Record};
+use pilgrimage_core::types::TopicName;
+use pilgrimage_metadata::View;
+use pilgrimage_schema::wire::Framed;
 
 /// A record whose key and value are JSON where they were in the wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,9 +28,9 @@ pub struct DecodedRecord {
 
 /// What was decoded of a record: the schema id and the JSON of each part.
 #[derive(Debug, Default)]
-pub(crate) struct Decoded {
-    pub(crate) key: Option<(u32, String)>,
-    pub(crate) value: Option<(u32, String)>,
+pub struct Decoded {
+    pub key: Option<(u32, String)>,
+    pub value: Option<(u32, String)>,
 }
 
 impl Decoded {
@@ -40,7 +41,7 @@ impl Decoded {
     }
 
     /// Puts the JSON in place of what it was decoded from.
-    pub(crate) fn apply_to(&self, record: &mut Record) {
+    pub fn apply_to(&self, record: &mut Record) {
         let bytes = |json: &String| Some(Bytes::from(json.clone()));
         if let Some((_, json)) = &self.key {
             record.key = bytes(json);
@@ -54,7 +55,7 @@ impl Decoded {
 }
 
 /// Decodes records. It blocks.
-pub(crate) struct Decoder<'a> {
+pub struct Decoder<'a> {
     schemas: &'a mut Schemas,
     view: &'a View,
     /// The topic of the last record, with the resolvers of its keys and its values.
@@ -63,13 +64,13 @@ pub(crate) struct Decoder<'a> {
 
 impl Decoder<'_> {
     /// Decodes what it can of a record that has left its batch.
-    pub(crate) fn record(&mut self, topic: &TopicName, record: &Record) -> Decoded {
+    pub fn record(&mut self, topic: &TopicName, record: &Record) -> Decoded {
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         self.parts(topic, key, value, || headers_of(record))
     }
 
     /// Decodes what it can of a key and a value.
-    pub(crate) fn parts<'r, H: Iterator<Item = (&'r str, &'r [u8])>>(
+    pub fn parts<'r, H: Iterator<Item = (&'r str, &'r [u8])>>(
         &mut self,
         topic: &TopicName,
         key: Option<&'r [u8]>,
@@ -122,7 +123,8 @@ impl Broker {
     }
 
     /// Runs `pass` on a blocking thread; twice if it meets a schema that this node has just learned of.
-    pub(crate) async fn with_decoder<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn with_decoder<T: Send + 'static>(
         &self,
         pass: impl Fn(&mut Decoder<'_>) -> T + Send + 'static,
     ) -> Result<T, FetchError> {

@@ -1,12 +1,12 @@
 //! A compacted topic takes only records with a key.
 
 use super::check::refusal;
-use crate::api::v1::Addressed;
-use crate::broker::ProduceError;
-use crate::node::Topic;
+use crate::ProduceError;
+use pilgrimage_api::v1::Addressed;
+use pilgrimage_node::node::Topic;
 
 /// The refusal of the first record without a key, if the topic is compacted.
-pub(in crate::broker) fn missing_key(topic: &Topic, records: &[Addressed]) -> Option<ProduceError> {
+pub(crate) fn missing_key(topic: &Topic, records: &[Addressed]) -> Option<ProduceError> {
     if !topic.cleanup.compacts() {
         return None;
     }

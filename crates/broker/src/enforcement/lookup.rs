@@ -9,11 +9,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::broker::Broker;
-use crate::broker::schemas::{SchemaCache, registry};
-use crate::metadata::Catalog;
-use crate::schema::wire::SchemaKey;
-use crate::schema::{Compiled, SubjectName};
+use crate::Broker;
+use crate::schemas::{SchemaCache, Stored};
+use pilgrimage_metadata::Catalog;
+use pilgrimage_schema::Registry;
+use pilgrimage_schema::wire::SchemaKey;
+use pilgrimage_schema::{Compiled, SubjectName};
 
 /// Bounds the requests that are checked or decoded at once in this process: parsed data is many times as large as
 /// its bytes.
@@ -121,7 +122,7 @@ impl Resolver {
     }
 
     fn find(&mut self, schemas: &mut Schemas, key: SchemaKey) -> Result<Found, String> {
-        let registry = registry(&schemas.catalog);
+        let registry = Registry(&Stored(&schemas.catalog));
         let context = self.subject.as_ref().map_or("", SubjectName::context);
         let id = match key {
             SchemaKey::Id(id) => id,

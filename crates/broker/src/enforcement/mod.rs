@@ -9,12 +9,12 @@ mod lookup;
 
 pub use binding::TopicSchemaError;
 pub(crate) use check::Checked;
+pub use decode::Decoded;
 pub use decode::DecodedRecord;
-#[cfg(feature = "server")]
-pub(crate) use decode::{Decoded, Decoder};
+pub use decode::Decoder;
 pub(super) use keys::missing_key;
 
-use crate::schema::wire;
+use pilgrimage_schema::wire;
 
 /// The key or the value of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Part {
     }
 }
 
-fn headers_of(record: &crate::record::Record) -> impl Iterator<Item = (&str, &[u8])> {
+fn headers_of(record: &pilgrimage_core::record::Record) -> impl Iterator<Item = (&str, &[u8])> {
     let headers = record.headers.iter();
     headers.map(|(name, value)| (name.as_str(), value.as_ref()))
 }

@@ -8,11 +8,11 @@ use uuid::Uuid;
 use super::offsets::{FinishedOffsets, Place};
 use super::poll::Poll;
 use super::poll_response::Skipped;
-use crate::broker::{Broker, GroupError};
-use crate::group::MemberId;
-use crate::record::StoredRecord;
-use crate::tasks::in_key_order;
-use crate::types::{GoesOn, GroupName, InvalidName, Partition, TopicName};
+use crate::{Broker, GroupError};
+use pilgrimage_core::group::MemberId;
+use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tasks::in_key_order;
+use pilgrimage_core::types::{GoesOn, GroupName, InvalidName, Partition, TopicName};
 
 /// A record, and where it stands.
 pub type GroupRecord = (TopicName, Partition, StoredRecord);

@@ -8,12 +8,12 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
 use super::requests::{Commit, DescribeGroup, Forget, Leave};
-use crate::broker::coordinators::error::Denial;
-use crate::broker::{Broker, FetchError, From, GroupError};
-use crate::group::{self, MemberId, Offsets};
-use crate::metadata::View;
-use crate::node::TopicError;
-use crate::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+use crate::coordinators::error::Denial;
+use crate::{Broker, FetchError, From, GroupError};
+use pilgrimage_core::group::{self, MemberId, Offsets};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_metadata::View;
+use pilgrimage_node::node::TopicError;
 
 /// An offset in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,10 +66,7 @@ impl PartitionOffset {
 }
 
 /// Records from `offset` to the end of a partition with these bounds.
-pub(in crate::broker) fn lag(
-    offset: Option<Offset>,
-    bounds: Option<(Offset, Offset)>,
-) -> Option<u64> {
+pub(crate) fn lag(offset: Option<Offset>, bounds: Option<(Offset, Offset)>) -> Option<u64> {
     let (start, end) = bounds?;
     let at = offset.unwrap_or(start).max(start);
     Some(end.0.saturating_sub(at.0))
@@ -87,11 +84,11 @@ pub struct GroupDescription {
 /// How long a commit waits to hear where a partition ends.
 const END: Duration = Duration::from_millis(500);
 /// Leaders that are asked at once.
-pub(in crate::broker) const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 
 /// All partitions of the topics in which somebody has partitions or the group has an offset, with the
 /// offset and who has them: what it has not begun it has still to read.
-pub(in crate::broker) fn places(
+pub(crate) fn places(
     group: &group::Description,
     view: &View,
 ) -> BTreeMap<(TopicId, Partition), (Option<Offset>, Option<MemberId>)> {
@@ -175,10 +172,7 @@ impl Broker {
     ///
     /// # Errors
     /// When there is no such topic or partition.
-    pub(in crate::broker) async fn offsets_of(
-        &self,
-        places: &[Place],
-    ) -> Result<Offsets, GroupError> {
+    pub(crate) async fn offsets_of(&self, places: &[Place]) -> Result<Offsets, GroupError> {
         let mut offsets = Offsets::new();
         for place in places {
             let topic = self.node().existing_topic(&place.topic).await?;
@@ -193,10 +187,7 @@ impl Broker {
     }
 
     /// Where the records began that end at these places.
-    pub(in crate::broker) async fn begins_of(
-        &self,
-        places: &[Place],
-    ) -> Result<Offsets, GroupError> {
+    pub(crate) async fn begins_of(&self, places: &[Place]) -> Result<Offsets, GroupError> {
         let begins = places.iter().filter_map(|place| {
             let offset = place.from?;
             Some(Place {
@@ -208,7 +199,7 @@ impl Broker {
     }
 
     /// Refuses places behind the end of their partition: what comes there later would never be read.
-    pub(in crate::broker) async fn check_ends(&self, places: &[Place]) -> Result<(), GroupError> {
+    pub(crate) async fn check_ends(&self, places: &[Place]) -> Result<(), GroupError> {
         let checks = places.iter().map(|place| async move {
             let topic = self.node().existing_topic(&place.topic).await?;
             let here = topic.leading(place.partition).map_err(TopicError::from)?;
@@ -235,8 +226,8 @@ impl Broker {
     }
 
     /// As [`leave_group`](Self::leave_group), for callers that cannot wait. If it fails, the session expires.
-    #[cfg(feature = "server")]
-    pub(crate) fn leave_in_background(&self, group: &GroupName, member: MemberId) {
+    #[doc(hidden)]
+    pub fn leave_in_background(&self, group: &GroupName, member: MemberId) {
         let (broker, group, tasks) = (self.clone(), group.clone(), self.node().tasks());
         let stop = tasks.stopping();
         tasks.spawn("leave", async move {

@@ -14,13 +14,15 @@ use super::offsets::Place;
 use super::poll_response::{Polled, Portion, Skipped};
 use super::read_budget::Allowance;
 use super::requests::{Commit, PollGroup};
-use crate::broker::coordinators::Standing;
-use crate::broker::read::any_changed;
-use crate::broker::{Broker, FetchError, Fetched, From, GroupError};
-use crate::coordinator::Lost;
-use crate::group::{self, MemberId, Offsets, Start, Subscription};
-use crate::record::{Batch, count_records};
-use crate::types::{GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits};
+use crate::coordinators::Standing;
+use crate::read::any_changed;
+use crate::{Broker, FetchError, Fetched, From, GroupError};
+use pilgrimage_core::group::{self, MemberId, Offsets, Start, Subscription};
+use pilgrimage_core::record::{Batch, count_records};
+use pilgrimage_core::types::{
+    GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits,
+};
+use pilgrimage_node::coordinator::Lost;
 
 /// What a member asks for.
 #[derive(Debug, Clone)]

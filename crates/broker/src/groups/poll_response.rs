@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::offsets::Place;
 use super::poll::Cursor;
-use crate::broker::FetchError;
-use crate::group::MemberId;
-use crate::record::{Batch, RecordRef, StoredRecord};
-use crate::types::{Offset, Partition, TopicName, TopicPartition};
+use crate::FetchError;
+use pilgrimage_core::group::MemberId;
+use pilgrimage_core::record::{Batch, RecordRef, StoredRecord};
+use pilgrimage_core::types::{Offset, Partition, TopicName, TopicPartition};
 
 /// Records of one partition that stand side by side.
 #[derive(Debug, Clone)]

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::types::limits;
+use pilgrimage_core::types::limits;
 
 /// Bytes that polls are reading, or make answers of. Nobody waits for room: who asks while others read much is
 /// given less, and comes again.
 #[derive(Debug, Clone, Default)]
-pub(in crate::broker) struct Reading(Arc<AtomicUsize>);
+pub(crate) struct Reading(Arc<AtomicUsize>);
 
 /// So many bytes may be read, until this is dropped.
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::broker::coordinators::error::Denial;
-use crate::broker::coordinators::question;
-use crate::coordinator::{Desk, Entry, Held, Subject};
-use crate::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
-use crate::types::{GroupName, TopicId};
+use crate::coordinators::error::Denial;
+use crate::coordinators::question;
+use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
+use pilgrimage_core::types::{GroupName, TopicId};
+use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
 /// The group of that name.
 fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Group, Denial> {
@@ -53,9 +53,9 @@ fn act_or_make<T>(
 
 /// A member polls. One that is new makes the group if need be.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct PollGroup {
-    pub(in crate::broker) group: GroupName,
-    pub(in crate::broker) poll: group::Poll,
+pub(crate) struct PollGroup {
+    pub(crate) group: GroupName,
+    pub(crate) poll: group::Poll,
 }
 
 question!(
@@ -74,13 +74,13 @@ question!(
 
 /// Offsets are committed: by a member, or by whoever reads for a group without members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Commit {
-    pub(in crate::broker) group: GroupName,
-    pub(in crate::broker) member: Option<(MemberId, u64)>,
-    pub(in crate::broker) offsets: Offsets,
+pub(crate) struct Commit {
+    pub(crate) group: GroupName,
+    pub(crate) member: Option<(MemberId, u64)>,
+    pub(crate) offsets: Offsets,
     /// Where the records begin that a transaction finishes, as far as that is known.
     #[serde(default)]
-    pub(in crate::broker) begins: Offsets,
+    pub(crate) begins: Offsets,
 }
 
 question!(
@@ -106,7 +106,7 @@ impl Commit {
     ///
     /// # Errors
     /// As the answer to the question.
-    pub(in crate::broker) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
+    pub(crate) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
         let now = desk.now;
         let group = match find(desk, &self.group) {
             // It is made by who reads for a group without members.
@@ -125,9 +125,9 @@ impl Commit {
 
 /// A member goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Leave {
-    pub(in crate::broker) group: GroupName,
-    pub(in crate::broker) member: MemberId,
+pub(crate) struct Leave {
+    pub(crate) group: GroupName,
+    pub(crate) member: MemberId,
 }
 
 question!(
@@ -142,10 +142,10 @@ question!(
 
 /// Offsets are set to anywhere, if they are still what somebody has seen.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Reset {
-    pub(in crate::broker) group: GroupName,
-    pub(in crate::broker) offsets: Offsets,
-    pub(in crate::broker) seen: Option<Offsets>,
+pub(crate) struct Reset {
+    pub(crate) group: GroupName,
+    pub(crate) offsets: Offsets,
+    pub(crate) seen: Option<Offsets>,
 }
 
 question!(Reset, "/group/reset", (), |asked, desk| {
@@ -163,7 +163,7 @@ question!(Reset, "/group/reset", (), |asked, desk| {
 
 /// How the group is.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribeGroup(pub(in crate::broker) GroupName);
+pub(crate) struct DescribeGroup(pub(crate) GroupName);
 
 question!(
     DescribeGroup,
@@ -192,9 +192,9 @@ question!(
 
 /// The group forgets how far it is in a topic; without a topic, the group goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Forget {
-    pub(in crate::broker) group: GroupName,
-    pub(in crate::broker) topic: Option<TopicId>,
+pub(crate) struct Forget {
+    pub(crate) group: GroupName,
+    pub(crate) topic: Option<TopicId>,
 }
 
 question!(Forget, "/group/forget", (), |asked, desk| {

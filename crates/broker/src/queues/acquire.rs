@@ -7,13 +7,17 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::{Acknowledge, Nothing, Reserve, Take};
-use crate::broker::coordinators::error::Denial;
-use crate::broker::read::any_changed;
-use crate::broker::{Broker, FetchError, From, GroupError};
-use crate::coordinator::Lost;
-use crate::queue::{Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token};
-use crate::record::{Batch, RecordRef, StoredRecord, due, hash_key};
-use crate::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition};
+use crate::coordinators::error::Denial;
+use crate::read::any_changed;
+use crate::{Broker, FetchError, From, GroupError};
+use pilgrimage_core::queue::{
+    Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token,
+};
+use pilgrimage_core::record::{Batch, RecordRef, StoredRecord, due, hash_key};
+use pilgrimage_core::types::{
+    GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
+};
+use pilgrimage_node::coordinator::Lost;
 
 /// What a consumer asks a queue for.
 #[derive(Debug, Clone)]

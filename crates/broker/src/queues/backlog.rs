@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use super::acquire::deliver_at;
 use super::{QueuePartition, find};
-use crate::broker::Broker;
-use crate::broker::coordinators::question;
-use crate::broker::groups::offsets::AT_ONCE;
-use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
-use crate::partition::PartitionHandle;
-use crate::queue::{Position, Standing};
-use crate::record::Batch;
-use crate::types::{GroupName, Offset, Timestamp, TopicName};
+use crate::Broker;
+use crate::coordinators::question;
+use crate::groups::offsets::AT_ONCE;
+use pilgrimage_core::queue::{Position, Standing};
+use pilgrimage_core::record::Batch;
+use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
+use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use pilgrimage_node::partition::PartitionHandle;
 
 /// Bytes that one description reads to find scheduled messages, divided among its partitions.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Describes a queue as if it had found the messages below these offsets to be deleted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribeRetained {
+pub(crate) struct DescribeRetained {
     queue: GroupName,
     log_starts: Vec<Position>,
 }
@@ -52,7 +52,7 @@ question!(
 
 /// Counts the records among `offsets` that are not due yet, within the first `max_bytes`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct CountScheduled {
+pub(crate) struct CountScheduled {
     key: PartitionKey,
     offsets: Range<Offset>,
     max_bytes: usize,
@@ -68,21 +68,21 @@ ask!(
 /// The response to [`CountScheduled`]. Without compacted offsets it is the plain number that older nodes expect.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(in crate::broker) enum Counted {
+pub(crate) enum Counted {
     Scheduled(u64),
     WithGaps { scheduled: u64, compacted: u64 },
 }
 
 /// A queue whose counts are to be corrected.
-pub(in crate::broker) struct Backlog {
-    pub(in crate::broker) queue: GroupName,
-    pub(in crate::broker) partitions: Vec<QueuePartition>,
+pub(crate) struct Backlog {
+    pub(crate) queue: GroupName,
+    pub(crate) partitions: Vec<QueuePartition>,
     /// The log start of each partition in which that is past the first unfinished message.
     trimmed: Vec<Position>,
 }
 
 impl Backlog {
-    pub(in crate::broker) fn new(queue: GroupName) -> Self {
+    pub(crate) fn new(queue: GroupName) -> Self {
         Self {
             queue,
             partitions: Vec::new(),
@@ -91,7 +91,7 @@ impl Backlog {
     }
 
     /// Adds a partition with the start and the end of its log, if its leader has reported them.
-    pub(in crate::broker) fn push(
+    pub(crate) fn push(
         &mut self,
         topic: TopicName,
         standing: Standing,
@@ -115,7 +115,7 @@ impl Backlog {
 impl Broker {
     /// Counts deleted messages as expired and scheduled ones as delayed. Where a node does not respond
     /// in time, or is too old to know the request, the coordinator's counts remain.
-    pub(in crate::broker) async fn correct_backlogs(&self, backlogs: &mut [Backlog]) {
+    pub(crate) async fn correct_backlogs(&self, backlogs: &mut [Backlog]) {
         let deadline = Instant::now() + TIMEOUT;
         let mut expiries = Vec::new();
         for backlog in backlogs.iter_mut() {
@@ -193,7 +193,7 @@ impl Broker {
     }
 
     /// Serves [`CountScheduled`].
-    pub(in crate::broker) async fn serve_count_scheduled(
+    pub(crate) async fn serve_count_scheduled(
         &self,
         ask: CountScheduled,
     ) -> <CountScheduled as Ask>::Answer {

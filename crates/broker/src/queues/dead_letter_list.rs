@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::dead_letters::DEAD_LETTER_HEADERS;
-use crate::broker::{Broker, FetchError, GroupError};
-use crate::record::StoredRecord;
-use crate::types::{GroupName, Offset, Partition, TopicName};
+use crate::{Broker, FetchError, GroupError};
+use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
 const LOOKED_AT: u64 = 100_000;

@@ -7,19 +7,17 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::{find, keep};
-use crate::broker::coordinators::error::Denial;
-use crate::broker::enforcement::Checked;
-use crate::broker::{
-    Broker, FetchError, GroupError, Once, Place, Produce, ProduceError, WeakBroker,
-};
-use crate::coordinator::{Coordinator, Held};
-use crate::group::REDRIVE;
-use crate::node::TopicError;
-use crate::queue::{Cause, DeadLetter, Token};
-use crate::record::{Batch, Format, Record, StoredRecord, hash_key, says_when};
-use crate::types::{
+use crate::coordinators::error::Denial;
+use crate::enforcement::Checked;
+use crate::{Broker, FetchError, GroupError, Once, Place, Produce, ProduceError, WeakBroker};
+use pilgrimage_core::group::REDRIVE;
+use pilgrimage_core::queue::{Cause, DeadLetter, Token};
+use pilgrimage_core::record::{Batch, Format, Record, StoredRecord, hash_key, says_when};
+use pilgrimage_core::types::{
     Code, GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, TopicPatch, limits,
 };
+use pilgrimage_node::coordinator::{Coordinator, Held};
+use pilgrimage_node::node::TopicError;
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
 /// deliveries, and why.
@@ -44,7 +42,7 @@ const LANES: usize = 16;
 const HOMELESS: usize = 10_000;
 
 /// Copies the dead messages of a coordinator's queues for as long as there is one.
-pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator) {
+pub(crate) async fn run(broker: WeakBroker, coordinator: Coordinator) {
     let mut stirred = coordinator.stirred();
     loop {
         stirred.borrow_and_update();
@@ -68,7 +66,7 @@ pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator)
 const FIRST: &str = "dead-letter-first";
 
 /// Names the push subscription for which a record was redriven. Other subscriptions skip the record.
-pub(in crate::broker) const REDRIVEN_FOR: &str = "redriven-for";
+pub(crate) const REDRIVEN_FOR: &str = "redriven-for";
 
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
@@ -170,7 +168,7 @@ impl Broker {
     }
 
     /// Copies one message, once: the copy is known by the message's last delivery.
-    pub(in crate::broker) async fn copy(
+    pub(crate) async fn copy(
         &self,
         queue: &GroupName,
         to: &TopicName,
@@ -331,7 +329,8 @@ impl Broker {
     }
 
     /// As [`redrive`](Self::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
-    pub(crate) async fn redrive_where(
+    #[doc(hidden)]
+    pub async fn redrive_where(
         &self,
         queue: &GroupName,
         max: usize,

@@ -1,5 +1,6 @@
 //! The only consumer of a queue. Since nobody else releases messages, it sleeps until a topic grows or a timer of the
 //! queue is due.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Configure, Message, Reserve};
-use crate::broker::read::any_changed;
-use crate::broker::{Broker, From, GroupError, TopicError};
-use crate::queue::{Position, Settings};
-use crate::types::{Code, GroupName, Offset, Partition, TopicId};
+use crate::read::any_changed;
+use crate::{Broker, From, GroupError, TopicError};
+use pilgrimage_core::queue::{Position, Settings};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicId};
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest sleep for a timer.
 const TIMER_MIN: Duration = Duration::from_millis(2);
 
-pub(crate) struct Feed {
+pub struct Feed {
     broker: Broker,
     queue: GroupName,
     topics: usize,
@@ -37,7 +38,7 @@ pub(crate) struct Feed {
 
 impl Feed {
     /// The consumer of a queue with this number of topics.
-    pub(crate) fn new(broker: Broker, queue: GroupName, topics: usize, key_ordered: bool) -> Self {
+    pub fn new(broker: Broker, queue: GroupName, topics: usize, key_ordered: bool) -> Self {
         Self {
             broker,
             queue,
@@ -51,7 +52,7 @@ impl Feed {
     }
 
     /// Up to `max` messages, without waiting for any. Cancelling it blocks some for 15 seconds.
-    pub(crate) async fn acquire(&mut self, max: usize) -> Result<Vec<Message>, GroupError> {
+    pub async fn acquire(&mut self, max: usize) -> Result<Vec<Message>, GroupError> {
         let (mut ends, mut is_refreshed) = (Vec::new(), false);
         loop {
             let reserve = Reserve {
@@ -116,7 +117,7 @@ impl Feed {
     }
 
     /// After an empty [`acquire`](Self::acquire), returns when there may be messages. Safe to cancel.
-    pub(crate) async fn changed(&mut self) {
+    pub async fn changed(&mut self) {
         let _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)).await;
         self.is_stale = true;
     }
@@ -124,7 +125,7 @@ impl Feed {
 
 impl Broker {
     /// As [`put_queue`](Self::put_queue), but creates no topic, and writes nothing if the queue has these settings.
-    pub(in crate::broker) async fn ensure_queue(
+    pub(crate) async fn ensure_queue(
         &self,
         queue: &GroupName,
         settings: Settings,

@@ -4,7 +4,6 @@ mod acquire;
 pub(super) mod backlog;
 mod dead_letter_list;
 pub(super) mod dead_letters;
-#[cfg(feature = "server")]
 pub(super) mod feed;
 pub(super) mod read_cache;
 pub(super) mod retention_floor;
@@ -21,11 +20,11 @@ use self::backlog::Backlog;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
 use super::{Broker, From, GroupError};
-use crate::coordinator::{Desk, Entry, Held, Subject};
-use crate::queue::{
+use pilgrimage_core::queue::{
     Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
 };
-use crate::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
 pub(super) fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Queue, Denial> {
     match desk.held(&Subject::Group(name.clone())) {
@@ -323,7 +322,7 @@ impl Broker {
     ) -> Result<bool, GroupError> {
         // Before a topic is made for them.
         let sound = settings.check().and_then(|()| Settings::check_name(queue));
-        let sound = sound.map_err(crate::queue::Refusal::Settings);
+        let sound = sound.map_err(pilgrimage_core::queue::Refusal::Settings);
         sound.map_err(|refusal| GroupError::Denied(refusal.into()))?;
         let mut starts = Vec::new();
         for name in &settings.topics {
@@ -360,7 +359,8 @@ impl Broker {
     }
 
     /// The settings of a queue, without the cost of counting its messages.
-    pub(crate) async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
+    #[doc(hidden)]
+    pub async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
         Ok(self.coordinated_state(queue).await?.0)
     }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::broker::{Broker, FetchError};
-use crate::node::rpc::PartitionKey;
-use crate::queue::Read;
-use crate::record::Header;
-use crate::types::{LeaderEpoch, Offset, TopicName};
+use crate::{Broker, FetchError};
+use pilgrimage_core::queue::Read;
+use pilgrimage_core::record::Header;
+use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
+use pilgrimage_node::node::rpc::PartitionKey;
 
 const MAX_ENTRIES: usize = 32;
 const MAX_ENTRY_BYTES: usize = 256 * 1024;
@@ -34,7 +34,7 @@ struct Entry {
 
 /// Recent reads, oldest first.
 #[derive(Default)]
-pub(in crate::broker) struct ReadCache(Mutex<VecDeque<Entry>>);
+pub(crate) struct ReadCache(Mutex<VecDeque<Entry>>);
 
 impl ReadCache {
     fn entries(&self, now: Instant) -> MutexGuard<'_, VecDeque<Entry>> {
@@ -119,8 +119,8 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BatchBuilder, Codec, Producer, Record};
-    use crate::types::{Partition, Timestamp, TopicId};
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+    use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 
     fn source(epoch: u32) -> Source {
         let key = PartitionKey {

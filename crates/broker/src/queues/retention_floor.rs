@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use super::Needs;
-use crate::broker::{Broker, Listed, WeakBroker};
-use crate::node::Topic;
-use crate::partition::PartitionHandle;
-use crate::replica::Needed;
+use crate::{Broker, Listed, WeakBroker};
+use pilgrimage_node::node::Topic;
+use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_node::replica::Needed;
 
 /// Asks what queues need, while retention may find something. Of a coordinator that does not answer the
 /// last word counts.
-pub(in crate::broker) async fn run(broker: WeakBroker, every: Duration) {
+pub(crate) async fn run(broker: WeakBroker, every: Duration) {
     let Some(stop) = broker.stopping() else {
         return;
     };

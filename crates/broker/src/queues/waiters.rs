@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Semaphore;
 
-use crate::types::GroupName;
+use pilgrimage_core::types::GroupName;
 
 /// Consumers of one queue that look at the same time whether there is something new.
 const LOOKING: usize = 8;
@@ -13,12 +13,12 @@ const LOOKING: usize = 8;
 /// Who waits for messages of a queue. With a thousand of them each new message would have all of them look at every
 /// partition, and one find it: so a few look, and the others stand in line.
 #[derive(Debug, Clone, Default)]
-pub(in crate::broker) struct Looking(Arc<Mutex<BTreeMap<GroupName, Weak<Semaphore>>>>);
+pub(crate) struct Looking(Arc<Mutex<BTreeMap<GroupName, Weak<Semaphore>>>>);
 
 impl Looking {
     /// Whoever holds a permit may look. It is given up as soon as something is found, so that the next in line
     /// sees what is left.
-    pub(in crate::broker) fn of(&self, queue: &GroupName) -> Arc<Semaphore> {
+    pub(crate) fn of(&self, queue: &GroupName) -> Arc<Semaphore> {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = queues.get(queue).and_then(Weak::upgrade) {
             return known;

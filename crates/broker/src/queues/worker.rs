@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::acquire::{Acquire, Message};
-use crate::broker::{Broker, From, GroupError};
-use crate::queue::{Action, Settings, Token};
-use crate::tasks::{Verdict, under_lock};
-use crate::types::GroupName;
+use crate::{Broker, From, GroupError};
+use pilgrimage_core::queue::{Action, Settings, Token};
+use pilgrimage_core::tasks::{Verdict, under_lock};
+use pilgrimage_core::types::GroupName;
 
 /// How long a coordinator is left alone that could not take an acknowledgement.
 const AGAIN: Duration = Duration::from_millis(500);

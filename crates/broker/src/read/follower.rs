@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{Fetched, From};
-use crate::broker::{Broker, FetchError};
-use crate::partition::PartitionHandle;
-use crate::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
+use crate::{Broker, FetchError};
+use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
+use pilgrimage_node::partition::PartitionHandle;
 
 /// A partition, and which of its copies is read. Made by [`Broker::source`].
 #[derive(Debug, Clone)]

@@ -1,9 +1,9 @@
 //! Reads past the gaps of compacted logs.
 
 use super::{Fetched, Source};
-use crate::broker::{Broker, FetchError};
-use crate::record::with_records;
-use crate::types::{FetchPosition, Partition, ReadReplica, TopicName};
+use crate::{Broker, FetchError};
+use pilgrimage_core::record::with_records;
+use pilgrimage_core::types::{FetchPosition, Partition, ReadReplica, TopicName};
 
 /// Least bytes of a read within a gap, which may consist of many empty batches.
 const GAP_READ_BYTES: usize = 64 * 1024;
@@ -11,7 +11,8 @@ const GAP_READ_BYTES: usize = 64 * 1024;
 impl Source {
     /// As [`fetch`](Self::fetch), but every batch has a record at or after `from`. No batches means that there is no
     /// record up to `next`, which is then the end of what readers may see.
-    pub(crate) async fn fetch_records(
+    #[doc(hidden)]
+    pub async fn fetch_records(
         &self,
         mut from: FetchPosition,
         mut max_bytes: usize,
@@ -32,7 +33,7 @@ impl Source {
 
 impl Broker {
     /// As [`Source::fetch_records`], from the leader.
-    pub(in crate::broker) async fn fetch_records(
+    pub(crate) async fn fetch_records(
         &self,
         topic: &TopicName,
         partition: Partition,

@@ -24,15 +24,15 @@ use tokio::sync::watch;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use super::topics::SETTLING;
 use super::{Broker, FetchError};
-use crate::node::rpc::NotLeader;
-use crate::node::{Place, RouteError, Topic, TopicError};
-use crate::partition::PartitionHandle;
-use crate::record::Header;
-use crate::replica::{DamageState, open_range};
-use crate::storage::ReadError;
-use crate::types::{
+use pilgrimage_core::record::Header;
+use pilgrimage_core::types::{
     Durability, FetchPosition, LeaderEpoch, Offset, Partition, Timestamp, TopicName, TopicPartition,
 };
+use pilgrimage_node::node::rpc::NotLeader;
+use pilgrimage_node::node::{Place, RouteError, Topic, TopicError};
+use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_node::replica::{DamageState, open_range};
+use pilgrimage_storage::ReadError;
 
 /// Where a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,19 +4,19 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Fetched, From};
-use crate::broker::{Broker, FetchError};
-use crate::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
-use crate::types::{FetchPosition, LeaderEpoch, Offset, Timestamp};
+use crate::{Broker, FetchError};
+use pilgrimage_core::types::{FetchPosition, LeaderEpoch, Offset, Timestamp};
+use pilgrimage_node::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
 
 /// Batches from the one that holds `from`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct Fetch {
-    pub(in crate::broker) key: PartitionKey,
-    pub(in crate::broker) from: Offset,
+pub(crate) struct Fetch {
+    pub(crate) key: PartitionKey,
+    pub(crate) from: Offset,
     /// Of the record before, which the reader has had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::broker) epoch: Option<LeaderEpoch>,
-    pub(in crate::broker) max_bytes: usize,
+    pub(crate) epoch: Option<LeaderEpoch>,
+    pub(crate) max_bytes: usize,
 }
 
 ask!(
@@ -28,12 +28,12 @@ ask!(
 
 /// What was found; the batches follow.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct FetchedAt {
-    pub(in crate::broker) next: Offset,
+pub(crate) struct FetchedAt {
+    pub(crate) next: Offset,
     /// Of the record before that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::broker) epoch: Option<LeaderEpoch>,
-    pub(in crate::broker) high_watermark: Offset,
+    pub(crate) epoch: Option<LeaderEpoch>,
+    pub(crate) high_watermark: Offset,
 }
 
 impl std::convert::From<&Fetched> for FetchedAt {
@@ -48,12 +48,12 @@ impl std::convert::From<&Fetched> for FetchedAt {
 
 /// The offset at which a reader begins.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct Resolve {
-    pub(in crate::broker) key: PartitionKey,
-    pub(in crate::broker) from: From,
+pub(crate) struct Resolve {
+    pub(crate) key: PartitionKey,
+    pub(crate) from: From,
     /// Of the record before an offset, which the reader has had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::broker) epoch: Option<LeaderEpoch>,
+    pub(crate) epoch: Option<LeaderEpoch>,
 }
 
 ask!(
@@ -66,9 +66,9 @@ ask!(
 /// First readable offset and high watermark; and when the record at `next`, or the first behind it, was
 /// appended.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct Bounds {
-    pub(in crate::broker) key: PartitionKey,
-    pub(in crate::broker) next: Option<Offset>,
+pub(crate) struct Bounds {
+    pub(crate) key: PartitionKey,
+    pub(crate) next: Option<Offset>,
 }
 
 ask!(
@@ -80,10 +80,7 @@ ask!(
 
 impl Broker {
     /// Serves [`Fetch`].
-    pub(in crate::broker) async fn serve_fetch(
-        &self,
-        ask: Fetch,
-    ) -> (<Fetch as Ask>::Answer, Bytes) {
+    pub(crate) async fn serve_fetch(&self, ask: Fetch) -> (<Fetch as Ask>::Answer, Bytes) {
         match self.node().led_partition(ask.key) {
             Err(not_leader) => bare(Err(not_leader)),
             Ok((_, handle)) => {
@@ -102,10 +99,7 @@ impl Broker {
     }
 
     /// Serves [`Resolve`].
-    pub(in crate::broker) async fn serve_resolve(
-        &self,
-        ask: Resolve,
-    ) -> (<Resolve as Ask>::Answer, Bytes) {
+    pub(crate) async fn serve_resolve(&self, ask: Resolve) -> (<Resolve as Ask>::Answer, Bytes) {
         bare(match self.node().led_partition(ask.key) {
             Err(not_leader) => Err(not_leader),
             Ok((_, handle)) => self.resolve_here(&handle, ask.from, ask.epoch).await,
@@ -113,7 +107,7 @@ impl Broker {
     }
 
     /// Serves [`Bounds`].
-    pub(in crate::broker) async fn serve_bounds(&self, ask: Bounds) -> <Bounds as Ask>::Answer {
+    pub(crate) async fn serve_bounds(&self, ask: Bounds) -> <Bounds as Ask>::Answer {
         let (_, handle) = self.node().led_partition(ask.key)?;
         self.bounds_here(&handle, ask.next).await
     }

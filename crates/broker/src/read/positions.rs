@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::broker::{Broker, FetchError, WeakBroker};
-use crate::metadata::{Applied, Command};
-use crate::node::Topic;
-use crate::partition;
-use crate::record::{Batch, StoredRecord};
-use crate::types::{BrokerId, Code, Offset, Partition, TopicName};
+use crate::{Broker, FetchError, WeakBroker};
+use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::types::{BrokerId, Code, Offset, Partition, TopicName};
+use pilgrimage_metadata::{Applied, Command};
+use pilgrimage_node::node::Topic;
+use pilgrimage_node::partition;
 
-pub(in crate::broker) struct Request {
+pub(crate) struct Request {
     broker: BrokerId,
     topic: TopicName,
     group: String,
@@ -25,7 +25,7 @@ pub(in crate::broker) struct Request {
 }
 
 /// Where requests go: to one of a few tasks, always the same one for a group and topic.
-pub(in crate::broker) struct Desks(Vec<mpsc::Sender<Request>>);
+pub(crate) struct Desks(Vec<mpsc::Sender<Request>>);
 
 /// How many tasks hand out messages.
 const DESKS: usize = 16;
@@ -34,7 +34,7 @@ const WAITING: usize = 128;
 
 impl Desks {
     /// The ends to give to [`run`], one each.
-    pub(in crate::broker) fn new() -> (Self, Vec<mpsc::Receiver<Request>>) {
+    pub(crate) fn new() -> (Self, Vec<mpsc::Receiver<Request>>) {
         let (desks, requests) = (0..DESKS).map(|_| mpsc::channel(WAITING)).unzip();
         (Self(desks), requests)
     }
@@ -133,7 +133,7 @@ impl Broker {
     }
 }
 
-pub(in crate::broker) async fn run(broker: WeakBroker, mut requests: mpsc::Receiver<Request>) {
+pub(crate) async fn run(broker: WeakBroker, mut requests: mpsc::Receiver<Request>) {
     let Some(stop) = broker.stopping() else {
         return;
     };

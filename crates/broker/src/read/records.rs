@@ -1,14 +1,14 @@
 //! Reads batches and decodes them into records.
 
-use crate::broker::{Broker, FetchError};
-use crate::record::{Batch, StoredRecord};
-use crate::storage::ReadError;
-use crate::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
+use crate::{Broker, FetchError};
+use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_storage::ReadError;
 
 impl Broker {
     /// Some records from `at` on, in batches of about so many bytes, and where the next ones are. There is at
     /// least one, unless the partition has none from there on.
-    pub(in crate::broker) async fn records_from(
+    pub(crate) async fn records_from(
         &self,
         topic: &TopicName,
         partition: Partition,
@@ -36,7 +36,7 @@ impl Broker {
     }
 
     /// The offset of the first record from `at` on, or else the partition's end. `at` if it cannot be read.
-    pub(in crate::broker) async fn end_of_gap(
+    pub(crate) async fn end_of_gap(
         &self,
         topic: &TopicName,
         partition: Partition,

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::cluster::{Body, Lane, Peer, decode, encode, full};
-use crate::node::rpc::{Messages, body, frame, refuse};
-use crate::node::{Node, Topic};
-use crate::types::{NodeId, TopicId, TopicName};
+use pilgrimage_cluster::{Body, Lane, Peer, decode, encode, full};
+use pilgrimage_core::types::{NodeId, TopicId, TopicName};
+use pilgrimage_node::node::rpc::{Messages, body, frame, refuse};
+use pilgrimage_node::node::{Node, Topic};
 
 /// Word of each change that readers of a topic may see, for as long as somebody listens.
-pub(in crate::broker) const WATCH: &str = "/partition/watch";
+pub(crate) const WATCH: &str = "/partition/watch";
 
 /// Which topic's readers want word.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ struct Watch {
 
 /// Wants word of a topic's changes elsewhere.
 #[derive(Debug, Clone)]
-pub(in crate::broker) struct Watches(mpsc::Sender<TopicName>);
+pub(crate) struct Watches(mpsc::Sender<TopicName>);
 
 /// How often it is looked whether streams are missing, or nobody listens any more.
 const LOOK: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Watches {
     /// The end to give to [`run`].
-    pub(in crate::broker) fn new() -> (Self, mpsc::Receiver<TopicName>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<TopicName>) {
         let (wanted, receiver) = mpsc::channel(256);
         (Self(wanted), receiver)
     }
@@ -56,7 +56,7 @@ impl Watches {
 type Streams = BTreeMap<(TopicId, NodeId), AbortHandle>;
 
 /// Keeps the streams that readers need.
-pub(in crate::broker) async fn run(local: Arc<Node>, mut wanted: mpsc::Receiver<TopicName>) {
+pub(crate) async fn run(local: Arc<Node>, mut wanted: mpsc::Receiver<TopicName>) {
     let stop = local.tasks().stopping();
     let mut watched: BTreeMap<TopicId, TopicName> = BTreeMap::new();
     let mut streams = Streams::new();
@@ -155,7 +155,7 @@ async fn follow(peer: Option<Peer>, topic: Arc<Topic>) {
 }
 
 /// Serves [`Watch`].
-pub(in crate::broker) fn serve(local: &Node, bytes: Bytes) -> Result<Response<Body>, String> {
+pub(crate) fn serve(local: &Node, bytes: Bytes) -> Result<Response<Body>, String> {
     let (watch, _) = decode::<Watch>(bytes).map_err(|error| error.to_string())?;
     let Some(topic) = local.topic_by_id(watch.topic) else {
         return Ok(refuse(StatusCode::NOT_FOUND, "no such topic"));

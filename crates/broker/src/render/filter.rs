@@ -1,12 +1,13 @@
 //! Filters on a record's key, headers and value.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::json_pointer;
 use super::text_search::TextSearch;
-use crate::broker::Decoded;
-use crate::record::{Format, Record, RecordRef, check_json};
+use crate::Decoded;
+use pilgrimage_core::record::{Format, Record, RecordRef, check_json};
 
 /// Most headers and JSON values that a filter asks for.
 const CONDITIONS: usize = 16;
@@ -15,7 +16,7 @@ const POINTED: usize = 32;
 
 /// Which records a reader wants.
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
+pub struct Filter {
     key: Option<Bytes>,
     headers: Vec<(Vec<u8>, Vec<u8>)>,
     /// Pointers, each with the JSON text of its value.
@@ -25,7 +26,7 @@ pub(crate) struct Filter {
 
 impl Filter {
     /// From `key=`, `header=NAME:VALUE` and `json=/POINTER:VALUE`.
-    pub(crate) fn parse(
+    pub fn parse(
         key: Option<Bytes>,
         header_lines: Option<&[u8]>,
         json: Option<&str>,
@@ -65,17 +66,17 @@ impl Filter {
     }
 
     /// Adds `text=`. Every record contains the empty text.
-    pub(crate) fn containing(self, text: Option<&str>) -> Self {
+    pub fn containing(self, text: Option<&str>) -> Self {
         let text = text.filter(|text| !text.is_empty()).map(TextSearch::new);
         Self { text, ..self }
     }
 
     /// Whether it lets everything through.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.key.is_none() && self.headers.is_empty() && self.json.is_empty() && self.text.is_none()
     }
 
-    pub(crate) fn lets_through(&self, record: &impl Fields, decoded: &Decoded) -> bool {
+    pub fn lets_through(&self, record: &impl Fields, decoded: &Decoded) -> bool {
         // A key that is decoded to a string matches with and without its quotes.
         let is_decoded = |key: &[u8]| {
             decoded.key.as_ref().is_some_and(|(_, json)| {
@@ -123,7 +124,7 @@ fn pointer_and_value(text: &str) -> Option<(String, String)> {
 }
 
 /// A record, inside its batch or out of it.
-pub(crate) trait Fields {
+pub trait Fields {
     fn key(&self) -> Option<&[u8]>;
     fn value(&self) -> Option<&[u8]>;
     fn format(&self) -> Format;
@@ -165,8 +166,8 @@ impl Fields for Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BatchBuilder, Codec, Producer};
-    use crate::types::Timestamp;
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
+    use pilgrimage_core::types::Timestamp;
 
     fn passes(filter: &Filter, record: &Record) -> bool {
         let mut builder = BatchBuilder::default();

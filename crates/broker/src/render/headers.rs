@@ -4,8 +4,8 @@ use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
-use crate::api::v1::HEADER_PREFIX;
-use crate::record::Format;
+use pilgrimage_api::v1::HEADER_PREFIX;
+use pilgrimage_core::record::Format;
 
 /// What an attribute may not hold as a header: CloudEvents over HTTP, 3.1.3.2.
 const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
@@ -16,7 +16,7 @@ pub(crate) fn attribute_out(value: &[u8]) -> String {
 }
 
 /// The content type that the record was produced with, or else that of its format.
-pub(crate) fn content_type(headers: &[(String, Bytes)], format: Format) -> HeaderValue {
+pub fn content_type(headers: &[(String, Bytes)], format: Format) -> HeaderValue {
     let own = headers
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
@@ -30,7 +30,7 @@ pub(crate) fn content_type(headers: &[(String, Bytes)], format: Format) -> Heade
 
 /// Gives record headers back under names that mean nothing to HTTP; those that cannot be written
 /// as an HTTP header are left to the other forms.
-pub(crate) fn put_record_headers(headers: &mut HeaderMap, record: &[(String, Bytes)]) {
+pub fn put_record_headers(headers: &mut HeaderMap, record: &[(String, Bytes)]) {
     for (name, value) in record {
         let (name, value) = match name.starts_with("ce-") {
             true => (name.clone(), HeaderValue::from_str(&attribute_out(value))),

@@ -5,13 +5,13 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use serde::Serialize;
 
-use crate::api::v1::HEADER_VALUES;
-use crate::broker::Decoded;
-use crate::record::{Format, RecordRef, StoredRecord};
-use crate::types::{Offset, Partition, Timestamp};
+use crate::Decoded;
+use pilgrimage_api::v1::HEADER_VALUES;
+use pilgrimage_core::record::{Format, RecordRef, StoredRecord};
+use pilgrimage_core::types::{Offset, Partition, Timestamp};
 
 /// Writes `value`, which cannot fail to be JSON (numbers, texts).
-pub(crate) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
+pub fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     // Writing into memory does not fail.
     let _ = serde_json::to_writer(out, value);
 }
@@ -26,7 +26,7 @@ pub(crate) fn put_base64(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Whether an answer has one record per line, so that none may contain a line break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub enum Layout {
     /// JSON values exactly as they were written.
     Verbatim,
     /// The same, with line breaks between their parts written as spaces.
@@ -39,7 +39,7 @@ pub(crate) enum Layout {
 
 impl Layout {
     /// The layout that a request selects for an `application/json` response.
-    pub(crate) fn of_page(headers: &HeaderMap) -> Self {
+    pub fn of_page(headers: &HeaderMap) -> Self {
         match headers.get(HEADER_VALUES) {
             Some(value) if value.as_bytes().eq_ignore_ascii_case(b"exact") => Self::Exact,
             _ => Self::Verbatim,
@@ -47,7 +47,7 @@ impl Layout {
     }
 
     /// The counterpart of a page's layout in NDJSON.
-    pub(crate) fn in_lines(self) -> Self {
+    pub fn in_lines(self) -> Self {
         match self {
             Self::Exact | Self::ExactLine => Self::ExactLine,
             Self::Verbatim | Self::OneLine => Self::OneLine,
@@ -56,7 +56,7 @@ impl Layout {
 }
 
 /// Writes a record as `api::v1::Record`.
-pub(crate) fn put_record(
+pub fn put_record(
     out: &mut Vec<u8>,
     partition: Partition,
     record: &RecordRef<'_>,
@@ -68,7 +68,7 @@ pub(crate) fn put_record(
 }
 
 /// The same behind a `{` and fields of the caller's own.
-pub(crate) fn put_fields(
+pub fn put_fields(
     out: &mut Vec<u8>,
     partition: Partition,
     record: &RecordRef<'_>,
@@ -87,7 +87,7 @@ pub(crate) fn put_fields(
 }
 
 /// As [`put_fields`], of a record that has left its batch.
-pub(crate) fn put_stored(
+pub fn put_stored(
     out: &mut Vec<u8>,
     partition: Partition,
     stored: &StoredRecord,
@@ -249,8 +249,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::record::{BatchBuilder, Codec, Producer, Record};
-    use crate::types::Timestamp;
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+    use pilgrimage_core::types::Timestamp;
 
     fn rendered(record: &Record, layout: Layout) -> String {
         let mut builder = BatchBuilder::default();
@@ -316,7 +316,7 @@ mod tests {
         ] {
             let wanted = format!(r#"{{"partition":4,"offset":0,"timestamp":17{wanted}"#);
             assert_eq!(rendered(&record, layout), wanted);
-            serde_json::from_str::<crate::api::v1::Record>(&wanted).unwrap();
+            serde_json::from_str::<pilgrimage_api::v1::Record>(&wanted).unwrap();
         }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
-use crate::schema::registry::schema_not_found;
-use crate::schema::{Compiled, Registry, RegistryError};
+use pilgrimage_schema::registry::schema_not_found;
+use pilgrimage_schema::{Compiled, Registry, RegistryError};
 
 /// The estimated memory of all cached schemas.
 const CAPACITY: u64 = 32 << 20;

@@ -5,15 +5,16 @@ mod operations;
 
 use std::sync::Arc;
 
+use futures_util::TryFutureExt;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 pub(crate) use self::cache::SchemaCache;
 use super::Broker;
-use crate::metadata::{ApplyError, Catalog};
-use crate::node::CatalogError;
-use crate::schema::registry::{Entries, Load, Scan, Write};
-use crate::schema::{Registry, RegistryError, SubjectName, TopicSchema};
+use pilgrimage_metadata::{ApplyError, Catalog};
+use pilgrimage_node::node::CatalogError;
+use pilgrimage_schema::registry::{Entries, Load, Scan, Write};
+use pilgrimage_schema::{Registry, RegistryError, SubjectName, TopicSchema};
 
 /// Every change of the registry writes this entry, and is made only if it has not changed since the decision.
 pub(crate) const REVISION: &str = "schema/revision";
@@ -39,22 +40,21 @@ impl Default for Schemas {
     }
 }
 
-impl Entries for Catalog {
+/// The catalog as the registry's store.
+pub(crate) struct Stored<'a>(pub(crate) &'a Catalog);
+
+impl Entries for Stored<'_> {
     fn value(&self, key: &str) -> Option<&str> {
-        self.get(key).map(|value| &**value)
+        self.0.get(key).map(|value| &**value)
     }
 
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_> {
         if reversed {
-            Box::new(self.under_reversed(prefix))
+            Box::new(self.0.under_reversed(prefix))
         } else {
-            Box::new(self.under(prefix))
+            Box::new(self.0.under(prefix))
         }
     }
-}
-
-pub(crate) fn registry(catalog: &Catalog) -> Registry<'_> {
-    Registry(catalog)
 }
 
 /// Whether a topic enforces the subject.
@@ -67,15 +67,20 @@ fn is_bound(catalog: &Catalog, subject: &SubjectName) -> bool {
     bound.any(|bound| bound.subject == subject.as_str())
 }
 
-impl From<CatalogError> for RegistryError {
+/// A [`RegistryError`] that a failed edit of the catalog converts to.
+struct EditError(RegistryError);
+
+impl From<CatalogError> for EditError {
     fn from(error: CatalogError) -> Self {
         let code = match error {
-            CatalogError::Apply(ApplyError::NoLeader) => Self::NO_LEADER,
-            CatalogError::Apply(ApplyError::Unknown(_)) | CatalogError::Contended => Self::TIMEOUT,
-            CatalogError::Apply(ApplyError::TooLarge { .. }) => Self::TOO_LARGE,
-            _ => Self::STORE,
+            CatalogError::Apply(ApplyError::NoLeader) => RegistryError::NO_LEADER,
+            CatalogError::Apply(ApplyError::Unknown(_)) | CatalogError::Contended => {
+                RegistryError::TIMEOUT
+            }
+            CatalogError::Apply(ApplyError::TooLarge { .. }) => RegistryError::TOO_LARGE,
+            _ => RegistryError::STORE,
         };
-        Self::new(code, error.to_string())
+        Self(RegistryError::new(code, error.to_string()))
     }
 }
 
@@ -85,18 +90,22 @@ impl Broker {
     }
 
     /// Answers a question that parses no schema, with everything that any node has acknowledged.
-    pub(crate) async fn read_registry<T>(&self, read: impl FnOnce(Registry<'_>) -> T) -> T {
-        read(registry(&*self.node().latest_catalog().await))
+    #[doc(hidden)]
+    pub async fn read_registry<T>(&self, read: impl FnOnce(Registry<'_>) -> T) -> T {
+        read(Registry(&Stored(&*self.node().latest_catalog().await)))
     }
 
     /// As [`read_registry`](Self::read_registry), for work on schemas.
-    pub(crate) async fn query_registry<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn query_registry<T: Send + 'static>(
         &self,
         query: impl FnOnce(Registry<'_>, Load<'_>) -> Result<T, RegistryError> + Send + 'static,
     ) -> Result<T, RegistryError> {
         let catalog = self.node().latest_catalog().await;
-        self.schema_work(catalog, |catalog, load| query(registry(catalog), load))
-            .await
+        self.schema_work(catalog, |catalog, load| {
+            query(Registry(&Stored(catalog)), load)
+        })
+        .await
     }
 
     async fn schema_work<T: Send + 'static>(
@@ -109,7 +118,7 @@ impl Broker {
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             work(&catalog, &|context, id| {
-                cache.load(registry(&catalog), context, id)
+                cache.load(Registry(&Stored(&catalog)), context, id)
             })
         });
         let failed =
@@ -136,7 +145,9 @@ impl Broker {
                 }
                 Ok((writes, result))
             })
+            .map_err(EditError)
         };
-        self.node().edit_catalog(REVISION, decide).await
+        let edited = self.node().edit_catalog(REVISION, decide).await;
+        edited.map_err(|EditError(error)| error)
     }
 }

@@ -1,10 +1,11 @@
 //! The registry's operations, as the embedded API and the HTTP routes call them.
 
-use super::{is_bound, registry};
-use crate::broker::Broker;
-use crate::metadata::Catalog;
-use crate::schema::registry::{Load, Requested};
-use crate::schema::{
+use super::{Stored, is_bound};
+use crate::Broker;
+use pilgrimage_metadata::Catalog;
+use pilgrimage_schema::Registry;
+use pilgrimage_schema::registry::{Load, Requested};
+use pilgrimage_schema::{
     CompatibilityReport, RegistryConfig, RegistryError, RegistryMode, SchemaDefinition,
     SchemaVersion, SubjectName, VersionId,
 };
@@ -57,14 +58,16 @@ impl Broker {
         self.register_requested(request).await
     }
 
-    pub(crate) async fn register_requested(
+    #[doc(hidden)]
+    pub async fn register_requested(
         &self,
         request: Requested,
     ) -> Result<SchemaVersion, RegistryError> {
         let subject = request.subject.clone();
         let request = std::sync::Arc::new(request);
-        let register =
-            move |catalog: &Catalog, load: Load<'_>| registry(catalog).register(&request, load);
+        let register = move |catalog: &Catalog, load: Load<'_>| {
+            Registry(&Stored(catalog)).register(&request, load)
+        };
         let version = self.edit_registry(register).await?;
         // Writes take the latest version from their node's catalog. One that lags does not undo the registration.
         if is_bound(&self.node().store().catalog(), &subject) {
@@ -164,7 +167,11 @@ impl Broker {
         loop {
             let subject = subject.clone();
             let step = self.edit_registry(move |catalog, _| {
-                registry(catalog).delete_subject(&subject, permanent, is_bound(catalog, &subject))
+                Registry(&Stored(catalog)).delete_subject(
+                    &subject,
+                    permanent,
+                    is_bound(catalog, &subject),
+                )
             });
             let (numbers, is_last) = step.await?;
             deleted.extend(numbers);
@@ -186,7 +193,7 @@ impl Broker {
     ) -> Result<u32, RegistryError> {
         let subject = SubjectName::parse(subject)?;
         self.edit_registry(move |catalog, _| {
-            registry(catalog).delete_version(
+            Registry(&Stored(catalog)).delete_version(
                 &subject,
                 version,
                 permanent,
@@ -218,7 +225,7 @@ impl Broker {
         config: RegistryConfig,
     ) -> Result<(), RegistryError> {
         let scope = scope(subject)?;
-        self.edit_registry(move |catalog, _| registry(catalog).set_config(&scope, config))
+        self.edit_registry(move |catalog, _| Registry(&Stored(catalog)).set_config(&scope, config))
             .await
     }
 
@@ -230,11 +237,12 @@ impl Broker {
         self.reset_config_of(scope(subject)?).await.map(drop)
     }
 
-    pub(crate) async fn reset_config_of(
+    #[doc(hidden)]
+    pub async fn reset_config_of(
         &self,
         scope: SubjectName,
     ) -> Result<[RegistryConfig; 2], RegistryError> {
-        self.edit_registry(move |catalog, _| registry(catalog).reset_config(&scope))
+        self.edit_registry(move |catalog, _| Registry(&Stored(catalog)).reset_config(&scope))
             .await
     }
 
@@ -261,8 +269,10 @@ impl Broker {
         force: bool,
     ) -> Result<(), RegistryError> {
         let scope = scope(subject)?;
-        self.edit_registry(move |catalog, _| registry(catalog).set_mode(&scope, mode, force))
-            .await
+        self.edit_registry(move |catalog, _| {
+            Registry(&Stored(catalog)).set_mode(&scope, mode, force)
+        })
+        .await
     }
 
     /// Removes a subject's own mode, or restores the registry's default. Returns the mode that was removed.
@@ -274,7 +284,7 @@ impl Broker {
         subject: Option<&str>,
     ) -> Result<RegistryMode, RegistryError> {
         let scope = scope(subject)?;
-        self.edit_registry(move |catalog, _| registry(catalog).reset_mode(&scope))
+        self.edit_registry(move |catalog, _| Registry(&Stored(catalog)).reset_mode(&scope))
             .await
     }
 }

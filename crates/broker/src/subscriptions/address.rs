@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::types::AddressRange;
+use pilgrimage_core::types::AddressRange;
 
 const fn ipv4(network: [u8; 4], prefix: u8) -> AddressRange {
     AddressRange::ipv4(network, prefix)

@@ -1,4 +1,5 @@
 //! Which node runs a subscription, and what that node does before and after delivering.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,13 +8,13 @@ use tokio::sync::watch;
 
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus};
-use crate::broker::{Broker, GroupError};
-use crate::coordinator;
-use crate::group::REDRIVE;
-use crate::metadata::data_keys::STATE;
-use crate::metadata::{Catalog, NodeEntry, View};
-use crate::record::partition_for_key;
-use crate::types::{Code, GroupName, NodeId, Partition, TopicName};
+use crate::{Broker, GroupError};
+use pilgrimage_core::group::REDRIVE;
+use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::types::{Code, GroupName, NodeId, Partition, TopicName};
+use pilgrimage_metadata::data_keys::STATE;
+use pilgrimage_metadata::{Catalog, NodeEntry, View};
+use pilgrimage_node::coordinator;
 
 /// The node that coordinates the subscription's queue. An embedded broker runs none, and leaves its share to the
 /// first live server.
@@ -27,15 +28,15 @@ pub(super) fn runner_of(view: &View, queue: &GroupName) -> Option<NodeId> {
 }
 
 /// A subscription that this node is to run.
-pub(crate) struct Assignment {
-    pub(crate) definition: Arc<Definition>,
+pub struct Assignment {
+    pub definition: Arc<Definition>,
     /// Whether [`Broker::prepare_subscription`] has to change the definition.
-    pub(crate) needs_upkeep: bool,
+    pub needs_upkeep: bool,
 }
 
 /// Parsed definitions by name, each with its stored text.
 #[derive(Default)]
-pub(crate) struct Definitions {
+pub struct Definitions {
     revision: Option<Arc<str>>,
     parsed: BTreeMap<String, (String, Arc<Definition>)>,
 }
@@ -65,12 +66,14 @@ impl Definitions {
 
 impl Broker {
     /// Changes with leaders, subscriptions, users and ACLs.
-    pub(crate) fn assignment_changes(&self) -> watch::Receiver<Arc<View>> {
+    #[doc(hidden)]
+    pub fn assignment_changes(&self) -> watch::Receiver<Arc<View>> {
         self.node().store().view()
     }
 
     /// The subscriptions that this node is to run now, by their queues.
-    pub(crate) fn assignments(&self, known: &mut Definitions) -> BTreeMap<GroupName, Assignment> {
+    #[doc(hidden)]
+    pub fn assignments(&self, known: &mut Definitions) -> BTreeMap<GroupName, Assignment> {
         let view = self.node().view();
         known.refresh(&view.catalog);
         let all = known.parsed.values().map(|(_, definition)| definition);
@@ -87,7 +90,8 @@ impl Broker {
     }
 
     /// The subscriptions that this node runs, for its metrics.
-    pub(crate) async fn subscriptions_here(&self) -> Vec<SubscriptionStatus> {
+    #[doc(hidden)]
+    pub async fn subscriptions_here(&self) -> Vec<SubscriptionStatus> {
         let own = self.assignments(&mut Definitions::default()).into_values();
         let own: Vec<_> = own.map(|it| Arc::unwrap_or_clone(it.definition)).collect();
         self.subscription_statuses(own, false).await
@@ -102,7 +106,8 @@ impl Broker {
 
     /// Brings the queue in line with the definition, and returns the endpoint. None if the subscription is paused,
     /// or had to be changed first, which assigns it again.
-    pub(crate) async fn prepare_subscription(
+    #[doc(hidden)]
+    pub async fn prepare_subscription(
         &self,
         definition: &Definition,
     ) -> Result<Option<Endpoint>, SubscriptionError> {
@@ -126,7 +131,8 @@ impl Broker {
     }
 
     /// Pauses a subscription for a reason of the runner's, unless it was changed meanwhile.
-    pub(crate) async fn suspend_subscription(
+    #[doc(hidden)]
+    pub async fn suspend_subscription(
         &self,
         definition: &Definition,
         reason: &str,
@@ -165,7 +171,8 @@ impl Broker {
     }
 
     /// Deletes what the coordinators on this node still hold of deleted subscriptions.
-    pub(crate) async fn delete_orphaned_queues(&self) {
+    #[doc(hidden)]
+    pub async fn delete_orphaned_queues(&self) {
         let store = self.node().store();
         if store.catalog().get(Catalog::SUBSCRIPTIONS).is_none() {
             return;

@@ -1,4 +1,5 @@
 //! A subscription that is ready to send: it filters, renders, signs and posts.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::time::{Duration, Instant};
 
@@ -13,17 +14,17 @@ use super::sender::{Outcome, parse_url};
 use super::settings::extra_headers;
 use super::signature::SigningKey;
 use super::store::{Definition, unreadable};
-use crate::api::v1::{DeliveryAttempt, HEADER_SUBSCRIPTION};
-use crate::broker::queues::dead_letters::REDRIVEN_FOR;
-use crate::broker::render::filter::Filter;
-use crate::broker::{Broker, Decoded, Message};
-use crate::record::Record;
-use crate::types::{GroupName, Secret, Timestamp};
+use crate::queues::dead_letters::REDRIVEN_FOR;
+use crate::render::filter::Filter;
+use crate::{Broker, Decoded, Message};
+use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
+use pilgrimage_core::record::Record;
+use pilgrimage_core::types::{GroupName, Secret, Timestamp};
 
 /// The longest wait for the response to a test, whose caller waits too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     broker: Broker,
     name: GroupName,
     queue: GroupName,
@@ -65,7 +66,7 @@ impl Endpoint {
     }
 
     /// Whether the record passes the filter, and was not redriven for another subscription.
-    pub(crate) fn wants(&self, record: &Record) -> bool {
+    pub fn wants(&self, record: &Record) -> bool {
         let own = self.name.as_str().as_bytes();
         let mut headers = record.headers.iter();
         !headers.any(|(name, value)| name == REDRIVEN_FOR && value[..] != *own)
@@ -73,7 +74,7 @@ impl Endpoint {
     }
 
     /// Sends one request with these messages.
-    pub(crate) async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
+    pub async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
         let payload = match messages {
             [message] if !self.is_batched => Payload::single(&self.queue, message),
             _ => Payload::batch(&self.queue, messages),
@@ -125,7 +126,7 @@ impl Endpoint {
             Outcome::Unreachable(why) | Outcome::NoResponse(why) => (None, Some(why.clone())),
         };
         let first = messages.first();
-        let attempt = DeliveryAttempt {
+        let attempt = DeliveryAttempt::from(DeliveryAttemptFields {
             timestamp: now.0,
             id,
             topic: first.map(|message| message.topic.to_string()),
@@ -136,7 +137,7 @@ impl Endpoint {
             status,
             error,
             duration_ms: began.elapsed().as_millis() as u64,
-        };
+        });
         (outcome, attempt)
     }
 }

@@ -1,5 +1,6 @@
 //! Push subscriptions: their definitions, the operations on them, and single deliveries. Each has a queue of its own,
 //! which the module `push` consumes.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod address;
 mod assignment;
@@ -15,22 +16,25 @@ mod store;
 use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 
-pub(crate) use self::assignment::{Assignment, Definitions};
-pub(crate) use self::endpoint::Endpoint;
-pub(crate) use self::operations::PutSubscription;
-pub(crate) use self::payload::is_event;
-pub(crate) use self::sender::Outcome;
+pub use self::assignment::Assignment;
+pub use self::assignment::Definitions;
+pub use self::endpoint::Endpoint;
+pub use self::operations::PutSubscription;
+pub use self::payload::is_event;
+pub use self::sender::Outcome;
 use self::sender::Sender;
-pub(crate) use self::settings::Settings;
+pub use self::settings::Settings;
 use self::status::Activities;
+pub use self::status::Activity;
 pub(super) use self::status::DescribeActivity;
-pub(crate) use self::status::{Activity, SubscriptionStatus};
-pub(crate) use self::store::{Definition, LOCK};
+pub use self::status::SubscriptionStatus;
+pub use self::store::Definition;
+pub use self::store::LOCK;
 use super::GroupError;
-use crate::auth::AuthError;
-use crate::metadata::EncryptionError;
-use crate::node::CatalogError;
-use crate::types::{AddressRange, Code, InvalidName};
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::types::{AddressRange, Code, InvalidName};
+use pilgrimage_metadata::EncryptionError;
+use pilgrimage_node::node::CatalogError;
 
 pub(super) struct Subscriptions {
     sender: Sender,
@@ -52,7 +56,7 @@ impl Subscriptions {
 
 /// Why an operation on a subscription failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SubscriptionError {
+pub enum SubscriptionError {
     #[error(transparent)]
     Auth(#[from] AuthError),
     #[error(transparent)]

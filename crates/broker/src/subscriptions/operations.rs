@@ -1,4 +1,5 @@
 //! What callers do with subscriptions. `user` is none on a node without authentication.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +11,14 @@ use super::sender::{parse_url, shown};
 use super::settings::{Settings, extra_headers, millis};
 use super::store::{self, Definition, Secrets, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, signature};
-use crate::api::v1::{DeliveryAttempt, SubscriptionPatch};
-use crate::auth::{Operation, Resource};
-use crate::broker::{
-    Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, TopicError, UserBroker,
-};
-use crate::group::REDRIVE;
-use crate::metadata::Catalog;
-use crate::record::StoredRecord;
-use crate::record::seal::random;
-use crate::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
+use crate::{Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, TopicError, UserBroker};
+use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::group::REDRIVE;
+use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::record::seal::random;
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
+use pilgrimage_metadata::Catalog;
 
 /// Most subscriptions of a cluster.
 const SUBSCRIPTIONS: usize = 10_000;
@@ -33,13 +32,13 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 type Result<T> = std::result::Result<T, SubscriptionError>;
 
 /// A request to create or change a subscription.
-pub(crate) struct PutSubscription {
-    pub(crate) name: GroupName,
-    pub(crate) patch: SubscriptionPatch,
+pub struct PutSubscription {
+    pub name: GroupName,
+    pub patch: SubscriptionPatch,
     /// The parsed `start` of the patch.
-    pub(crate) start: Option<Start>,
+    pub start: Option<Start>,
     /// Whether an existing subscription is an error.
-    pub(crate) only_create: bool,
+    pub only_create: bool,
 }
 
 fn invalid(detail: impl Into<String>) -> SubscriptionError {
@@ -104,7 +103,8 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
 
 impl Broker {
     /// Creates or changes a subscription. The signing secret is returned if it is new.
-    pub(crate) async fn put_subscription(
+    #[doc(hidden)]
+    pub async fn put_subscription(
         &self,
         user: Option<&UserBroker>,
         request: &PutSubscription,
@@ -255,7 +255,8 @@ impl Broker {
         self.check_owner(of.owner.as_ref(), &of.name, &of.settings.topics)
     }
 
-    pub(crate) async fn describe_subscription(
+    #[doc(hidden)]
+    pub async fn describe_subscription(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -265,7 +266,8 @@ impl Broker {
     }
 
     /// A page of the subscriptions that the caller may describe, and whether there are more.
-    pub(crate) async fn list_subscriptions(
+    #[doc(hidden)]
+    pub async fn list_subscriptions(
         &self,
         user: Option<&UserBroker>,
         page: &Page,
@@ -294,7 +296,8 @@ impl Broker {
     }
 
     /// Pauses a subscription, or resumes it if its owner may read its topics.
-    pub(crate) async fn set_subscription_paused(
+    #[doc(hidden)]
+    pub async fn set_subscription_paused(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -321,7 +324,8 @@ impl Broker {
     }
 
     /// Generates a new signing secret. The current one signs too for `overlap`.
-    pub(crate) async fn rotate_subscription_secret(
+    #[doc(hidden)]
+    pub async fn rotate_subscription_secret(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -344,7 +348,8 @@ impl Broker {
     }
 
     /// Sends a signed request without a record, from this node.
-    pub(crate) async fn test_subscription(
+    #[doc(hidden)]
+    pub async fn test_subscription(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -356,7 +361,8 @@ impl Broker {
     }
 
     /// Deletes a subscription with its queue. Its topics and its dead letters are kept.
-    pub(crate) async fn delete_subscription(
+    #[doc(hidden)]
+    pub async fn delete_subscription(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -375,7 +381,8 @@ impl Broker {
     }
 
     /// The dead-letter topic, and the newest dead letters from the subscription's present topics that are not redriven yet.
-    pub(crate) async fn subscription_dead_letters(
+    #[doc(hidden)]
+    pub async fn subscription_dead_letters(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,
@@ -417,7 +424,8 @@ impl Broker {
     }
 
     /// Appends up to `max` dead letters to their source topics again, marked for this subscription.
-    pub(crate) async fn redrive_subscription(
+    #[doc(hidden)]
+    pub async fn redrive_subscription(
         &self,
         user: Option<&UserBroker>,
         name: &GroupName,

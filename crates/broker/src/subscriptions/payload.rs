@@ -6,15 +6,15 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 
-use crate::api::v1::{
+use crate::render::headers::{attribute_out, content_type, put_record_headers};
+use crate::render::json_out::{Layout, put, put_base64, put_stored};
+use crate::{Decoded, Message};
+use pilgrimage_api::v1::{
     CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
     HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
 };
-use crate::broker::render::headers::{attribute_out, content_type, put_record_headers};
-use crate::broker::render::json_out::{Layout, put, put_base64, put_stored};
-use crate::broker::{Decoded, Message};
-use crate::record::{Format, Record, hash_key};
-use crate::types::GroupName;
+use pilgrimage_core::record::{Format, Record, hash_key};
+use pilgrimage_core::types::GroupName;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
@@ -39,7 +39,7 @@ fn record_id(queue: &GroupName, message: &Message) -> String {
 }
 
 /// Whether the record was produced as a CloudEvent.
-pub(crate) fn is_event(record: &Record) -> bool {
+pub fn is_event(record: &Record) -> bool {
     record
         .headers
         .iter()

@@ -13,7 +13,7 @@ use reqwest::{Client, Url};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::{SubscriptionError, address};
-use crate::types::{AddressRange, Code, Secret};
+use pilgrimage_core::types::{AddressRange, Code, Secret};
 
 const URL_BYTES: usize = 4 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ const RESPONSE_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What became of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The endpoint responded with this status, and this `Retry-After`.
     Status(u16, Option<String>),
     /// There was no connection, so nothing was sent.
@@ -214,25 +214,23 @@ impl Sender {
 
 /// Blocking. Without HTTP/2, subscriptions of one host share no limit on streams.
 fn build_client(resolver: &Resolver) -> Result<Client, String> {
-    let builder = || {
-        Client::builder()
-            .dns_resolver(resolver.clone())
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .http1_only()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
-    };
-    let built = builder().build().or_else(|error| {
-        let error = cause(error);
+    let roots = pilgrimage_tls::system_roots().unwrap_or_else(|error| {
         tracing::warn!(
             error,
             "no root certificates: deliveries to https URLs will fail"
         );
-        builder().tls_certs_only([]).build()
+        Vec::new()
     });
-    built.map_err(cause)
+    pilgrimage_tls::trust_only(Client::builder(), roots)
+        .dns_resolver(Arc::new(resolver.clone()))
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .http1_only()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(cause)
 }
 
 /// The innermost cause, without the URL.

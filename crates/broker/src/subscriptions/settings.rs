@@ -1,4 +1,5 @@
 //! The settings of a subscription, and their validation.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,9 +10,9 @@ use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 use super::SubscriptionError;
-use crate::api::v1::{SubscriptionFilter, SubscriptionPatch};
-use crate::broker::render::filter::Filter;
-use crate::types::{Code, Secret, TopicName, limits, parse_span};
+use crate::render::filter::Filter;
+use pilgrimage_api::v1::{SubscriptionFilter, SubscriptionPatch};
+use pilgrimage_core::types::{Code, Secret, TopicName, limits, parse_span};
 
 const CONCURRENCY_MAX: u32 = 256;
 const RATE_LIMIT_MAX: u32 = 1_000_000;
@@ -41,17 +42,17 @@ const RESERVED_PREFIXES: [&str; 3] = ["ce-", "pilgrimage-", "webhook-"];
 
 /// The settings that are no secret; [`SubscriptionPatch`] explains them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Settings {
-    pub(crate) topics: BTreeSet<TopicName>,
-    pub(crate) filter: SubscriptionFilter,
-    pub(crate) concurrency: u32,
-    pub(crate) rate_limit: u32,
-    pub(crate) key_ordered: bool,
-    pub(crate) timeout_ms: u32,
-    pub(crate) max_deliveries: u32,
-    pub(crate) backoff_ms: u32,
-    pub(crate) max_backoff_ms: u32,
-    pub(crate) batch: u32,
+pub struct Settings {
+    pub topics: BTreeSet<TopicName>,
+    pub filter: SubscriptionFilter,
+    pub concurrency: u32,
+    pub rate_limit: u32,
+    pub key_ordered: bool,
+    pub timeout_ms: u32,
+    pub max_deliveries: u32,
+    pub backoff_ms: u32,
+    pub max_backoff_ms: u32,
+    pub batch: u32,
 }
 
 impl Default for Settings {

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 
-use crate::types::Secret;
+use pilgrimage_core::types::Secret;
 
 const PREFIX: &str = "whsec_";
 

@@ -1,4 +1,5 @@
 //! What subscriptions are doing: the counts of their queues, and the activity on the nodes that run them.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::assignment::runner_of;
 use super::store::Definition;
-use crate::api::v1::DeliveryAttempt;
-use crate::broker::queues::DescribeQueue;
-use crate::broker::{Broker, Listed, ListedQueue};
-use crate::node::rpc::ask;
-use crate::types::{GroupName, NodeId, Timestamp};
+use crate::queues::DescribeQueue;
+use crate::{Broker, Listed, ListedQueue};
+use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
+use pilgrimage_node::node::rpc::ask;
 
 const RECENT_ATTEMPTS: usize = 20;
 /// The seconds over which the rate is measured.
@@ -28,19 +29,19 @@ const AT_ONCE: usize = 32;
 
 /// What a subscription has done since it came to this node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Activity {
-    pub(crate) is_probing: bool,
-    pub(crate) delivered: u64,
-    pub(crate) failed: u64,
-    pub(crate) last_error: Option<DeliveryAttempt>,
+pub struct Activity {
+    pub is_probing: bool,
+    pub delivered: u64,
+    pub failed: u64,
+    pub last_error: Option<DeliveryAttempt>,
     /// Newest first.
-    pub(crate) recent: VecDeque<DeliveryAttempt>,
+    pub recent: VecDeque<DeliveryAttempt>,
     /// Accepted records by second since the epoch, newest first.
     seconds: VecDeque<(i64, u64)>,
 }
 
 impl Activity {
-    pub(crate) fn record(&mut self, attempt: DeliveryAttempt) {
+    pub fn record(&mut self, attempt: DeliveryAttempt) {
         if attempt.error.is_some() {
             self.failed += 1;
             self.last_error = Some(attempt.clone());
@@ -72,7 +73,7 @@ pub(crate) type Activities = BTreeMap<GroupName, watch::Receiver<Activity>>;
 
 /// Returns the activity of those of these subscriptions that the node runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribeActivity {
+pub(crate) struct DescribeActivity {
     queues: Vec<GroupName>,
     with_attempts: bool,
 }
@@ -85,19 +86,20 @@ ask!(
 );
 
 /// A subscription with as much of its state as could be learned.
-pub(crate) struct SubscriptionStatus {
-    pub(crate) definition: Definition,
-    pub(crate) queue: Option<ListedQueue>,
+pub struct SubscriptionStatus {
+    pub definition: Definition,
+    pub queue: Option<ListedQueue>,
     /// The node that runs it.
-    pub(crate) node: Option<String>,
-    pub(crate) activity: Activity,
-    pub(crate) rate: f64,
+    pub node: Option<String>,
+    pub activity: Activity,
+    pub rate: f64,
     /// The time of this description.
-    pub(crate) at: Timestamp,
+    pub at: Timestamp,
 }
 
 impl Broker {
-    pub(crate) fn publish_activities(&self, activities: Activities) {
+    #[doc(hidden)]
+    pub fn publish_activities(&self, activities: Activities) {
         self.parts
             .subscriptions
             .activities
@@ -105,7 +107,7 @@ impl Broker {
     }
 
     /// Serves [`DescribeActivity`]. It catches up first, so a pause has reached the runner when its caller hears of it.
-    pub(in crate::broker) async fn serve_describe_activity(
+    pub(crate) async fn serve_describe_activity(
         &self,
         request: DescribeActivity,
     ) -> Vec<(GroupName, Activity)> {

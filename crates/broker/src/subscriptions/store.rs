@@ -1,5 +1,6 @@
 //! Subscriptions in the catalog. Their secrets are encrypted with a key that the master key wraps, so replacing the
 //! master key rewrites that one entry.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -12,37 +13,37 @@ use zeroize::Zeroizing;
 
 use super::SubscriptionError;
 use super::settings::Settings;
-use crate::broker::auth::Owner;
-use crate::broker::{Broker, From as Start};
-use crate::metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
-use crate::metadata::{Catalog, MasterKeys};
-use crate::queue;
-use crate::types::{Code, GroupName, Secret, Timestamp, TopicName, limits};
+use crate::auth::Owner;
+use crate::{Broker, From as Start};
+use pilgrimage_core::queue;
+use pilgrimage_core::types::{Code, GroupName, Secret, Timestamp, TopicName, limits};
+use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
+use pilgrimage_metadata::{Catalog, MasterKeys};
 
 /// What the keys of the definitions start with.
 const PREFIX: &str = "subscription/name/";
 /// The lock on a record that is being delivered: how long it waits after its node has died.
-pub(crate) const LOCK: Duration = Duration::from_secs(6);
+pub const LOCK: Duration = Duration::from_secs(6);
 /// How long after a request `latest` still means the end of the log, rather than the time of the request.
 const LATEST_MS: i64 = 5_000;
 
 /// A subscription as it is stored.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Definition {
-    pub(crate) name: GroupName,
+pub struct Definition {
+    pub name: GroupName,
     /// The queue behind it. A later subscription of the same name has another.
-    pub(crate) queue: GroupName,
+    pub queue: GroupName,
     /// Changes with every write.
-    pub(crate) revision: Uuid,
-    pub(crate) settings: Settings,
+    pub revision: Uuid,
+    pub settings: Settings,
     /// The URL without its user name, password and query.
-    pub(crate) shown_url: String,
-    pub(crate) header_count: u32,
-    pub(crate) owner: Option<Owner>,
+    pub shown_url: String,
+    pub header_count: u32,
+    pub owner: Option<Owner>,
     /// Why it is paused, if it is.
-    pub(crate) paused: Option<String>,
-    pub(crate) created_at: Timestamp,
-    pub(crate) previous_secret_expires_at: Option<Timestamp>,
+    pub paused: Option<String>,
+    pub created_at: Timestamp,
+    pub previous_secret_expires_at: Option<Timestamp>,
     /// Where it starts in new topics, and when that was requested.
     pub(super) start: (Start, Timestamp),
     pub(super) secrets: StoredSecrets,
@@ -65,7 +66,7 @@ pub(super) enum StoredSecrets {
 
 impl Definition {
     /// None for a name that no subscription has.
-    pub(crate) fn dead_letter_topic(&self) -> Option<TopicName> {
+    pub fn dead_letter_topic(&self) -> Option<TopicName> {
         format!("{}.push-dead-letters", self.name).parse().ok()
     }
 

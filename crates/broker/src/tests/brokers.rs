@@ -7,7 +7,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn further_brokers_of_the_process_start_and_stop_with_their_own_storage() {
     let dir = tempfile::tempdir().unwrap();
-    let tasks = crate::tasks::Tasks::new();
+    let tasks = pilgrimage_core::tasks::Tasks::new();
     let brokers = Brokers::new(open(&dir.path().join("own")).await, &tasks);
     let second = StartOptions {
         id: "b2".parse().unwrap(),
@@ -56,9 +56,9 @@ async fn further_brokers_of_the_process_start_and_stop_with_their_own_storage() 
     tasks.shutdown(PATIENCE).await.unwrap();
 
     // What was added and not stopped is there again, and what was stopped is not.
-    let id: crate::types::BrokerId = "b2".parse().unwrap();
+    let id: pilgrimage_core::types::BrokerId = "b2".parse().unwrap();
     for stopped in [false, true] {
-        let tasks = crate::tasks::Tasks::new();
+        let tasks = pilgrimage_core::tasks::Tasks::new();
         let brokers = Brokers::new(open(&dir.path().join("own")).await, &tasks);
         if !stopped {
             let back = async {

@@ -17,9 +17,9 @@ use sqlx::{ConnectOptions, Connection, Row};
 use uuid::Uuid;
 
 use super::*;
-use crate::broker::coordinators::error::Denial;
-use crate::queue::{Action, Settings};
-use crate::types::{GroupName, Timestamp, TopicId};
+use crate::coordinators::error::Denial;
+use pilgrimage_core::queue::{Action, Settings};
+use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -311,7 +311,7 @@ async fn a_group_lags_by_all_that_it_has_not_read_and_cannot_be_ahead_of_a_topic
     };
     broker.put_topic(&topic, &patch).await.unwrap();
     let records = (0..3).map(|n| (Some(Partition(n)), Record::text("x")));
-    let acks = crate::types::Acks::All;
+    let acks = pilgrimage_core::types::Acks::All;
     let produced = broker.produce(&topic, records.collect(), acks, None).await;
     assert_eq!(produced.unwrap().len(), 3);
     let at = |offset| Place {
@@ -384,9 +384,9 @@ async fn an_idempotency_key_stands_for_one_request_whichever_partitions_others_g
         ..TopicPatch::default()
     };
     broker.put_topic(&topic, &patch).await.unwrap();
-    let how = crate::broker::Produce {
-        once: crate::broker::Once::Key("k".into()),
-        ..crate::broker::Produce::default()
+    let how = crate::Produce {
+        once: crate::Once::Key("k".into()),
+        ..crate::Produce::default()
     };
     let send = async |partitions: &[u32]| {
         let records = partitions

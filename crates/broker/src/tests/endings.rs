@@ -1,7 +1,7 @@
 //! Brokers that are closed or dropped, topics that are deleted, records that are trimmed away.
 
 use super::*;
-use crate::types::Durability;
+use pilgrimage_core::types::Durability;
 
 #[tokio::test]
 async fn a_broker_that_is_only_dropped_ends_and_keeps_its_directory_until_then() {

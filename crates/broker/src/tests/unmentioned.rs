@@ -1,8 +1,8 @@
 //! Metadata that lacks a topic, as a snapshot of another node may.
 
 use super::*;
-use crate::metadata::View;
-use crate::replica::tests::reconcile_once;
+use pilgrimage_metadata::View;
+use pilgrimage_node::replica::testing::reconcile_once;
 
 #[tokio::test]
 async fn m8_no_files_are_deleted_for_a_topic_that_the_metadata_merely_lacks() {

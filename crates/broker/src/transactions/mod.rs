@@ -31,12 +31,14 @@ use super::queues::Acknowledge;
 use super::write::batching::{self, Spread};
 use super::write::{owned, validate};
 use super::{Broker, FinishedOffsets, GroupError, Once, Placed, ProduceError, WeakBroker};
-use crate::coordinator::{Coordinator, TransactionAppend};
-use crate::node::{Topic, TopicError};
-use crate::partition::{AppendError, AppendRequest, Appended};
-use crate::queue::{Action, Token, Undecided};
-use crate::record::{Batch, Fingerprint, Mark, PartOf, Record, hash_key};
-use crate::types::{Acks, GroupName, Offset, Partition, Timestamp, TopicId, TopicName, limits};
+use pilgrimage_core::queue::{Action, Token, Undecided};
+use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, hash_key};
+use pilgrimage_core::types::{
+    Acks, GroupName, Offset, Partition, Timestamp, TopicId, TopicName, limits,
+};
+use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::{AppendError, AppendRequest, Appended};
 
 /// Messages of a queue that a transaction finishes.
 #[derive(Debug, Clone, PartialEq, Eq)]

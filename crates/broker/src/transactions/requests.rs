@@ -3,38 +3,38 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::broker::coordinators::error::Denial;
-use crate::broker::coordinators::question;
-use crate::broker::groups::requests::Commit;
-use crate::broker::queues::{Acknowledge, find};
-use crate::coordinator::{Desk, Held, Subject, Transaction, TransactionAppend};
-use crate::group::Offsets;
-use crate::partition::Appended;
-use crate::queue::Undecided;
-use crate::types::GroupName;
+use crate::coordinators::error::Denial;
+use crate::coordinators::question;
+use crate::groups::requests::Commit;
+use crate::queues::{Acknowledge, find};
+use pilgrimage_core::group::Offsets;
+use pilgrimage_core::queue::Undecided;
+use pilgrimage_core::types::GroupName;
+use pilgrimage_node::coordinator::{Desk, Held, Subject, Transaction, TransactionAppend};
+use pilgrimage_node::partition::Appended;
 
 /// The decision, in the coordinator's log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Decide {
-    pub(in crate::broker) judge: Judge,
-    pub(in crate::broker) decided: Decided,
+pub(crate) struct Decide {
+    pub(crate) judge: Judge,
+    pub(crate) decided: Decided,
 }
 
 /// What is decided, as it was when the transaction was sent first: topics may have grown since.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Decided {
-    pub(in crate::broker) id: u128,
-    pub(in crate::broker) spread: Vec<u32>,
+pub(crate) struct Decided {
+    pub(crate) id: u128,
+    pub(crate) spread: Vec<u32>,
     /// What is still to be appended.
-    pub(in crate::broker) appends: Vec<TransactionAppend>,
+    pub(crate) appends: Vec<TransactionAppend>,
     /// The queue that is still to be told that it has happened.
-    pub(in crate::broker) holds: Option<GroupName>,
+    pub(crate) holds: Option<GroupName>,
     /// Where it was appended, if all of it is.
-    pub(in crate::broker) appended: Vec<Appended>,
+    pub(crate) appended: Vec<Appended>,
 }
 
 impl Decided {
-    pub(in crate::broker) fn of(transaction: &Transaction) -> Self {
+    pub(crate) fn of(transaction: &Transaction) -> Self {
         Self {
             id: transaction.id,
             spread: transaction.spread.clone(),
@@ -64,11 +64,11 @@ fn known(desk: &mut Desk<'_>, sent: Undecided) -> Result<Option<Decided>, Denial
 /// Whether there would be a decision now, or there is one: asked before a topic is made, which a refusal
 /// would leave behind.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Judge {
-    pub(in crate::broker) transaction: Undecided,
+pub(crate) struct Judge {
+    pub(crate) transaction: Undecided,
     /// What it finishes of a group or a queue that is coordinated here.
-    pub(in crate::broker) commit: Option<Commit>,
-    pub(in crate::broker) acknowledge: Option<Acknowledge>,
+    pub(crate) commit: Option<Commit>,
+    pub(crate) acknowledge: Option<Acknowledge>,
 }
 
 question!(
@@ -166,9 +166,9 @@ question!(
 
 /// Everything is appended, and where.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Finish {
-    pub(in crate::broker) key: u128,
-    pub(in crate::broker) done: Done,
+pub(crate) struct Finish {
+    pub(crate) key: u128,
+    pub(crate) done: Done,
 }
 
 question!(Finish, "/transaction/finish", (), |asked, desk| {
@@ -178,10 +178,10 @@ question!(Finish, "/transaction/finish", (), |asked, desk| {
 
 /// What was done of a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Done {
-    pub(in crate::broker) appended: Vec<Appended>,
+pub(crate) struct Done {
+    pub(crate) appended: Vec<Appended>,
     /// Whether the queue knows that it has happened, if one holds messages for it.
-    pub(in crate::broker) told: bool,
+    pub(crate) told: bool,
 }
 
 pub(super) fn finish(desk: &mut Desk<'_>, key: u128, done: Done) {

@@ -9,20 +9,20 @@ use uuid::Uuid;
 
 use super::LOOK;
 use super::requests::{Decided, Judge};
-use crate::broker::coordinators::error::Denial;
-use crate::broker::coordinators::question;
-use crate::broker::queues::{Acknowledge, find, keep};
-use crate::broker::{Broker, GroupError, WeakBroker};
-use crate::coordinator::{Coordinator, Desk, Held, Lost, Subject};
-use crate::queue::Undecided;
-use crate::types::{GroupName, Outcome, limits};
+use crate::coordinators::error::Denial;
+use crate::coordinators::question;
+use crate::queues::{Acknowledge, find, keep};
+use crate::{Broker, GroupError, WeakBroker};
+use pilgrimage_core::queue::Undecided;
+use pilgrimage_core::types::{GroupName, Outcome, limits};
+use pilgrimage_node::coordinator::{Coordinator, Desk, Held, Lost, Subject};
 
 /// A queue holds messages for a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Prepare {
-    pub(in crate::broker) id: u128,
-    pub(in crate::broker) transaction: Undecided,
-    pub(in crate::broker) messages: Acknowledge,
+pub(crate) struct Prepare {
+    pub(crate) id: u128,
+    pub(crate) transaction: Undecided,
+    pub(crate) messages: Acknowledge,
 }
 
 question!(
@@ -49,7 +49,7 @@ question!(
 /// Whether a transaction was decided; if not, it never will be. None while it is and its records are not
 /// there: what the queue hands out next may be made into others that are to stand behind them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Settle {
+pub(crate) struct Settle {
     id: u128,
     transaction: Undecided,
 }
@@ -79,7 +79,7 @@ question!(
 
 /// A queue hears whether a transaction has happened that it holds messages for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Told {
+pub(crate) struct Told {
     queue: GroupName,
     id: u128,
     happened: bool,
@@ -198,7 +198,7 @@ impl Broker {
 }
 
 /// Does so again and again.
-pub(in crate::broker) async fn run(broker: WeakBroker, coordinator: Coordinator) {
+pub(crate) async fn run(broker: WeakBroker, coordinator: Coordinator) {
     let stirred = coordinator.stirred();
     // Until the partition goes to another node.
     while stirred.has_changed().is_ok() {

@@ -2,17 +2,17 @@
 
 use super::idempotence::Marking;
 use super::validate;
-use crate::broker::ProduceError;
-use crate::node::Topic;
-use crate::record::{Batch, BatchBuilder, Codec, Record, partition_for_key};
-use crate::types::{Compression, Partition, Timestamp, limits};
+use crate::ProduceError;
+use pilgrimage_core::record::{Batch, BatchBuilder, Codec, Record, partition_for_key};
+use pilgrimage_core::types::{Compression, Partition, Timestamp, limits};
+use pilgrimage_node::node::Topic;
 
 /// The number of partitions among which keys choose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::broker) struct Spread {
-    pub(in crate::broker) partitions: u32,
+pub(crate) struct Spread {
+    pub(crate) partitions: u32,
     /// The topic began with fewer.
-    pub(in crate::broker) grown: bool,
+    pub(crate) grown: bool,
 }
 
 impl Spread {
@@ -31,7 +31,7 @@ impl Spread {
     }
 
     /// As the topic is now.
-    pub(in crate::broker) fn of(topic: &Topic) -> Self {
+    pub(crate) fn of(topic: &Topic) -> Self {
         let last = topic.partitions.last();
         Self {
             partitions: topic.entry.settings.partitions,
@@ -62,11 +62,7 @@ impl Spread {
 }
 
 /// The partition of a record that names none: by its key, else by that of the request, if there is one.
-pub(in crate::broker) fn place(
-    record: &Record,
-    keyless: Option<&[u8]>,
-    partitions: u32,
-) -> Option<u32> {
+pub(crate) fn place(record: &Record, keyless: Option<&[u8]>, partitions: u32) -> Option<u32> {
     let key = record.key.as_deref().or(keyless)?;
     Some(partition_for_key(key, partitions))
 }
@@ -80,7 +76,7 @@ struct Pending {
 }
 
 /// A batch for a partition, and which of the request's records it has, in order.
-pub(in crate::broker) type Built = (Partition, Batch, Vec<usize>);
+pub(crate) type Built = (Partition, Batch, Vec<usize>);
 
 /// How the batches are packed that a node makes for the topic.
 pub(super) fn codec_of(topic: &Topic) -> Codec {
@@ -127,7 +123,7 @@ fn build(
 }
 
 /// Records as batches for their partitions, checked and marked, to be appended later.
-pub(in crate::broker) fn batches(
+pub(crate) fn batches(
     topic: &Topic,
     records: &[(Option<Partition>, Record)],
     now: Timestamp,

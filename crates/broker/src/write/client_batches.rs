@@ -6,13 +6,13 @@ use bytes::BytesMut;
 
 use super::batching::Spread;
 use super::{Once, Produce, owned, validate};
-use crate::broker::{Broker, ProduceError};
-use crate::node::{Topic, TopicError};
-use crate::partition::{AppendRequest, Appended};
-use crate::record::{Batch, Codec, Fingerprint, Key, hash_key, partition_for_key};
-use crate::types::{
+use crate::{Broker, ProduceError};
+use pilgrimage_core::record::{Batch, Codec, Fingerprint, Key, hash_key, partition_for_key};
+use pilgrimage_core::types::{
     Acks, Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::{AppendRequest, Appended};
 
 impl Broker {
     /// Appends batches as they are, all to one partition and together or not at all. Their

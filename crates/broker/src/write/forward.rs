@@ -16,16 +16,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::broker::{Broker, ProduceError};
-use crate::cluster::{Body, Lane, Peer, body_of, decode};
-use crate::metadata::NodeStatus;
-use crate::node::rpc::{AskError, Messages, behind, frame, refuse};
-use crate::node::{RouteError, Site, Topic};
-use crate::record::partition_for_key;
-use crate::types::{NodeId, Partition, TopicName, TopicPartition, limits};
+use crate::{Broker, ProduceError};
+use pilgrimage_cluster::{Body, Lane, Peer, body_of, decode};
+use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::types::{NodeId, Partition, TopicName, TopicPartition, limits};
+use pilgrimage_metadata::NodeStatus;
+use pilgrimage_node::node::rpc::{AskError, Messages, behind, frame, refuse};
+use pilgrimage_node::node::{RouteError, Site, Topic};
 
 /// Where it is done.
-pub(in crate::broker) const PATH: &str = "/clients/produce";
+pub(crate) const PATH: &str = "/clients/produce";
 /// Requests that a node passes on at once: they take streams of the connections on which records travel.
 const AT_ONCE: usize = 64;
 /// Longer than the slowest client may take for the longest body.
@@ -82,9 +82,9 @@ pub struct Passed {
 
 /// The way of such requests, in both directions.
 #[derive(Debug)]
-pub(in crate::broker) struct Passing {
+pub(crate) struct Passing {
     /// Memory budget for records that other nodes forward to leaders here, in bytes.
-    pub(in crate::broker) records: Arc<Semaphore>,
+    pub(crate) records: Arc<Semaphore>,
     room: Arc<Semaphore>,
     /// Whoever answers clients here.
     front: ArcSwapOption<mpsc::Sender<Passed>>,
@@ -285,10 +285,7 @@ pub(super) async fn hear_out<R: DeserializeOwned>(
 }
 
 /// Takes a request that another node passes on, and answers it.
-pub(in crate::broker) async fn take(
-    broker: &Broker,
-    incoming: Incoming,
-) -> Result<Response<Body>, String> {
+pub(crate) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
     let mut messages = Messages::new(incoming);
     let request = hear_out(broker, &mut messages).await?;
     let (reply, answered) = oneshot::channel();

@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::batching::Spread;
-use crate::auth::Scope;
-use crate::broker::{Broker, ProduceError};
-use crate::metadata::{Applied, Command};
-use crate::node::{Topic, TopicError};
-use crate::partition::{AppendError, SequenceError};
-use crate::record::{Extension, Fingerprint, Key, Producer, Record, Sent, hash_key};
-use crate::types::{
+use crate::{Broker, ProduceError};
+use pilgrimage_core::auth::Scope;
+use pilgrimage_core::record::{Extension, Fingerprint, Key, Producer, Record, Sent, hash_key};
+use pilgrimage_core::types::{
     Acks, Offset, Outcome, Partition, Timestamp, TopicName, TopicPartition, limits,
 };
+use pilgrimage_metadata::{Applied, Command};
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::{AppendError, SequenceError};
 
 /// How records are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -46,20 +46,21 @@ pub enum Once {
 
 /// What a request's batches carry, and where they may go.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::broker) struct Marking {
-    pub(in crate::broker) extension: Extension,
+pub(crate) struct Marking {
+    pub(crate) extension: Extension,
     pub(super) producer: Producer,
     /// Chooses the partition of records that have no key.
-    pub(in crate::broker) keyless: Option<Vec<u8>>,
+    pub(crate) keyless: Option<Vec<u8>>,
     /// Among how many partitions keys choose.
-    pub(in crate::broker) partitions: u32,
+    pub(crate) partitions: u32,
     /// Replaces the topic's limit on the size of a record.
     pub(super) max_record_bytes: Option<u32>,
 }
 
 impl Once {
     /// The same in the name space of one principal.
-    pub(crate) fn within(self, scope: Scope<'_>) -> Self {
+    #[doc(hidden)]
+    pub fn within(self, scope: Scope<'_>) -> Self {
         match self {
             Self::No => Self::No,
             Self::Key(key) => Self::Key(scope.key(key)),
@@ -71,7 +72,7 @@ impl Once {
     }
 
     /// Checks the form of what was given.
-    pub(in crate::broker) fn check(&self) -> Result<(), ProduceError> {
+    pub(crate) fn check(&self) -> Result<(), ProduceError> {
         match self {
             Self::Key(key) if key.is_empty() || limits::IDEMPOTENCY_KEY_BYTES < key.len() => {
                 Err(ProduceError::InvalidKey)
@@ -120,7 +121,7 @@ impl Once {
     }
 
     /// What the batches of a request with these records carry, if they are spread so.
-    pub(in crate::broker) fn marking(
+    pub(crate) fn marking(
         &self,
         records: &[(Option<Partition>, Record)],
         now: Timestamp,

@@ -23,11 +23,13 @@ use serde::{Deserialize, Serialize};
 
 use super::enforcement::{Checked, missing_key};
 use super::{Broker, ProduceError};
-use crate::node::rpc::{Append, NotLeader};
-use crate::node::{RouteError, Site, Topic};
-use crate::partition::{ASKS, AppendError, AppendRequest, Appended, PartitionHandle};
-use crate::record::{Batch, Header, Mark, Record};
-use crate::types::{Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition};
+use pilgrimage_core::record::{Batch, Header, Mark, Record};
+use pilgrimage_core::types::{
+    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition,
+};
+use pilgrimage_node::node::rpc::{Append, NotLeader};
+use pilgrimage_node::node::{RouteError, Site, Topic};
+use pilgrimage_node::partition::{ASKS, AppendError, AppendRequest, Appended, PartitionHandle};
 
 /// The place of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,7 +124,8 @@ impl Broker {
     }
 
     /// Appends records after the schema check; `max_record_bytes` replaces the limit of an existing topic.
-    pub(crate) async fn produce_checked(
+    #[doc(hidden)]
+    pub async fn produce_checked(
         &self,
         topic: &TopicName,
         checked: Checked,
@@ -449,7 +452,7 @@ fn outcome(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Outcome, TopicPartition};
+    use pilgrimage_core::types::{Outcome, TopicPartition};
 
     #[test]
     fn a_request_is_refused_only_if_no_partition_may_have_taken_anything() {

@@ -7,16 +7,16 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::broker::Broker;
-use crate::node::rpc::{Append, Appends, Ask, NotLeader, bare};
-use crate::partition::{AppendError, AppendRequest};
-use crate::types::{Acks, limits};
+use crate::Broker;
+use pilgrimage_core::types::{Acks, limits};
+use pilgrimage_node::node::rpc::{Append, Appends, Ask, NotLeader, bare};
+use pilgrimage_node::partition::{AppendError, AppendRequest};
 
 /// How long a node that is turned away for want of room waits until it hears of it and asks again.
-pub(in crate::broker) const NO_ROOM: Duration = Duration::from_millis(100);
+pub(crate) const NO_ROOM: Duration = Duration::from_millis(100);
 
 /// Room for a body, if there is any now.
-pub(in crate::broker) fn room_for(
+pub(crate) fn room_for(
     room: &Arc<Semaphore>,
     body: &impl hyper::body::Body,
 ) -> Option<OwnedSemaphorePermit> {
@@ -28,7 +28,7 @@ pub(in crate::broker) fn room_for(
 
 impl Broker {
     /// Serves [`Append`].
-    pub(in crate::broker) async fn serve_append(
+    pub(crate) async fn serve_append(
         &self,
         ask: Append,
         bytes: Bytes,
@@ -57,7 +57,7 @@ impl Broker {
     }
 
     /// Serves [`Appends`].
-    pub(in crate::broker) async fn serve_appends(
+    pub(crate) async fn serve_appends(
         &self,
         Appends { key, lengths }: Appends,
         mut bytes: Bytes,
@@ -96,7 +96,7 @@ fn split(bytes: Bytes, lengths: &[u32]) -> Option<Vec<BytesMut>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::full;
+    use pilgrimage_cluster::full;
 
     #[test]
     fn records_of_other_nodes_are_turned_away_until_there_is_room_for_them() {

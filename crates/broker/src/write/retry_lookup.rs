@@ -14,14 +14,16 @@ use futures_util::future::join_all;
 use super::batching::{self, Spread};
 use super::idempotence::{Marking, Once};
 use super::{AppendFailed, owned};
-use crate::broker::{Broker, ProduceError};
-use crate::node::Topic;
-use crate::partition::{
+use crate::{Broker, ProduceError};
+use pilgrimage_core::producer::EXPIRE_KEYS_MS;
+use pilgrimage_core::record::{
+    BatchBuilder, Codec, Extension, Key, Producer, Record, partition_for_key,
+};
+use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp};
+use pilgrimage_node::node::Topic;
+use pilgrimage_node::partition::{
     ALLOWS, ASKS, AppendError, AppendRequest, Appended, FORBIDS, SequenceError,
 };
-use crate::producer::EXPIRE_KEYS_MS;
-use crate::record::{BatchBuilder, Codec, Extension, Key, Producer, Record, partition_for_key};
-use crate::types::{Acks, Offset, Partition, Timestamp};
 
 impl Broker {
     /// How the records are spread: as when they were sent for the first time, if they were.

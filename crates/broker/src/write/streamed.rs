@@ -19,13 +19,13 @@ use super::idempotence::{Marking, Once, Produce};
 use super::retry_lookup::known_since;
 use super::streamed_leader::{self, Answer, Ending, Listed, Outcomes, Word};
 use super::{AppendFailed, Placed, Produced, outcome};
-use crate::broker::{Broker, ProduceError};
-use crate::cluster::Lane;
-use crate::node::rpc::{AskError, Messages, body, frame};
-use crate::node::{self, Topic, TopicError};
-use crate::partition::AppendError;
-use crate::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
-use crate::types::{NodeId, Partition, Timestamp, TopicName, limits};
+use crate::{Broker, ProduceError};
+use pilgrimage_cluster::Lane;
+use pilgrimage_core::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
+use pilgrimage_core::types::{NodeId, Partition, Timestamp, TopicName, limits};
+use pilgrimage_node::node::rpc::{AskError, Messages, body, frame};
+use pilgrimage_node::node::{self, Topic, TopicError};
+use pilgrimage_node::partition::AppendError;
 
 /// Records that are appended together once all of them have come. Made by [`Broker::record_list`]; one that is
 /// dropped before it is [finished](Self::finish) has appended nothing.

@@ -16,16 +16,16 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
 use super::{AppendFailed, batching, forward, owned};
-use crate::broker::Broker;
-use crate::cluster::Body;
-use crate::node::rpc::{Messages, body, frame};
-use crate::node::{RouteError, Topic, UnknownPartition};
-use crate::partition::{AppendError, AppendRequest, Appended};
-use crate::record::{BatchBuilder, Extension, Outline, Producer};
-use crate::types::{Acks, Offset, Partition, TopicId, TopicName, limits};
+use crate::Broker;
+use pilgrimage_cluster::Body;
+use pilgrimage_core::record::{BatchBuilder, Extension, Outline, Producer};
+use pilgrimage_core::types::{Acks, Offset, Partition, TopicId, TopicName, limits};
+use pilgrimage_node::node::rpc::{Messages, body, frame};
+use pilgrimage_node::node::{RouteError, Topic, UnknownPartition};
+use pilgrimage_node::partition::{AppendError, AppendRequest, Appended};
 
 /// Where they are sent. The head of the request is a [`Listed`]; [`Word`]s follow.
-pub(in crate::broker) const PATH: &str = "/partition/parts";
+pub(crate) const PATH: &str = "/partition/parts";
 
 /// Which topic a list is for.
 #[derive(Debug, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ const REST: Duration = Duration::from_secs(10);
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The leader's end of a stream: words come in `incoming`, answers go out in the body.
-pub(in crate::broker) fn serve(broker: &Broker, incoming: Incoming) -> Body {
+pub(crate) fn serve(broker: &Broker, incoming: Incoming) -> Body {
     let (answers, flowing) = mpsc::channel(2);
     let (tasks, broker) = (broker.node().tasks(), broker.clone());
     let stop = tasks.stopping();

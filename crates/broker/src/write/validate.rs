@@ -1,10 +1,10 @@
 //! Record validation. Every write path (records, batches, streamed lists, transactions) calls this module
 //! before it appends anything.
 
-use crate::broker::ProduceError;
-use crate::node::{Topic, UnknownPartition};
-use crate::record::{Batch, InvalidRecord, Record};
-use crate::types::{Partition, Timestamp, TopicName, TopicSettings};
+use crate::ProduceError;
+use pilgrimage_core::record::{Batch, InvalidRecord, Record};
+use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
+use pilgrimage_node::node::{Topic, UnknownPartition};
 
 /// Validates the record at `index` of a request, and the partition that it names. `max_bytes` replaces the
 /// topic's size limit.
@@ -26,7 +26,7 @@ pub(super) fn record(
 
 /// Validates records against the settings that their topic would get, so that an invalid request
 /// creates no topic.
-pub(in crate::broker) fn for_new_topic(
+pub(crate) fn for_new_topic(
     topic: &TopicName,
     defaults: &TopicSettings,
     records: &[(Option<Partition>, Record)],
@@ -52,7 +52,7 @@ pub(super) fn batch(
 }
 
 /// Validates the partition that a request names, if any, for a topic with this many partitions.
-pub(in crate::broker) fn partition(
+pub(crate) fn partition(
     topic: &TopicName,
     named: Option<Partition>,
     partitions: u32,

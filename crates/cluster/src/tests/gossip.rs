@@ -6,8 +6,8 @@ use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 use tokio::net::UdpSocket;
 
 use super::*;
-use crate::cluster::datagram::{DATAGRAM_BYTES, Opened, Sealer};
-use crate::cluster::secret::Purpose;
+use crate::datagram::{DATAGRAM_BYTES, Opened, Sealer};
+use crate::secret::Purpose;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::cluster::noise::{HandshakeError, initiate, respond};
-use crate::types::Outcome;
+use crate::noise::{HandshakeError, initiate, respond};
+use pilgrimage_core::types::Outcome;
 
 fn key() -> Zeroizing<[u8; 32]> {
     Zeroizing::new([7; 32])

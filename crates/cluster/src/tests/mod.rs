@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::*;
-use crate::tasks::Tasks;
-use crate::types::{Incarnation, NodeId};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{Incarnation, NodeId};
 
 const CLUSTER: Uuid = Uuid::from_u128(7);
 /// Far longer than anything here takes: reached only when a test fails.

@@ -11,7 +11,7 @@ use hyper::body::{Body as _, Frame};
 use tokio::sync::Barrier;
 
 use super::*;
-use crate::types::Outcome;
+use pilgrimage_core::types::Outcome;
 
 #[tokio::test]
 async fn a_request_arrives_with_who_sent_it_and_is_answered() {

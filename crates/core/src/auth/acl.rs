@@ -92,7 +92,8 @@ impl AclRule {
 
 impl AclRule {
     /// The rule in its one stored form, so that equal rules get equal ids.
-    pub(crate) fn normalized(mut self) -> Result<Self, AuthError> {
+    #[doc(hidden)]
+    pub fn normalized(mut self) -> Result<Self, AuthError> {
         let principal = self.principal.trim();
         self.principal = match principal.split_once(':') {
             Some(("role", role)) => format!("role:{}", names::role(role)?),

@@ -1,4 +1,5 @@
 //! What a caller presents, and what remains of it once it has been verified.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
@@ -37,6 +38,15 @@ impl Credentials {
     pub fn token(token: impl Into<Secret>) -> Self {
         Self::Token(token.into())
     }
+
+    /// The user's name and password, or no name and the token.
+    #[doc(hidden)]
+    pub fn parts(&self) -> (Option<&str>, &Secret) {
+        match self {
+            Self::Password { username, password } => (Some(username), password),
+            Self::Token(token) => (None, token),
+        }
+    }
 }
 
 /// How a caller was authenticated.
@@ -61,7 +71,7 @@ pub enum AuthMethod {
 /// Verified credentials, without their secret. [`Directory::resolve`](super::Directory::resolve) says whether
 /// they still hold, so a proof can be cached and checked again while a stream runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Proof {
+pub enum Proof {
     Password {
         user: String,
         epoch: Uuid,
@@ -76,10 +86,6 @@ pub(crate) enum Proof {
         id: String,
         expires_at: Option<Timestamp>,
     },
-    #[cfg_attr(
-        not(feature = "server"),
-        expect(dead_code, reason = "needs a TLS listener")
-    )]
     Certificate {
         user: String,
     },
@@ -90,7 +96,7 @@ pub(crate) enum Proof {
 }
 
 impl Proof {
-    pub(crate) fn method(&self) -> AuthMethod {
+    pub fn method(&self) -> AuthMethod {
         match self {
             Self::Password { .. } => AuthMethod::Password,
             Self::Session { .. } => AuthMethod::Session,
@@ -100,7 +106,7 @@ impl Proof {
         }
     }
 
-    pub(crate) fn expires_at(&self) -> Option<Timestamp> {
+    pub fn expires_at(&self) -> Option<Timestamp> {
         match self {
             Self::Session { expires_at, .. } | Self::Oidc { expires_at, .. } => Some(*expires_at),
             Self::ApiKey { expires_at, .. } => *expires_at,

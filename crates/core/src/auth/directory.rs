@@ -1,4 +1,5 @@
 //! Users, API keys and ACLs: how they are stored in the metadata's catalog, and the rules for changing them.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use super::{AclRule, AuthError, Quota, names};
 use crate::types::{Code, Secret, Timestamp};
 
 /// What all of these keys start with in the catalog.
-pub(crate) const PREFIX: &str = "auth/";
+pub const PREFIX: &str = "auth/";
 /// The entry that every change replaces, and that it expects to be as it saw it.
-pub(crate) const REVISION: &str = "auth/revision";
+pub const REVISION: &str = "auth/revision";
 /// The entry with the key that signs sessions, until encryption at rest replaces it.
-pub(crate) const SIGNING_KEY: &str = "auth/signing-key";
+pub const SIGNING_KEY: &str = "auth/signing-key";
 /// What API keys start with, so that people and secret scanners recognise them.
-pub(crate) const KEY_PREFIX: &str = "pgk_";
+pub const KEY_PREFIX: &str = "pgk_";
 
 /// Most users, most API keys and most ACLs.
 const ENTRIES: usize = 10_000;
@@ -30,54 +31,54 @@ const KEY_NAME_BYTES: usize = 128;
 const REVOKED_SESSIONS: usize = 256;
 
 /// A catalog key with its new value; none deletes it.
-pub(crate) type Write = (String, Option<Arc<str>>);
+pub type Write = (String, Option<Arc<str>>);
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct UserRecord {
+pub struct UserRecord {
     /// Argon2id, as a PHC string.
-    pub(crate) password_hash: Option<Secret>,
-    pub(crate) roles: Vec<String>,
-    pub(crate) limits: Quota,
-    pub(crate) created_at: Timestamp,
+    pub password_hash: Option<Secret>,
+    pub roles: Vec<String>,
+    pub limits: Quota,
+    pub created_at: Timestamp,
     /// Sessions and cached passwords hold only while this stays the same.
-    pub(crate) epoch: Uuid,
+    pub epoch: Uuid,
     /// Logged-out sessions, until they expire.
     revoked: BTreeMap<Uuid, Timestamp>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct KeyRecord {
-    pub(crate) user: String,
-    pub(crate) name: String,
+pub struct KeyRecord {
+    pub user: String,
+    pub name: String,
     /// SHA-256 of the whole key, in hex.
-    pub(crate) hash: String,
-    pub(crate) created_at: Timestamp,
-    pub(crate) expires_at: Option<Timestamp>,
+    pub hash: String,
+    pub created_at: Timestamp,
+    pub expires_at: Option<Timestamp>,
 }
 
 /// The fields of a user that a change sets.
 #[derive(Clone, Default)]
-pub(crate) struct UserChange {
-    pub(crate) password_hash: Option<Secret>,
-    pub(crate) roles: Option<Vec<String>>,
-    pub(crate) limits: Option<Quota>,
+pub struct UserChange {
+    pub password_hash: Option<Secret>,
+    pub roles: Option<Vec<String>>,
+    pub limits: Option<Quota>,
 }
 
 /// Everything that authentication and authorization need, at one revision.
 #[derive(Default)]
-pub(crate) struct Directory {
-    pub(crate) revision: Option<Arc<str>>,
+pub struct Directory {
+    pub revision: Option<Arc<str>>,
     /// Signs session tokens.
-    pub(crate) signing_key: Option<Secret>,
+    pub signing_key: Option<Secret>,
     /// Whether a node with authentication has ever started; only the first one creates `admin`.
-    pub(crate) is_initialized: bool,
-    pub(crate) users: BTreeMap<String, (UserRecord, Arc<Subject>)>,
-    pub(crate) keys: BTreeMap<String, KeyRecord>,
-    pub(crate) acls: BTreeMap<String, AclRule>,
-    pub(crate) rights: Rights,
+    pub is_initialized: bool,
+    pub users: BTreeMap<String, (UserRecord, Arc<Subject>)>,
+    pub keys: BTreeMap<String, KeyRecord>,
+    pub acls: BTreeMap<String, AclRule>,
+    pub rights: Rights,
 }
 
-pub(crate) fn put(key: &str, value: &impl Serialize) -> Write {
+pub fn put(key: &str, value: &impl Serialize) -> Write {
     // These records hold only strings and numbers, so writing them cannot fail.
     let json = serde_json::to_string(value).unwrap_or_default();
     (format!("{PREFIX}{key}"), Some(json.into()))
@@ -87,11 +88,11 @@ fn delete(key: &str) -> Write {
     (format!("{PREFIX}{key}"), None)
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(crate) fn key_hash(key: &str) -> String {
+pub fn key_hash(key: &str) -> String {
     hex(&Sha256::digest(key))
 }
 
@@ -105,9 +106,7 @@ fn room_for(count: usize, what: &str) -> Result<(), AuthError> {
 
 impl Directory {
     /// Reads the catalog's entries under [`PREFIX`].
-    pub(crate) fn read<'a>(
-        entries: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> serde_json::Result<Self> {
+    pub fn read<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> serde_json::Result<Self> {
         let mut directory = Self::default();
         for (key, value) in entries {
             let key = key.strip_prefix(PREFIX).unwrap_or(key);
@@ -140,13 +139,13 @@ impl Directory {
         Ok(directory)
     }
 
-    pub(crate) fn user(&self, name: &str) -> Result<&UserRecord, AuthError> {
+    pub fn user(&self, name: &str) -> Result<&UserRecord, AuthError> {
         let found = self.users.get(name).map(|(user, _)| user);
         found.ok_or_else(|| AuthError::not_found("user"))
     }
 
     /// Who `proof` stands for, if it has neither expired nor been revoked.
-    pub(crate) fn resolve<'a>(
+    pub fn resolve<'a>(
         &'a self,
         proof: &'a Proof,
         now: Timestamp,
@@ -186,7 +185,7 @@ impl Directory {
     }
 
     /// Verifies an API key, which is `pgk_ID_SECRET`.
-    pub(crate) fn verify_key(&self, key: &str) -> Result<Proof, AuthError> {
+    pub fn verify_key(&self, key: &str) -> Result<Proof, AuthError> {
         let id = key.split('_').nth(1).unwrap_or_default();
         let hash = key_hash(key);
         let found = self.keys.get(id);
@@ -199,7 +198,7 @@ impl Directory {
     }
 
     /// The user after `change`, and the write that stores it. `epoch` is a random value.
-    pub(crate) fn put_user(
+    pub fn put_user(
         &self,
         name: &str,
         change: UserChange,
@@ -265,7 +264,7 @@ impl Directory {
     }
 
     /// Deletes the user's keys and ACLs too: a later user of the same name must not inherit them.
-    pub(crate) fn delete_user(&self, name: &str) -> Result<Vec<Write>, AuthError> {
+    pub fn delete_user(&self, name: &str) -> Result<Vec<Write>, AuthError> {
         self.user(name)?;
         self.keep_an_admin(name)?;
         let keys = self.keys.iter().filter(|(_, key)| key.user == name);
@@ -277,12 +276,7 @@ impl Directory {
     }
 
     /// Revokes a session; nothing for other proofs. `next_epoch` is a random value.
-    pub(crate) fn end_session(
-        &self,
-        proof: &Proof,
-        now: Timestamp,
-        next_epoch: Uuid,
-    ) -> Option<Write> {
+    pub fn end_session(&self, proof: &Proof, now: Timestamp, next_epoch: Uuid) -> Option<Write> {
         let Proof::Session {
             user: name,
             id,
@@ -305,7 +299,7 @@ impl Directory {
         Some(put(&format!("user/{name}"), &user))
     }
 
-    pub(crate) fn add_key(&self, id: &str, key: &KeyRecord) -> Result<Write, AuthError> {
+    pub fn add_key(&self, id: &str, key: &KeyRecord) -> Result<Write, AuthError> {
         self.user(&key.user)?;
         room_for(self.keys.len(), "API keys")?;
         if !(1..=KEY_NAME_BYTES).contains(&key.name.len()) || key.name.chars().any(char::is_control)
@@ -317,13 +311,13 @@ impl Directory {
         Ok(put(&format!("key/{id}"), key))
     }
 
-    pub(crate) fn delete_key(&self, id: &str) -> Result<Write, AuthError> {
+    pub fn delete_key(&self, id: &str) -> Result<Write, AuthError> {
         let found = self.keys.get(id).map(|_| delete(&format!("key/{id}")));
         found.ok_or_else(|| AuthError::not_found("API key"))
     }
 
     /// The id of a normalized rule, and the write that stores it unless it exists.
-    pub(crate) fn add_acl(&self, rule: &AclRule) -> Result<(Option<Write>, String), AuthError> {
+    pub fn add_acl(&self, rule: &AclRule) -> Result<(Option<Write>, String), AuthError> {
         let id = hex(&Sha256::digest(rule.to_string())[..12]);
         if self.acls.contains_key(&id) {
             return Ok((None, id));
@@ -332,7 +326,7 @@ impl Directory {
         Ok((Some(put(&format!("acl/{id}"), rule)), id))
     }
 
-    pub(crate) fn delete_acl(&self, id: &str) -> Result<(Write, AclRule), AuthError> {
+    pub fn delete_acl(&self, id: &str) -> Result<(Write, AclRule), AuthError> {
         let rule = self
             .acls
             .get(id)

@@ -32,11 +32,13 @@ impl AuthError {
         }
     }
 
-    pub(crate) fn unauthenticated(detail: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn unauthenticated(detail: impl Into<String>) -> Self {
         Self::Unauthenticated(detail.into())
     }
 
-    pub(crate) fn invalid(detail: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(detail: impl Into<String>) -> Self {
         Self::Failed(Code::InvalidRequest, detail.into())
     }
 

@@ -128,8 +128,8 @@ impl AllowedHosts {
     }
 
     /// Allows every host if `any`. DNS rebinding gains a page nothing where requests need credentials.
-    #[cfg(feature = "server")]
-    pub(crate) fn with_any_host(mut self, any: bool) -> Self {
+    #[doc(hidden)]
+    pub fn with_any_host(mut self, any: bool) -> Self {
         self.any_host = any;
         self
     }

@@ -1,4 +1,5 @@
 //! The rules for names of users and roles, and for passwords.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::AuthError;
 use crate::types::{Code, Secret};
@@ -38,7 +39,7 @@ pub(crate) fn oidc(name: &str) -> Result<String, AuthError> {
     Ok(format!("oidc:{name}"))
 }
 
-pub(crate) fn password(password: &Secret) -> Result<(), AuthError> {
+pub fn password(password: &Secret) -> Result<(), AuthError> {
     if PASSWORD_BYTES.contains(&password.expose().len()) {
         return Ok(());
     }

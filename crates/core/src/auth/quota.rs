@@ -1,4 +1,5 @@
 //! Limits on a user's requests and bytes per second.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::time::Duration;
 
@@ -23,20 +24,20 @@ pub struct Quota {
 /// Its whole state is one number, `paid_until`: the time at which everything used so far will have been paid
 /// for. Times are nanoseconds on any monotonic clock.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Rate {
-    pub(crate) per_second: u64,
+pub struct Rate {
+    pub per_second: u64,
     /// How far use may run ahead of the clock.
-    pub(crate) burst: Duration,
+    pub burst: Duration,
 }
 
 impl Rate {
     /// How long to wait before the next use; none if it may happen now.
-    pub(crate) fn wait(self, paid_until: u64, now: u64) -> Option<Duration> {
+    pub fn wait(self, paid_until: u64, now: u64) -> Option<Duration> {
         Duration::from_nanos(paid_until.saturating_sub(now)).checked_sub(self.burst)
     }
 
     /// `paid_until` after `amount` has been used. A large use is never refused; it delays the next ones.
-    pub(crate) fn charge(self, paid_until: u64, now: u64, amount: u64) -> u64 {
+    pub fn charge(self, paid_until: u64, now: u64, amount: u64) -> u64 {
         let cost = u128::from(amount) * 1_000_000_000 / u128::from(self.per_second.max(1));
         let cost = u64::try_from(cost).unwrap_or(u64::MAX);
         paid_until.max(now).saturating_add(cost)

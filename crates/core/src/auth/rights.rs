@@ -1,4 +1,5 @@
 //! The decision for authenticated callers: roles and ACLs. Deny wins over allow, and the default is deny.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 
@@ -8,20 +9,20 @@ use super::{AclOperation, AclResource, AclRule, AuthError, Effect, Operation, Qu
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// The role that may do everything.
-pub(crate) const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 /// The topic of the audit log.
-pub(crate) const AUDIT_TOPIC: &str = "__audit";
+pub const AUDIT_TOPIC: &str = "__audit";
 
 /// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Subject {
-    pub(crate) name: String,
-    pub(crate) roles: Vec<String>,
-    pub(crate) limits: Quota,
+pub struct Subject {
+    pub name: String,
+    pub roles: Vec<String>,
+    pub limits: Quota,
 }
 
 impl Subject {
-    pub(crate) fn is_admin(&self) -> bool {
+    pub fn is_admin(&self) -> bool {
         self.roles.iter().any(|role| role == ADMIN)
     }
 }
@@ -99,13 +100,13 @@ impl Rules {
 
 /// All ACLs, indexed by principal and kind of resource.
 #[derive(Debug, Default)]
-pub(crate) struct Rights {
+pub struct Rights {
     users: HashMap<String, [Rules; 4]>,
     roles: HashMap<String, [Rules; 4]>,
 }
 
 impl Rights {
-    pub(crate) fn add(&mut self, rule: &AclRule) {
+    pub fn add(&mut self, rule: &AclRule) {
         let of_principal = match rule.principal.strip_prefix("role:") {
             Some(role) => self.roles.entry(role.to_owned()),
             None => self.users.entry(rule.principal.clone()),
@@ -140,12 +141,7 @@ impl Rights {
     }
 
     /// Whether `subject` may do `operation` on `resource`.
-    pub(crate) fn allows(
-        &self,
-        subject: &Subject,
-        operation: Operation,
-        resource: &Resource,
-    ) -> bool {
+    pub fn allows(&self, subject: &Subject, operation: Operation, resource: &Resource) -> bool {
         // No ACL reaches this, so that no ACL can lock the admins out.
         if operation == Operation::Admin {
             return subject.is_admin();
@@ -170,7 +166,7 @@ impl Rights {
     }
 
     /// As [`allows`](Self::allows), with an error that names the operation and the resource.
-    pub(crate) fn check(
+    pub fn check(
         &self,
         subject: &Subject,
         operation: Operation,
@@ -194,7 +190,7 @@ impl Rights {
     }
 
     /// Checks that `caller` may do `operation` on a subject of the schema registry.
-    pub(crate) fn check_schema_subject(
+    pub fn check_schema_subject(
         &self,
         caller: &Subject,
         operation: Operation,
@@ -212,12 +208,12 @@ impl Rights {
     }
 
     /// Whether an ACL denies `subject` to create or to write a topic.
-    pub(crate) fn denies_new_topic(&self, subject: &Subject, topic: &str) -> bool {
+    pub fn denies_new_topic(&self, subject: &Subject, topic: &str) -> bool {
         self.grant(subject, AclResource::Topic, topic).deny & (WRITE | bit(Operation::Create)) != 0
     }
 
     /// The topics that `subject` may read, as patterns: those that are allowed, and the exceptions.
-    pub(crate) fn readable(&self, subject: &Subject) -> (BTreeSet<String>, BTreeSet<String>) {
+    pub fn readable(&self, subject: &Subject) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut allow, mut deny) = (BTreeSet::new(), BTreeSet::new());
         for rules in self.rules(subject, AclResource::Topic) {
             let literals = rules.literals.iter().map(|(name, grant)| (name, "", grant));

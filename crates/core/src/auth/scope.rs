@@ -10,7 +10,7 @@ use crate::types::limits;
 
 /// The name space of one principal.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Scope<'a>(pub(crate) &'a [u8]);
+pub struct Scope<'a>(pub &'a [u8]);
 
 impl Scope<'_> {
     fn hash(self, value: &[u8]) -> [u8; 16] {
@@ -21,7 +21,7 @@ impl Scope<'_> {
     }
 
     /// A key that is not valid stays as it is, and is refused as without authentication.
-    pub(crate) fn key(self, key: String) -> String {
+    pub fn key(self, key: String) -> String {
         match key.len() {
             1..=limits::IDEMPOTENCY_KEY_BYTES => hex(&self.hash(key.as_bytes())),
             _ => key,
@@ -29,7 +29,7 @@ impl Scope<'_> {
     }
 
     /// Zero means no producer, and stays.
-    pub(crate) fn producer(self, id: u64) -> u64 {
+    pub fn producer(self, id: u64) -> u64 {
         match id {
             0 => 0,
             id => (u128::from_le_bytes(self.hash(&id.to_le_bytes())) as u64).max(1),

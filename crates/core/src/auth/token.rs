@@ -1,6 +1,7 @@
 //! JSON Web Tokens: our own session tokens, and those of an OIDC provider.
 //!
 //! Expiry is not checked here but by [`Directory::resolve`](super::Directory::resolve), on every use.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ impl OidcOptions {
     }
 
     /// Whether `issuer` is this provider. People write its URL with or without the final slash.
-    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_issuer(&self, issuer: &str) -> bool {
         issuer.trim_end_matches('/') == self.issuer.trim_end_matches('/')
     }
 }
@@ -84,17 +86,17 @@ fn validation(algorithm: Algorithm, audience: &str) -> Validation {
     validation
 }
 
-pub(crate) fn header(token: &str) -> Result<Header, AuthError> {
+pub fn header(token: &str) -> Result<Header, AuthError> {
     jsonwebtoken::decode_header(token).map_err(refused)
 }
 
 /// Whether a token with this header can only be a session's.
-pub(crate) fn is_session(header: &Header) -> bool {
+pub fn is_session(header: &Header) -> bool {
     header.alg == Algorithm::HS256
 }
 
 /// A session token. `id` is a random value; `expires_at` is cut to whole seconds.
-pub(crate) fn issue_session(
+pub fn issue_session(
     key: &Secret,
     (user, epoch): (&str, Uuid),
     id: Uuid,
@@ -115,7 +117,7 @@ pub(crate) fn issue_session(
         .map_err(|error| AuthError::Failed(Code::Internal, format!("signing a token: {error}")))
 }
 
-pub(crate) fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthError> {
+pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthError> {
     let key = key.ok_or_else(|| refused(ErrorKind::InvalidSignature.into()))?;
     let key = DecodingKey::from_secret(key.expose().as_bytes()).map_err(refused)?;
     let mut validation = validation(Algorithm::HS256, SELF);
@@ -132,11 +134,11 @@ pub(crate) fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof,
 
 /// A provider's public signing keys, each with its id and the algorithm that it is limited to.
 #[derive(Default)]
-pub(crate) struct KeySet(Vec<(Option<String>, Option<String>, DecodingKey)>);
+pub struct KeySet(Vec<(Option<String>, Option<String>, DecodingKey)>);
 
 impl KeySet {
     /// The usable keys of a JWKS document. Symmetric keys are not: the document is public.
-    pub(crate) fn parse(document: &Value) -> Self {
+    pub fn parse(document: &Value) -> Self {
         let keys = document["keys"].as_array().into_iter().flatten();
         let keys = keys.filter_map(|written| {
             let jwk = Jwk::deserialize(written).ok()?;
@@ -156,7 +158,7 @@ impl KeySet {
     }
 
     /// Whether the key that the header names is among these.
-    pub(crate) fn knows(&self, header: &Header) -> bool {
+    pub fn knows(&self, header: &Header) -> bool {
         self.named_by(header).next().is_some()
     }
 
@@ -169,7 +171,7 @@ impl KeySet {
     }
 
     /// Verifies a provider's token. Keys and key URLs in its header are ignored.
-    pub(crate) fn verify(
+    pub fn verify(
         &self,
         options: &OidcOptions,
         header: &Header,

@@ -1,4 +1,4 @@
-//! Consumer groups (layer 2, pure): who reads which partitions, and how far the group is.
+//! Consumer groups (pure): who reads which partitions, and how far the group is.
 //!
 //! [`Group`] is the state of one group. Its owner, the group's coordinator, hands it commands; each
 //! decides, changes the state, and returns the [`Change`]s that the state is a fold of (PROTOCOL

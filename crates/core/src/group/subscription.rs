@@ -88,12 +88,14 @@ impl Subscription {
         named.filter_map(|name| TopicName::try_from(name.as_str()).ok())
     }
 
-    pub(crate) fn has_patterns(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_patterns(&self) -> bool {
         self.0.iter().any(|pattern| pattern.contains('*'))
     }
 
     /// Limits it to the topics that match a pattern of `allow` and none of `deny`, those created later too.
-    pub(crate) fn restrict(&mut self, mut allow: BTreeSet<String>, mut deny: BTreeSet<String>) {
+    #[doc(hidden)]
+    pub fn restrict(&mut self, mut allow: BTreeSet<String>, mut deny: BTreeSet<String>) {
         // It is stored with the member, so rules about other topics are left out.
         let may_overlap = |rule: &String| {
             let mut starts = self.0.iter().map(|pattern| start_of(pattern));

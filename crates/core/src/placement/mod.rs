@@ -1,4 +1,4 @@
-//! Where replicas go, and who should lead (layer 2, pure).
+//! Where replicas go, and who should lead (pure).
 //!
 //! Equal inputs give equal plans: placement is decided while metadata commands are applied, and
 //! every node must come to the same result.
@@ -12,6 +12,6 @@ mod topic_leaders;
 
 pub use assign::{NodeLoad, assign};
 pub use leaders::{Transfer, leaders};
-pub(crate) use rebalance::rebalance_topics;
+pub use rebalance::rebalance_topics;
 pub use rebalance::{Move, Node, Placed, Role, rebalance};
-pub(crate) use topic_leaders::topic_leaders;
+pub use topic_leaders::topic_leaders;

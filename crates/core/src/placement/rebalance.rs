@@ -68,7 +68,7 @@ pub fn rebalance<K: Clone>(
 
 /// As [`rebalance`], and a node that gets replicas gets its share of every topic. The partitions of a topic must be
 /// adjacent.
-pub(crate) fn rebalance_topics<K: Clone>(
+pub fn rebalance_topics<K: Clone>(
     nodes: &[Node],
     partitions: &[Placed<'_, K>],
     limit: usize,

@@ -7,7 +7,7 @@ use crate::types::{NodeId, PartitionRecord};
 
 /// Up to about `limit` transfers that spread each topic's leaders without making the totals less even. A key is a
 /// topic and a partition. Every transfer or swap lowers the sum of the squares of the counts, so they come to an end.
-pub(crate) fn topic_leaders<T: Ord + Copy, P: Copy>(
+pub fn topic_leaders<T: Ord + Copy, P: Copy>(
     nodes: &[Node],
     partitions: &[((T, P), &PartitionRecord)],
     limit: usize,

@@ -1,4 +1,4 @@
-//! What a partition remembers of its producers (layer 2, pure): enough to append once what is sent
+//! What a partition remembers of its producers (pure): enough to append once what is sent
 //! again (PROTOCOL 2.13).
 //!
 //! [`Producers`] is a fold of the log: it changes by the marks of the batches that are in the log,

@@ -157,7 +157,8 @@ impl Producers {
     }
 
     /// The base offsets of the batches that are remembered, in order.
-    pub(crate) fn offsets(&self) -> Vec<Offset> {
+    #[doc(hidden)]
+    pub fn offsets(&self) -> Vec<Offset> {
         let recent = self
             .producers
             .values()

@@ -271,7 +271,8 @@ impl Queue {
 
     /// As [`acquire`](Self::acquire). `retained_from` has an offset for each read: what is missing from there on
     /// was removed by compaction, and is finished without counting as expired.
-    pub(crate) fn acquire_over_gaps(
+    #[doc(hidden)]
+    pub fn acquire_over_gaps(
         &mut self,
         reservation: &Reservation,
         found: &[Option<Found>],

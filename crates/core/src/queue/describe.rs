@@ -73,7 +73,8 @@ impl Queue {
 
     /// As [`describe`](Self::describe), with the messages below these log starts counted as expired. Only
     /// a consumer that has one of them can still finish it.
-    pub(crate) fn describe_retained(
+    #[doc(hidden)]
+    pub fn describe_retained(
         &self,
         log_starts: &[Position],
         now: u64,

@@ -1,4 +1,4 @@
-//! Topics consumed as a work queue (layer 2, pure; PROTOCOL 2.16).
+//! Topics consumed as a work queue (pure; PROTOCOL 2.16).
 //!
 //! Consumers take messages under a lock that ends by itself, and accept, release, reject or renew
 //! each. A [`Queue`] knows offsets only, never records. So handing out takes two calls, with a read

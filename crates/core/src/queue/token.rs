@@ -34,8 +34,8 @@ impl Token {
     }
 
     /// What the tokens of all deliveries of the message have in common.
-    #[cfg(feature = "server")]
-    pub(crate) fn without_attempt(self) -> Self {
+    #[doc(hidden)]
+    pub fn without_attempt(self) -> Self {
         Self { attempt: 0, ..self }
     }
 

@@ -152,7 +152,8 @@ impl Batch {
     }
 
     /// As [`check`](Self::check), for a batch that is appended to a topic with these `settings` at `now`.
-    pub(crate) fn check_on_append(
+    #[doc(hidden)]
+    pub fn check_on_append(
         &self,
         settings: &TopicSettings,
         now: Timestamp,
@@ -259,8 +260,8 @@ impl Batch {
     }
 
     /// The same batch from another producer. One that fails its checksum stays as it is, and so invalid.
-    #[cfg(feature = "server")]
-    pub(crate) fn with_producer_id(self, producer_id: u64) -> Self {
+    #[doc(hidden)]
+    pub fn with_producer_id(self, producer_id: u64) -> Self {
         if producer_id == self.header.producer_id || self.verify().is_err() {
             return self;
         }

@@ -24,7 +24,7 @@ pub struct Producer {
 
 /// What a batch's header says of its records: all that is known of them to who has only their bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outline {
+pub struct Outline {
     count: u32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -104,19 +104,22 @@ impl BatchBuilder {
 
     /// Gives away the bytes of the records that were added since the last time, and goes on counting: another
     /// builder [takes them over](Self::take_over), and makes the batch.
-    pub(crate) fn hand_over(&mut self, to: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn hand_over(&mut self, to: &mut Vec<u8>) {
         to.extend(self.bytes.drain(self.start..));
         self.bytes.shrink_to_fit();
         self.scratch = Vec::new();
     }
 
     /// Adds records as another builder has handed them over.
-    pub(crate) fn take_over(&mut self, records: &[u8]) {
+    #[doc(hidden)]
+    pub fn take_over(&mut self, records: &[u8]) {
         self.bytes.extend_from_slice(records);
     }
 
     /// Of all records that were added, handed over or not.
-    pub(crate) fn outline(&self) -> Outline {
+    #[doc(hidden)]
+    pub fn outline(&self) -> Outline {
         Outline {
             count: self.count,
             base_timestamp: self.base_timestamp,
@@ -125,7 +128,8 @@ impl BatchBuilder {
     }
 
     /// The same records with what was known only after the last of them.
-    pub(crate) fn completed(mut self, outline: Outline, extension: Extension) -> Self {
+    #[doc(hidden)]
+    pub fn completed(mut self, outline: Outline, extension: Extension) -> Self {
         let mut marks = Vec::new();
         extension.put(&mut marks);
         let start = HEADER_LEN + marks.len();

@@ -1,4 +1,5 @@
 //! Encryption at rest: batches under a topic's data key. Layout: `docs/log_format.md`, "Encrypted batch".
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aes_gcm::{Aes256Gcm, Nonce, Tag};
@@ -19,15 +20,15 @@ pub(super) const MAX_GROWTH: usize = 64;
 const BODY_AT: usize = 76;
 
 /// One of a topic's data keys.
-pub(crate) struct DataKey {
+pub struct DataKey {
     /// Counts up from 1.
-    pub(crate) id: u32,
-    pub(crate) secret: Zeroizing<[u8; 32]>,
+    pub id: u32,
+    pub secret: Zeroizing<[u8; 32]>,
 }
 
 /// Why a data key is not available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum KeyError {
+pub enum KeyError {
     #[error("the topic was deleted, and its data keys with it")]
     Deleted,
     #[error("the topic has no data key yet")]
@@ -40,7 +41,7 @@ pub(crate) enum KeyError {
 
 /// Why a batch was not decrypted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum DecryptError {
+pub enum DecryptError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error("the batch at offset {0} is corrupt: it fails authentication")]
@@ -56,7 +57,7 @@ impl DataKey {
     }
 
     /// The key with a keyed hash as its fingerprint. A plain one would confirm a guess of the records.
-    pub(crate) fn mask_key(&self, mut key: Key) -> Key {
+    pub fn mask_key(&self, mut key: Key) -> Key {
         // The last four bytes are a number of partitions.
         let of_request = &mut key.fingerprint[..12];
         let info: [&[u8]; 3] = [b"pilgrimage/key-mask/1", &key.hash, of_request];
@@ -66,7 +67,7 @@ impl DataKey {
     }
 
     /// The extension with which the batch of this header and mark is stored.
-    pub(crate) fn mask(&self, header: &Header, mark: &Mark) -> Extension {
+    pub fn mask(&self, header: &Header, mark: &Mark) -> Extension {
         let sent = mark.producer.map(|_| {
             let info: [&[u8]; 4] = [
                 b"pilgrimage/sent-mask/1",
@@ -90,7 +91,7 @@ impl DataKey {
 }
 
 /// Encrypts the batches of one write to one partition.
-pub(crate) struct Encryptor {
+pub struct Encryptor {
     topic: TopicId,
     partition: Partition,
     key_id: u32,
@@ -99,7 +100,7 @@ pub(crate) struct Encryptor {
 }
 
 impl Encryptor {
-    pub(crate) fn new(key: &DataKey, topic: TopicId, partition: Partition) -> Self {
+    pub fn new(key: &DataKey, topic: TopicId, partition: Partition) -> Self {
         let salt = random();
         Self {
             topic,
@@ -111,11 +112,7 @@ impl Encryptor {
     }
 
     /// The batch with its payload encrypted and with this extension. Its `header_crc` is not set yet.
-    pub(crate) fn encrypt(
-        &self,
-        batch: &[u8],
-        extension: Extension,
-    ) -> Result<BytesMut, BatchError> {
+    pub fn encrypt(&self, batch: &[u8], extension: Extension) -> Result<BytesMut, BatchError> {
         let mut header = Header::parse(batch)?;
         if header.key_id != 0 {
             return Err(HeaderError::Field("key_id").into());
@@ -165,7 +162,7 @@ fn associated_data(topic: TopicId, partition: Partition, front: &[u8]) -> Vec<u8
 
 /// Whole batches as they were before encryption, without their extensions and with new checksums. They end
 /// before the first one that cannot be decrypted, which is an error only if it is the first of all.
-pub(crate) fn decrypt(
+pub fn decrypt(
     batches: Bytes,
     find_key: impl FnMut(u32) -> Result<DataKey, KeyError>,
 ) -> Result<Bytes, DecryptError> {

@@ -13,7 +13,7 @@ pub const DELIVER_AFTER: &str = "deliver-after";
 
 /// When a message with this header is due, by its own time; none if the header is another one, or says
 /// nothing that can be understood.
-pub(crate) fn due(name: &str, value: &[u8], sent: Timestamp) -> Option<Timestamp> {
+pub fn due(name: &str, value: &[u8], sent: Timestamp) -> Option<Timestamp> {
     let text = std::str::from_utf8(value).ok()?;
     let millis = match name {
         // HTTP writes names as it likes.
@@ -33,7 +33,7 @@ pub(crate) fn due(name: &str, value: &[u8], sent: Timestamp) -> Option<Timestamp
 }
 
 /// Whether the header of this name says when a message is due.
-pub(crate) fn says_when(name: &str) -> bool {
+pub fn says_when(name: &str) -> bool {
     let is = |other: &&str| name.eq_ignore_ascii_case(other);
     [DELIVER_AT, DELIVER_AFTER].iter().any(is)
 }

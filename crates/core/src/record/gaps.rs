@@ -9,7 +9,7 @@ use crate::types::Offset;
 
 /// Counts the records of `batches` at or after `from`, up to `max`. Also returns where a reader continues
 /// after them. It decompresses only a batch with gaps of which it needs a part.
-pub(crate) fn count_records(batches: &Bytes, from: Offset, max: u64) -> (u64, Offset) {
+pub fn count_records(batches: &Bytes, from: Offset, max: u64) -> (u64, Offset) {
     let (mut count, mut next, mut position) = (0, from, 0);
     while count < max
         && let Some(Ok(header)) = batches.get(position..).map(Header::parse)
@@ -47,7 +47,7 @@ fn count_part(mut batches: Bytes, from: Offset, max: u64) -> Option<(u64, Offset
 }
 
 /// Leaves out the batches that have no record at or after `from`.
-pub(crate) fn with_records(batches: Bytes, from: Offset) -> Bytes {
+pub fn with_records(batches: Bytes, from: Offset) -> Bytes {
     let mut kept: Vec<Range<usize>> = Vec::new();
     let mut position = 0;
     while let Some(Ok(header)) = batches.get(position..).map(Header::parse) {

@@ -121,7 +121,8 @@ impl Header {
     }
 
     /// Whether the batch is longer than a log takes.
-    pub(crate) fn is_too_long(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_too_long(&self) -> bool {
         let growth = if self.key_id == 0 { 0 } else { MAX_GROWTH };
         limits::BATCH_BYTES + growth < self.batch_len as usize
     }

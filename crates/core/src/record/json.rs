@@ -5,7 +5,7 @@ use crate::types::limits;
 
 /// Checks what skipping over a value leaves unchecked: nesting, and surrogate escapes that are not
 /// pairs (which could never be read back as text). The value is known to be JSON otherwise.
-pub(crate) fn check_json(json: &str) -> Result<(), InvalidRecord> {
+pub fn check_json(json: &str) -> Result<(), InvalidRecord> {
     let bytes = json.as_bytes();
     let (mut at, mut depth, mut in_string) = (0, 0, false);
     while let Some(&byte) = bytes.get(at) {

@@ -65,7 +65,8 @@ pub struct Extension {
 
 impl Extension {
     /// Bytes that it takes in a batch.
-    pub(crate) fn size(&self) -> usize {
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
         bytes.len()
@@ -165,7 +166,7 @@ pub fn is_marked(batch: &[u8]) -> bool {
 }
 
 /// Whether a batch's bytes are of a producer that counts what it sends.
-pub(crate) fn has_sequence(batch: &[u8]) -> bool {
+pub fn has_sequence(batch: &[u8]) -> bool {
     batch
         .get(104..112)
         .is_some_and(|id| id.iter().any(|byte| *byte != 0))
@@ -193,7 +194,8 @@ impl Mark {
     }
 
     /// As [`Mark::of`], for an extension that is known, or lost.
-    pub(crate) fn with(header: &Header, extension: Extension) -> Self {
+    #[doc(hidden)]
+    pub fn with(header: &Header, extension: Extension) -> Self {
         let Extension { sent, key, part } = extension;
         Self {
             producer: (header.producer_id != 0).then_some(Producer {

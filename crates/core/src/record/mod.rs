@@ -1,11 +1,11 @@
-//! Records and batches (layer 1, pure): the bytes that go over the wire, onto the disk and to replicas.
+//! Records and batches (pure): the bytes that go over the wire, onto the disk and to replicas.
 //!
 //! The layout is specified in [`crate::docs::log_format`]; this module is its only implementation.
 //! Nothing here reads a clock, touches a file or spawns a task.
 
 mod batch;
 mod builder;
-pub(crate) mod cipher;
+pub mod cipher;
 mod due;
 mod gaps;
 mod header;
@@ -15,29 +15,29 @@ mod partitioner;
 mod payload;
 mod rewrite;
 pub mod seal;
-#[cfg(feature = "server")]
 mod seamless;
 #[cfg(test)]
 mod tests;
 mod varint;
 
-pub(crate) use batch::Unpacked;
+pub use batch::Unpacked;
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};
-pub(crate) use builder::Outline;
+pub use builder::Outline;
 pub use builder::{BatchBuilder, Producer};
+pub use due::due;
+pub use due::says_when;
 pub use due::{DELIVER_AFTER, DELIVER_AT};
 use due::{check_due, check_due_on_append, expected_due};
-pub(crate) use due::{due, says_when};
-pub(crate) use gaps::{count_records, with_records};
+pub use gaps::count_records;
+pub use gaps::with_records;
 pub use header::{Codec, HEADER_LEN, Header, HeaderError, MAGIC, flags};
-pub(crate) use json::check_json;
-pub(crate) use mark::has_sequence;
+pub use json::check_json;
+pub use mark::has_sequence;
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
-pub(crate) use rewrite::Span;
-#[cfg(feature = "server")]
-pub(crate) use seamless::seamless;
+pub use rewrite::Span;
+pub use seamless::seamless;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,8 @@ pub enum Format {
 }
 
 impl Format {
-    pub(crate) fn from_bits(bits: u8) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn from_bits(bits: u8) -> Option<Self> {
         Some(match bits {
             0 => Self::Binary,
             1 => Self::Text,
@@ -146,11 +147,8 @@ impl Record {
     }
 
     /// Refuses a record that has an invalid delivery time, or one beyond its topic's retention.
-    pub(crate) fn check_due(
-        &self,
-        settings: &TopicSettings,
-        now: Timestamp,
-    ) -> Result<(), InvalidRecord> {
+    #[doc(hidden)]
+    pub fn check_due(&self, settings: &TopicSettings, now: Timestamp) -> Result<(), InvalidRecord> {
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
         check_due_on_append(headers, self.timestamp.unwrap_or(now), settings, now)
@@ -176,6 +174,18 @@ impl Record {
             headers,
             max_record_bytes,
         )
+    }
+}
+
+impl From<&str> for Record {
+    fn from(text: &str) -> Self {
+        Self::text(text)
+    }
+}
+
+impl From<String> for Record {
+    fn from(text: String) -> Self {
+        Self::text(text)
     }
 }
 

@@ -161,7 +161,8 @@ impl<'a> Records<'a> {
     }
 
     /// Skips the records before `offset` without decoding them.
-    pub(crate) fn skip_to(mut self, offset: Offset) -> Self {
+    #[doc(hidden)]
+    pub fn skip_to(mut self, offset: Offset) -> Self {
         let wanted = offset.0.saturating_sub(self.base_offset.0);
         let skip = |mut rest: &'a [u8]| {
             let len = varint::take(&mut rest)?;

@@ -21,7 +21,8 @@ impl Header {
     }
 
     /// The `prev_crc` of the batch that was appended after this one, if it is known.
-    pub(crate) fn link(&self) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn link(&self) -> Option<u32> {
         match self.is_rewritten() {
             true => Some(self.prev_crc).filter(|crc| *crc != 0),
             false => Some(self.header_crc),
@@ -29,14 +30,16 @@ impl Header {
     }
 
     /// Whether the chain allows this batch after one with that [`link`](Self::link).
-    pub(crate) fn continues(&self, link: Option<u32>) -> bool {
+    #[doc(hidden)]
+    pub fn continues(&self, link: Option<u32>) -> bool {
         self.is_rewritten() || link.is_none_or(|crc| crc == self.prev_crc)
     }
 }
 
 impl Batch {
     /// The same body as a rewritten batch.
-    pub(crate) fn to_rewritten(&self) -> Self {
+    #[doc(hidden)]
+    pub fn to_rewritten(&self) -> Self {
         let mut batch = self.clone();
         batch.header.durable_at_append = REWRITTEN;
         batch.rechained(self.header.link().unwrap_or(0))
@@ -45,7 +48,7 @@ impl Batch {
 
 /// Builds one rewritten batch from the records that remain of adjacent batches.
 #[derive(Debug)]
-pub(crate) struct Span {
+pub struct Span {
     header: Header,
     extension: Extension,
     records: Vec<u8>,
@@ -54,7 +57,7 @@ pub(crate) struct Span {
 
 impl Span {
     /// A span without records or marks that starts at `base`, which lies in the stored batch `first`.
-    pub(crate) fn new(first: &Header, base: Offset) -> Self {
+    pub fn new(first: &Header, base: Offset) -> Self {
         let header = Header {
             base_offset: base,
             durable_at_append: REWRITTEN,
@@ -78,7 +81,7 @@ impl Span {
     }
 
     /// A span that keeps the marks of `stored`. It must cover that batch and no other.
-    pub(crate) fn marked(stored: &Batch) -> Result<Self, BatchError> {
+    pub fn marked(stored: &Batch) -> Result<Self, BatchError> {
         let source = &stored.header;
         let mut span = Self::new(source, source.base_offset);
         span.header.producer_id = source.producer_id;
@@ -89,30 +92,30 @@ impl Span {
     }
 
     /// Bytes of the records so far, uncompressed.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.records.len()
     }
 
     /// Whether the batch must be built with an encryptor.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.header.key_id != 0
     }
 
     /// Whether one of its sources was compressed.
-    pub(crate) fn was_compressed(&self) -> bool {
+    pub fn was_compressed(&self) -> bool {
         self.header.codec == Codec::Zstd
     }
 
     /// Whether the next stored batch may join. Leader epochs and the start of encryption are found by their
     /// first batch, so a span crosses neither.
-    pub(crate) fn accepts(&self, next: &Header) -> bool {
+    pub fn accepts(&self, next: &Header) -> bool {
         next.leader_epoch == self.header.leader_epoch
             && (next.key_id != 0) == self.is_encrypted()
             && next.end_offset().0 - self.header.base_offset.0 < SPAN_LIMIT
     }
 
     /// Extends the span to the end of the stored batch `source`, of which `records` remain.
-    pub(crate) fn add(&mut self, source: &Header, records: &[RecordRef<'_>]) {
+    pub fn add(&mut self, source: &Header, records: &[RecordRef<'_>]) {
         let header = &mut self.header;
         let base = header.base_offset.0;
         header.last_offset_delta = (source.end_offset().0 - 1 - base) as u32;
@@ -144,13 +147,13 @@ impl Span {
     }
 
     /// Ends the span at `end`, inside its last source. The link and the append time there are unknown.
-    pub(crate) fn end_at(&mut self, end: Offset) {
+    pub fn end_at(&mut self, end: Offset) {
         self.header.last_offset_delta = (end.0 - 1 - self.header.base_offset.0) as u32;
         (self.header.prev_crc, self.header.append_time) = (0, Timestamp(0));
     }
 
     /// The batch, compressed at `level` if that makes it smaller.
-    pub(crate) fn build(
+    pub fn build(
         self,
         level: Option<i32>,
         encryptor: Option<&Encryptor>,

@@ -84,12 +84,12 @@ impl SealingKey {
 }
 
 /// Bytes from the operating system's randomness.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+pub fn random<const N: usize>() -> [u8; N] {
     <[u8; N]>::generate()
 }
 
 /// The key that HKDF-SHA-256 derives from `secret`, without a salt, for the concatenation of `info`.
-pub(crate) fn derive(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; 32]> {
+pub fn derive(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; 32]> {
     let mut key = Zeroizing::new([0; 32]);
     let derived = Hkdf::<Sha256>::new(None, secret).expand_multi_info(info, &mut *key);
     // HKDF refuses only more than 255 hashes of output, and this is one.

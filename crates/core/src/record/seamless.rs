@@ -8,7 +8,7 @@ use crate::types::{FetchPosition, Offset};
 /// Stretches `batches` over the holes that empty batches have left between them, so that they cover the offsets from
 /// `from` to `end`. A first batch that was rewritten is cut at `from`: the reader may have had its start from an
 /// earlier version of the segment. None if a batch would become too large.
-pub(crate) fn seamless(batches: Bytes, from: Offset, end: FetchPosition) -> Option<Bytes> {
+pub fn seamless(batches: Bytes, from: Offset, end: FetchPosition) -> Option<Bytes> {
     if is_seamless(&batches, from, end.offset) {
         return Some(batches);
     }

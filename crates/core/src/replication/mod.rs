@@ -1,4 +1,4 @@
-//! How the copies of a partition agree (layer 2, pure): events in, effects out.
+//! How the copies of a partition agree (pure): events in, effects out.
 //!
 //! [`Leader`] and [`Follower`] are the two sides of one partition's replication; the task that owns
 //! the log drives them. [`control`] is what the controller does to the partition's record, inside
@@ -15,8 +15,10 @@ mod fetch;
 mod follower;
 mod heir;
 mod leader;
+#[doc(hidden)]
+pub mod testing;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use control::{AlterAnswer, AlterPartition, Standing};
 pub use epochs::EpochCache;

@@ -1,4 +1,5 @@
 //! Turns a series of samples into the number of nodes that the cluster should have.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::demand::Demand;
 use super::{Millis, Policy, Sample};
@@ -6,16 +7,16 @@ use crate::types::limits;
 
 /// The size that the cluster should have now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Decision {
-    pub(crate) desired: u32,
-    pub(crate) reason: String,
+pub struct Decision {
+    pub desired: u32,
+    pub reason: String,
     /// Set if the size stays although the load or the policy calls for another.
-    pub(crate) hold: Option<Hold>,
+    pub hold: Option<Hold>,
 }
 
 /// Why the size stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Hold {
+pub enum Hold {
     /// The load needs more than `max_nodes`.
     AtMaximum,
     /// More nodes would not lower the load.
@@ -26,7 +27,7 @@ pub(crate) enum Hold {
 
 /// What earlier samples called for. A new trend has no evidence, so both delays start over.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Trend {
+pub struct Trend {
     /// By size: when it last was enough for the load.
     enough_at: Vec<Millis>,
     /// By size: when it last was too small to carry the load with headroom.
@@ -36,7 +37,7 @@ pub(crate) struct Trend {
 }
 
 impl Trend {
-    pub(crate) fn new(now: Millis) -> Self {
+    pub fn new(now: Millis) -> Self {
         Self {
             enough_at: vec![now; limits::NODES + 1],
             tight_at: vec![now; limits::NODES + 1],
@@ -45,7 +46,7 @@ impl Trend {
     }
 
     /// Adds a sample and decides. The result depends only on the policy and the samples so far.
-    pub(crate) fn decide(&mut self, policy: &Policy, sample: &Sample, now: Millis) -> Decision {
+    pub fn decide(&mut self, policy: &Policy, sample: &Sample, now: Millis) -> Decision {
         let nodes = sample.nodes;
         let mut demand = Demand::of(policy, sample);
         // Unknown load is not low load, and a node that has just joined stays for a whole delay.

@@ -1,4 +1,5 @@
 //! How many nodes one sample of the load calls for.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use serde::{Deserialize, Serialize};
 
@@ -13,52 +14,52 @@ const HEADROOM: f64 = 0.8;
 
 /// The load of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct NodeLoad {
+pub struct NodeLoad {
     /// Used share of its cores.
-    pub(crate) cpu: f64,
+    pub cpu: f64,
     /// Bytes per second.
-    pub(crate) bytes_in: f64,
-    pub(crate) bytes_out: f64,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
     /// Bytes of its replicas.
-    pub(crate) log_bytes: f64,
+    pub log_bytes: f64,
     /// Bytes of its disk that are in use, by anything.
-    pub(crate) disk_used: f64,
-    pub(crate) disk_total: f64,
+    pub disk_used: f64,
+    pub disk_total: f64,
     /// Bytes that it can take before its disk counts as nearly full.
-    pub(crate) disk_spare: f64,
+    pub disk_spare: f64,
 }
 
 /// The bytes per second that are appended to one partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PartitionLoad {
-    pub(crate) topic: TopicName,
-    pub(crate) partition: Partition,
-    pub(crate) bytes_in: f64,
+pub struct PartitionLoad {
+    pub topic: TopicName,
+    pub partition: Partition,
+    pub bytes_in: f64,
 }
 
 /// The cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Nodes that are not draining.
-    pub(crate) nodes: u32,
+    pub nodes: u32,
     /// Those of them that are offline.
-    pub(crate) offline: u32,
+    pub offline: u32,
     /// Those of them that did not report, offline or not.
-    pub(crate) missing: u32,
+    pub missing: u32,
     /// Nodes that are draining.
-    pub(crate) draining: u32,
+    pub draining: u32,
     /// The reports of all nodes, draining ones too.
-    pub(crate) loads: Vec<NodeLoad>,
+    pub loads: Vec<NodeLoad>,
     /// The busiest partitions of each node.
-    pub(crate) busiest: Vec<PartitionLoad>,
-    pub(crate) partitions: u64,
-    pub(crate) under_replicated: u64,
+    pub busiest: Vec<PartitionLoad>,
+    pub partitions: u64,
+    pub under_replicated: u64,
     /// Whether replicas are being moved.
-    pub(crate) rebalancing: bool,
+    pub rebalancing: bool,
     /// The most nodes that a topic's settings require, and that topic.
-    pub(crate) floor: Option<(u32, TopicName)>,
+    pub floor: Option<(u32, TopicName)>,
     /// Whether new nodes would use the same disk as the present ones.
-    pub(crate) shared_disk: bool,
+    pub shared_disk: bool,
 }
 
 impl Sample {
@@ -67,12 +68,12 @@ impl Sample {
     }
 
     /// The mean over the nodes that reported.
-    pub(crate) fn mean(&self, of: impl Fn(&NodeLoad) -> f64) -> f64 {
+    pub fn mean(&self, of: impl Fn(&NodeLoad) -> f64) -> f64 {
         self.total(of) / self.loads.len().max(1) as f64
     }
 
     /// The used share of all disks.
-    pub(crate) fn disk_share(&self) -> f64 {
+    pub fn disk_share(&self) -> f64 {
         self.total(|node| node.disk_used) / self.total(|node| node.disk_total).max(1.0)
     }
 

@@ -1,4 +1,5 @@
 //! Decides when a topic that has opted in gets more partitions.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 
@@ -11,28 +12,28 @@ const DEFAULT_PARTITION_TARGET: f64 = 5e6;
 
 /// A topic that may grow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Growable {
-    pub(crate) topic: TopicName,
-    pub(crate) partitions: u32,
-    pub(crate) max_partitions: u32,
+pub struct Growable {
+    pub topic: TopicName,
+    pub partitions: u32,
+    pub max_partitions: u32,
 }
 
 /// More partitions for a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Grow {
-    pub(crate) topic: TopicName,
-    pub(crate) from: u32,
-    pub(crate) to: u32,
-    pub(crate) reason: String,
+pub struct Grow {
+    pub topic: TopicName,
+    pub from: u32,
+    pub to: u32,
+    pub reason: String,
 }
 
 /// The topics that need more partitions: since when, and the fewest that they have needed since.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Growth(BTreeMap<TopicName, (Millis, u32)>);
+pub struct Growth(BTreeMap<TopicName, (Millis, u32)>);
 
 impl Growth {
     /// Adds a sample and decides. It uses a topic's total rate, so one hot key cannot grow it without end.
-    pub(crate) fn decide(
+    pub fn decide(
         &mut self,
         policy: &Policy,
         topics: &[Growable],

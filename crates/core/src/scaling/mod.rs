@@ -1,5 +1,4 @@
-//! The autoscaler's decisions (layer 2, pure): how many nodes a cluster needs, and how many partitions a topic.
-#![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports))]
+//! The autoscaler's decisions (pure): how many nodes a cluster needs, and how many partitions a topic.
 
 mod decision;
 mod demand;
@@ -8,10 +7,15 @@ mod policy;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decision::{Decision, Hold, Trend};
-pub(crate) use demand::{NodeLoad, PartitionLoad, Sample};
-pub(crate) use growth::{Growable, Growth};
-pub(crate) use policy::Policy;
+pub use decision::Decision;
+pub use decision::Hold;
+pub use decision::Trend;
+pub use demand::NodeLoad;
+pub use demand::PartitionLoad;
+pub use demand::Sample;
+pub use growth::Growable;
+pub use growth::Growth;
+pub use policy::Policy;
 
 /// Milliseconds on a monotonic clock.
-pub(crate) type Millis = u64;
+pub type Millis = u64;

@@ -1,4 +1,5 @@
 //! The policy, and the rules that make one valid.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::Millis;
 use crate::types::limits;
@@ -11,19 +12,19 @@ const MAX_SAMPLE_INTERVAL: Millis = 5_000;
 
 /// Bounds, targets per node, and delays.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Policy {
-    pub(crate) min_nodes: u32,
-    pub(crate) max_nodes: u32,
-    pub(crate) cpu: Option<f64>,
-    pub(crate) bytes_in: Option<f64>,
-    pub(crate) disk: Option<f64>,
-    pub(crate) up_after: Millis,
-    pub(crate) down_after: Millis,
+pub struct Policy {
+    pub min_nodes: u32,
+    pub max_nodes: u32,
+    pub cpu: Option<f64>,
+    pub bytes_in: Option<f64>,
+    pub disk: Option<f64>,
+    pub up_after: Millis,
+    pub down_after: Millis,
 }
 
 impl Policy {
     /// Names the first setting that is out of range or contradicts another, as the API spells it.
-    pub(crate) fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), String> {
         let (min, max) = (self.min_nodes, self.max_nodes);
         for (name, nodes) in [("min_nodes", min), ("max_nodes", max)] {
             if !(1..=limits::NODES).contains(&(nodes as usize)) {
@@ -59,7 +60,7 @@ impl Policy {
     }
 
     /// The time between two samples: several fit into the shorter delay.
-    pub(crate) fn sample_interval(&self) -> Millis {
+    pub fn sample_interval(&self) -> Millis {
         (self.up_after.min(self.down_after) / 4).clamp(MIN_SAMPLE_INTERVAL, MAX_SAMPLE_INTERVAL)
     }
 }

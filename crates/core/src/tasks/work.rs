@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 /// Has `work` done for every item: for those with one key one after another, in their order, for the others up
 /// to `workers` at once. The first error ends it.
-pub(crate) async fn in_key_order<T, K, W, E>(
+pub async fn in_key_order<T, K, W, E>(
     items: Vec<T>,
     key: impl Fn(&T) -> Option<K>,
     workers: usize,
@@ -59,7 +59,7 @@ pub enum Verdict {
 ///
 /// # Errors
 /// The last one of `acknowledge`, once all work has ended.
-pub(crate) async fn under_lock<T, M, W, A, E>(
+pub async fn under_lock<T, M, W, A, E>(
     messages: Vec<(T, M)>,
     lock: Duration,
     work: impl Fn(M) -> W,

@@ -23,12 +23,14 @@ impl AddressRange {
         Self::ipv6([0, 0, 0, 0, 0, 0, 0, 1], 128),
     ];
 
-    pub(crate) const fn ipv4([a, b, c, d]: [u8; 4], prefix: u8) -> Self {
+    #[doc(hidden)]
+    pub const fn ipv4([a, b, c, d]: [u8; 4], prefix: u8) -> Self {
         let network = IpAddr::V4(Ipv4Addr::new(a, b, c, d));
         Self { network, prefix }
     }
 
-    pub(crate) const fn ipv6([a, b, c, d, e, f, g, h]: [u16; 8], prefix: u8) -> Self {
+    #[doc(hidden)]
+    pub const fn ipv6([a, b, c, d, e, f, g, h]: [u16; 8], prefix: u8) -> Self {
         let network = IpAddr::V6(Ipv6Addr::new(a, b, c, d, e, f, g, h));
         Self { network, prefix }
     }

@@ -145,7 +145,8 @@ impl CleanupSettings {
 
     /// `patch` as it applies to a topic with these settings. A topic that is only compacted stores no retention
     /// limits, so no code can enforce one, and a later change of policy deletes nothing by itself.
-    pub(crate) fn restrict(&self, patch: &TopicPatch) -> Result<TopicPatch, InvalidSettings> {
+    #[doc(hidden)]
+    pub fn restrict(&self, patch: &TopicPatch) -> Result<TopicPatch, InvalidSettings> {
         let mut patch = patch.clone();
         if self.cleanup == CleanupPolicy::Compact {
             for (setting, limit) in [

@@ -178,7 +178,7 @@ impl std::fmt::Display for Code {
 
 /// How a member of a consumer group goes on by itself when its poll was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GoesOn {
+pub enum GoesOn {
     /// It was taken for dead, or the group is gone: others have what it had.
     JoinsAnew,
     /// What it had finished is another's, was reset, or is not there any more.
@@ -188,7 +188,8 @@ pub(crate) enum GoesOn {
 impl Code {
     /// How a member goes on whose poll was answered so; none if its program has to know. `commits`: the
     /// poll had something to commit.
-    pub(crate) fn member_goes_on(self, commits: bool) -> Option<GoesOn> {
+    #[doc(hidden)]
+    pub fn member_goes_on(self, commits: bool) -> Option<GoesOn> {
         match self {
             // Also after a first poll: it may have joined and been taken out while it waited.
             Self::UnknownMember | Self::GroupNotFound => Some(GoesOn::JoinsAnew),

@@ -58,7 +58,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
 }
 
 /// An RFC 3339 time, or a date with or without a time of day, which is taken as UTC.
-pub(crate) fn parse_date(text: &str) -> Option<Timestamp> {
+pub fn parse_date(text: &str) -> Option<Timestamp> {
     let text = text.trim();
     // Digits alone are an offset or milliseconds, never `YYYYMMDD`.
     if !text.contains('-') {
@@ -86,7 +86,7 @@ pub(crate) fn looks_like_seconds(text: &str) -> bool {
 
 /// The time at which a read starts: a date, a duration before `now` such as `-1h`, or one of these or
 /// milliseconds since the epoch behind `timestamp:`. None for what [looks like seconds](looks_like_seconds).
-pub(crate) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
+pub fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     let named = named_time(text);
     let text = named.unwrap_or(text);
     if let Some(ago) = text.strip_prefix('-') {
@@ -101,7 +101,7 @@ pub(crate) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// Why `text` is not a position from which to read.
-pub(crate) fn why_no_position(text: &str) -> String {
+pub fn why_no_position(text: &str) -> String {
     match named_time(text).filter(|time| looks_like_seconds(time)) {
         Some(time) => {
             format!("it looks like seconds, and times are milliseconds: use timestamp:{time}000")
@@ -114,7 +114,7 @@ pub(crate) fn why_no_position(text: &str) -> String {
 
 /// What to append to an error about an offset that looks like seconds or milliseconds since the epoch
 /// (2001 to 2100). None for any other offset.
-pub(crate) fn epoch_hint(offset: Offset) -> Option<String> {
+pub fn epoch_hint(offset: Offset) -> Option<String> {
     let millis = match offset.0 {
         seconds @ 1_000_000_000..4_102_444_800 => seconds * 1_000,
         millis @ 1_000_000_000_000..4_102_444_800_000 => millis,
@@ -130,7 +130,8 @@ fn named_time(text: &str) -> Option<&str> {
 
 impl Timestamp {
     /// The time in RFC 3339 form.
-    pub(crate) fn rfc3339(self) -> String {
+    #[doc(hidden)]
+    pub fn rfc3339(self) -> String {
         jiff::Timestamp::from_millisecond(self.0)
             .unwrap_or_default()
             .to_string()

@@ -1,4 +1,4 @@
-//! Vocabulary (layer 0): names, positions, settings, limits and error codes that every layer shares.
+//! Vocabulary: names, positions, settings, limits and error codes that every layer shares.
 //!
 //! Imports nothing of the project; holds no behaviour beyond validation.
 
@@ -13,14 +13,19 @@ mod name;
 mod position;
 mod secret;
 mod settings;
+mod topic_config;
 
 pub use address_range::{AddressRange, InvalidAddressRange};
 pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
 pub use clock::{Clock, SystemClock};
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
-pub(crate) use code::GoesOn;
+pub use code::GoesOn;
 pub use code::{Code, Outcome};
-pub(crate) use human::{epoch_hint, looks_like_seconds, parse_date, parse_time, why_no_position};
+pub use human::epoch_hint;
+pub(crate) use human::looks_like_seconds;
+pub use human::parse_date;
+pub use human::parse_time;
+pub use human::why_no_position;
 pub use human::{parse_size, parse_span};
 pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
@@ -31,3 +36,4 @@ pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,
     TopicSettings, UncleanElection, majority_above_two,
 };
+pub use topic_config::{TopicConfig, TopicConfigPatch};

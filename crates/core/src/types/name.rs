@@ -124,13 +124,14 @@ const BACKING_QUEUE: &str = "__subscription.";
 
 impl GroupName {
     /// The queue of the subscription with this name and id.
-    #[cfg(feature = "server")]
-    pub(crate) fn backing_queue(&self, id: u64) -> Result<Self, InvalidName> {
+    #[doc(hidden)]
+    pub fn backing_queue(&self, id: u64) -> Result<Self, InvalidName> {
         format!("{BACKING_QUEUE}{id:016x}.{self}").parse()
     }
 
     /// The name of the push subscription whose queue this is. Clients cannot use such a name.
-    pub(crate) fn subscription(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn subscription(&self) -> Option<&str> {
         Some(self.0.strip_prefix(BACKING_QUEUE)?.split_once('.')?.1)
     }
 }

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use axum::extract::State;
 
-use crate::api::v1::{Autoscaler, AutoscalerHistory, AutoscalerPolicy, Problem, TopicAutoscaling};
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::extract::{Json, Topic};
+use crate::App;
+use crate::error::ApiError;
+use crate::extract::{Json, Topic};
+use pilgrimage_api::v1::{
+    Autoscaler, AutoscalerHistory, AutoscalerPolicy, Problem, TopicAutoscaling,
+    TopicAutoscalingFields,
+};
 
 /// The autoscaler's policy, the measured load and the latest decisions.
 #[utoipa::path(get, path = "/v1/autoscaler", tag = "Cluster", responses((status = 200, body = Autoscaler)))]
@@ -49,7 +52,9 @@ pub(crate) async fn get_topic_autoscaling(
     Topic(topic): Topic,
 ) -> Result<axum::Json<TopicAutoscaling>, ApiError> {
     let max_partitions = app.broker.max_partitions(&topic).await?;
-    Ok(axum::Json(TopicAutoscaling { max_partitions }))
+    Ok(axum::Json(TopicAutoscaling::from(TopicAutoscalingFields {
+        max_partitions,
+    })))
 }
 
 /// Lets the autoscaler add partitions to a topic, up to a maximum. Adding partitions changes the partition of most keys.

@@ -8,21 +8,24 @@ use axum::http::request::Parts;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::error::ApiError;
+use crate::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
+use pilgrimage_api::v1::{
     Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
     HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport, PartitionCounts, Problem,
     Reassign, Recover, Recovered, RecoveredPartition, Replace, ReplicaMove,
 };
-use crate::auth::Resource;
-use crate::broker::{
-    self, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription, Severity,
+use pilgrimage_broker::{
+    self as broker, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription,
+    Severity,
 };
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::error::ApiError;
-use crate::http::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
-use crate::metadata::Successor;
-use crate::types::{BrokerId, InvalidName, NodeId, Partition, PartitionRecord, TopicPartition};
+use pilgrimage_core::auth::Resource;
+use pilgrimage_core::types::{
+    BrokerId, InvalidName, NodeId, Partition, PartitionRecord, TopicPartition,
+};
+use pilgrimage_metadata::Successor;
 
 /// The node of the path.
 pub(crate) struct PathNode(BrokerId);
@@ -116,7 +119,7 @@ pub(crate) async fn list_held_partitions(
         (page, more) = app.broker.held_by(&name, &Asked { after, limit }).await?;
         after = page.last().map(|last| last.partition.clone());
         let is_shown =
-            |topic: &crate::types::TopicName| caller.sees(Resource::Topic(topic.clone()));
+            |topic: &pilgrimage_core::types::TopicName| caller.sees(Resource::Topic(topic.clone()));
         held.extend(
             page.into_iter()
                 .filter(|one| is_shown(&one.partition.topic)),

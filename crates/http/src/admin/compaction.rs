@@ -6,16 +6,16 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::v1::{Compacted, Problem};
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::extract::Topic;
-use crate::storage::CompactionStats;
-use crate::telemetry::{
+use crate::App;
+use crate::error::ApiError;
+use crate::extract::Topic;
+use pilgrimage_api::v1::{Compacted, Problem};
+use pilgrimage_core::telemetry::{
     COMPACTION_LAST_RUN, COMPACTION_LAST_RUN_SECONDS, COMPACTION_REMOVED_RECORDS,
     COMPACTION_SAVED_BYTES,
 };
-use crate::types::TopicName;
+use pilgrimage_core::types::TopicName;
+use pilgrimage_storage::CompactionStats;
 
 /// Seals the active segments of a compacted topic and compacts it now.
 ///

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::v1::{Encryption, Problem, RewrappedKeys, RotatedKeys, TopicEncryption};
-use crate::broker::EncryptionError;
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::extract::Topic;
+use crate::App;
+use crate::error::ApiError;
+use crate::extract::Topic;
+use pilgrimage_api::v1::{Encryption, Problem, RewrappedKeys, RotatedKeys, TopicEncryption};
+use pilgrimage_broker::EncryptionError;
 
 impl From<EncryptionError> for ApiError {
     fn from(error: EncryptionError) -> Self {

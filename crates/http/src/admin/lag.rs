@@ -11,14 +11,14 @@ use axum::extract::State;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::v1::{GroupLag, Problem, QueueBacklog};
-use crate::auth::{Operation, Resource};
-use crate::broker::{Broker, GroupError, TopicError};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::error::ApiError;
-use crate::http::extract::{Group, Params};
-use crate::types::{Code, GroupName, TopicName};
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::error::ApiError;
+use crate::extract::{Group, Params};
+use pilgrimage_api::v1::{GroupLag, GroupLagFields, Problem, QueueBacklog, QueueBacklogFields};
+use pilgrimage_broker::{Broker, GroupError, TopicError};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{Code, GroupName, TopicName};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -53,7 +53,7 @@ pub(crate) async fn get_lag(
         topics.insert(topic);
     }
     let lag = lag(&app.broker, &group, topics).await?;
-    Ok(Json(GroupLag { lag }))
+    Ok(Json(GroupLag::from(GroupLagFields { lag })))
 }
 
 async fn lag(
@@ -102,7 +102,7 @@ pub(crate) async fn get_backlog(
         }
         backlog += at.unseen() + at.standing.counts.waiting + at.standing.counts.in_flight;
     }
-    Ok(Json(QueueBacklog { backlog }))
+    Ok(Json(QueueBacklog::from(QueueBacklogFields { backlog })))
 }
 
 fn if_found<T>(described: Result<T, GroupError>) -> Result<Option<T>, GroupError> {

@@ -10,19 +10,19 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::body::read_whole;
+use crate::error::ApiError;
+use crate::extract::expect_json;
+use crate::produce::idempotency::once;
+use pilgrimage_api::v1::{
     BrokerRef, ConsumeMessage, DEFAULT_GROUP, DEFAULT_TOPIC, SendMessage, StartBroker,
 };
-use crate::auth::{Operation, Resource};
-use crate::broker::{Broker, BrokerError, Produce, StartOptions};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::body::read_whole;
-use crate::http::error::ApiError;
-use crate::http::extract::expect_json;
-use crate::http::produce::idempotency::once;
-use crate::record::Record;
-use crate::types::{BrokerId, Code, TopicName, limits};
+use pilgrimage_broker::{Broker, BrokerError, Produce, StartOptions};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::record::Record;
+use pilgrimage_core::types::{BrokerId, Code, TopicName, limits};
 
 /// Why a console route failed.
 pub(crate) enum Failed {
@@ -78,7 +78,7 @@ fn released_text(code: Code) -> &'static str {
 
 impl From<BrokerError> for Failed {
     fn from(error: BrokerError) -> Self {
-        Self::because(crate::http::error::chain(&error))
+        Self::because(crate::error::chain(&error))
     }
 }
 

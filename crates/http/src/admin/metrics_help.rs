@@ -1,6 +1,6 @@
 //! The `# HELP` lines of `/metrics`.
 
-use crate::telemetry::*;
+use pilgrimage_core::telemetry::*;
 
 const HELP: &[(&str, &str)] = &[
     (AUDIT_DROPPED, "Audit events that were not recorded."),
@@ -141,7 +141,9 @@ mod tests {
 
     #[test]
     fn every_exported_name_has_a_help_line() {
-        let declarations = include_str!("../../telemetry.rs").split(": &str =").skip(1);
+        let declarations = include_str!("../../../core/src/telemetry.rs")
+            .split(": &str =")
+            .skip(1);
         let mut names: Vec<_> = declarations
             .filter_map(|rest| rest.split('"').nth(1))
             .collect();

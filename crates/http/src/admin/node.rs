@@ -10,15 +10,15 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
-use crate::api::v1::{Health, Node, Problem};
-use crate::auth::{Operation, Resource};
-use crate::broker::{Lags, ListedQueue, UserBroker};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::telemetry::{
+use crate::App;
+use crate::auth::caller::Caller;
+use pilgrimage_api::v1::{Health, Node, Problem};
+use pilgrimage_broker::{Lags, ListedQueue, UserBroker};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::telemetry::{
     DISK_FREE, DISK_TOTAL, GROUP_LAG, QUEUE_DIED, QUEUE_MESSAGES, TOPIC_BYTES, TOPIC_RECORDS,
 };
-use crate::types::{GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 
 /// Describes the node, its load and its storage.
 #[utoipa::path(get, path = "/v1/node", tag = "Node", responses((status = 200, body = Node)))]
@@ -160,7 +160,7 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>, caller: Caller) -> impl
     }
     if let Ok(mut subscriptions) = subscriptions {
         subscriptions.retain(|status| sees_group(&status.definition.name));
-        crate::http::subscriptions::put_metrics(&mut text, subscriptions);
+        crate::subscriptions::put_metrics(&mut text, subscriptions);
     }
     (
         [(
@@ -234,7 +234,7 @@ fn put_standings(text: &mut String, lags: &Lags, queues: &[ListedQueue]) {
     }
     let _ = writeln!(text, "\n# TYPE {QUEUE_MESSAGES} gauge");
     let all = queues.iter().take(LINES / 3);
-    let all = all.map(|queue| (&queue.name, crate::http::consume::queues::counts_of(queue)));
+    let all = all.map(|queue| (&queue.name, crate::consume::queues::counts_of(queue)));
     let all: Vec<_> = all.collect();
     for (queue, counts) in &all {
         let states = [
@@ -260,6 +260,6 @@ fn put_standings(text: &mut String, lags: &Lags, queues: &[ListedQueue]) {
 pub(crate) async fn openapi_document() -> impl IntoResponse {
     (
         [(header::CONTENT_TYPE, "application/json")],
-        crate::http::routes::json(),
+        crate::routes::json(),
     )
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::v1::{ClusterHistory, TopicHealthList};
-use crate::auth::Resource;
-use crate::http::App;
-use crate::http::auth::caller::Caller;
+use crate::App;
+use crate::auth::caller::Caller;
+use pilgrimage_api::v1::{ClusterHistory, TopicHealthList, TopicHealthListFields};
+use pilgrimage_core::auth::Resource;
 
 /// The load of every node over the last hour, one point every 10 seconds.
 #[utoipa::path(get, path = "/v1/cluster/history", tag = "Cluster", responses((status = 200, body = ClusterHistory)))]
@@ -25,5 +25,5 @@ pub(crate) async fn list_topic_health(
     let unhealthy = app.broker.unhealthy_topics().into_iter();
     let visible = unhealthy.filter(|(name, _)| caller.sees(Resource::Topic(name.clone())));
     let topics = visible.map(|(_, health)| health).collect();
-    Json(TopicHealthList { topics })
+    Json(TopicHealthList::from(TopicHealthListFields { topics }))
 }

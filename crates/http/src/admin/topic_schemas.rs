@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use crate::api::v1::{Problem, TopicSchema};
-use crate::auth::Operation;
-use crate::broker::TopicSchemaError;
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::error::ApiError;
-use crate::http::extract::{Json, Topic};
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::error::ApiError;
+use crate::extract::{Json, Topic};
+use pilgrimage_api::v1::{Problem, TopicSchema};
+use pilgrimage_broker::TopicSchemaError;
+use pilgrimage_core::auth::Operation;
 
 impl From<TopicSchemaError> for ApiError {
     fn from(error: TopicSchemaError) -> Self {

@@ -8,20 +8,19 @@ use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use super::cluster::copy;
-use crate::api::v1::{
-    self, CleanupSettings, PartitionInfo, PartitionList, Problem, TopicDetails, TopicList,
-    TopicPatch, TopicSummary, Trimmed,
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::settings::Settings;
+use crate::error::ApiError;
+use crate::extract::{Params, PathPartition, Topic, page_limit};
+use pilgrimage_api::v1::{
+    self, CleanupSettings, PartitionInfo, PartitionList, Problem, TopicDetails, TopicDetailsFields,
+    TopicList, TopicPatch, TopicSummary, Trimmed,
 };
-use crate::auth::Resource;
-use crate::broker::{Broker, PartitionStatus, TopicDescription};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::settings::Settings;
-use crate::http::codec::topic_change::TopicChange;
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, PathPartition, Topic, page_limit};
-use crate::partition::State as PartitionState;
-use crate::types::{Code, NodeId, Offset, TopicName};
+use pilgrimage_broker::{Broker, PartitionStatus, TopicDescription};
+use pilgrimage_core::auth::Resource;
+use pilgrimage_core::types::{Code, NodeId, Offset, TopicConfigPatch, TopicName};
+use pilgrimage_node::partition::State as PartitionState;
 
 fn wire(topic: TopicDescription) -> v1::Topic {
     v1::Topic::new(
@@ -33,11 +32,11 @@ fn wire(topic: TopicDescription) -> v1::Topic {
 }
 
 fn details(broker: &Broker, topic: TopicDescription) -> axum::Json<TopicDetails> {
-    axum::Json(TopicDetails {
+    axum::Json(TopicDetails::from(TopicDetailsFields {
         cleanup: broker.cleanup_settings(&topic),
         topic: wire(topic),
         compaction: None,
-    })
+    }))
 }
 
 /// A [`TopicList`] with the cleanup settings, which the released type cannot hold.
@@ -138,13 +137,10 @@ pub(crate) async fn list_topics(
 pub(crate) async fn put_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    Settings(change): Settings<TopicChange>,
+    Settings(change): Settings<TopicConfigPatch>,
 ) -> Result<(StatusCode, axum::Json<TopicDetails>), ApiError> {
     let change = change.unwrap_or_default();
-    let (created, topic) = app
-        .broker
-        .put_topic_with_cleanup(&name, &change.settings, &change.cleanup)
-        .await?;
+    let (created, topic) = app.broker.put_topic_with(&name, &change).await?;
     let status = if created {
         StatusCode::CREATED
     } else {
@@ -183,7 +179,7 @@ pub(crate) async fn get_topic(
 pub(crate) async fn patch_topic(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-    Settings(change): Settings<TopicChange>,
+    Settings(change): Settings<TopicConfigPatch>,
 ) -> Result<axum::Json<TopicDetails>, ApiError> {
     let change = change.ok_or_else(|| {
         ApiError::new(
@@ -191,9 +187,7 @@ pub(crate) async fn patch_topic(
             "the body is empty: name the settings to change",
         )
     })?;
-    let altered = app
-        .broker
-        .alter_topic_with_cleanup(&name, &change.settings, &change.cleanup);
+    let altered = app.broker.alter_topic_with(&name, &change);
     Ok(details(&app.broker, altered.await?))
 }
 

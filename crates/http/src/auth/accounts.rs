@@ -10,15 +10,16 @@ use serde_json::Value;
 
 use super::gate::AuditDetail;
 use super::session::no_authentication;
-use crate::api::v1::{
-    Acl, AclList, AclRule, ApiKey, ApiKeyList, NewApiKey, Problem, User, UserList, UserPatch,
+use crate::App;
+use crate::codec::settings::{Patch, Settings};
+use crate::error::ApiError;
+use crate::extract::Json;
+use pilgrimage_api::v1::{
+    Acl, AclList, AclListFields, AclRule, ApiKey, ApiKeyList, ApiKeyListFields, NewApiKey, Problem,
+    User, UserList, UserListFields, UserPatch,
 };
-use crate::broker::Broker;
-use crate::http::App;
-use crate::http::codec::settings::{Patch, Settings};
-use crate::http::error::ApiError;
-use crate::http::extract::Json;
-use crate::types::parse_size;
+use pilgrimage_broker::Broker;
+use pilgrimage_core::types::parse_size;
 
 impl Patch for UserPatch {
     const READ_ONLY: &[&str] = &["name", "has_password", "created_at"];
@@ -70,7 +71,7 @@ fn status(is_new: bool) -> StatusCode {
 #[utoipa::path(get, path = "/v1/users", tag = "Users and ACLs", responses((status = 200, body = UserList)))]
 pub(crate) async fn list_users(State(app): State<Arc<App>>) -> axum::Json<UserList> {
     let users = app.broker.users().await;
-    axum::Json(UserList { users })
+    axum::Json(UserList::from(UserListFields { users }))
 }
 
 /// One user.
@@ -136,7 +137,7 @@ pub(crate) async fn delete_user(
 #[utoipa::path(get, path = "/v1/api-keys", tag = "Users and ACLs", responses((status = 200, body = ApiKeyList)))]
 pub(crate) async fn list_api_keys(State(app): State<Arc<App>>) -> axum::Json<ApiKeyList> {
     let api_keys = app.broker.api_keys().await;
-    axum::Json(ApiKeyList { api_keys })
+    axum::Json(ApiKeyList::from(ApiKeyListFields { api_keys }))
 }
 
 /// Creates an API key with a user's rights. Only this response shows the key.
@@ -173,7 +174,7 @@ pub(crate) async fn delete_api_key(
 #[utoipa::path(get, path = "/v1/acls", tag = "Users and ACLs", responses((status = 200, body = AclList)))]
 pub(crate) async fn list_acls(State(app): State<Arc<App>>) -> axum::Json<AclList> {
     let acls = app.broker.acls().await;
-    axum::Json(AclList { acls })
+    axum::Json(AclList::from(AclListFields { acls }))
 }
 
 /// Adds an ACL. A matching `deny` wins over every role and every `allow`.

@@ -6,17 +6,17 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 
-use crate::auth::{self, Operation, Resource, Scope};
-use crate::broker::{Broker, Place, Poll, UserBroker};
-use crate::http::App;
-use crate::http::conn::middleware::Peer;
-use crate::http::conn::tcp_acks::Ends;
-use crate::http::error::ApiError;
-use crate::http::router::known_peer;
-use crate::types::{Code, TopicName};
+use crate::App;
+use crate::conn::middleware::Peer;
+use crate::conn::tcp_acks::Ends;
+use crate::error::ApiError;
+use crate::router::known_peer;
+use pilgrimage_broker::{Broker, Place, Poll, UserBroker};
+use pilgrimage_core::auth::{self, Operation, Resource, Scope};
+use pilgrimage_core::types::{Code, TopicName};
 
 /// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
-pub(in crate::http) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
+pub(crate) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
 
 /// The name space of the request's idempotency key or producer id; none without authentication.
 pub(crate) fn scope(headers: &HeaderMap) -> Option<Scope<'_>> {
@@ -24,7 +24,7 @@ pub(crate) fn scope(headers: &HeaderMap) -> Option<Scope<'_>> {
 }
 
 /// Checks a caller of a node without authentication.
-pub(in crate::http) fn check_anonymous(
+pub(crate) fn check_anonymous(
     peer: &Peer,
     operation: Operation,
     resource: &Resource,

@@ -4,10 +4,10 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 
-use crate::auth::AuthError;
-use crate::broker::{Broker, UserBroker};
-use crate::http::conn::middleware::Peer;
-use crate::types::Secret;
+use crate::conn::middleware::Peer;
+use pilgrimage_broker::{Broker, UserBroker};
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::types::Secret;
 
 /// The cookie that holds the console's session token.
 pub(crate) const COOKIE: &str = "pilgrimage_session";

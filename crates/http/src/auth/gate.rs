@@ -11,17 +11,18 @@ use axum::routing::Route;
 use super::caller::{PRINCIPAL, check_anonymous};
 use super::credentials::{Presented, offers_basic};
 use super::watched;
-use crate::auth::{AuthError, Operation, Resource};
-use crate::broker::{AuditEvent, Broker, UserBroker};
-use crate::http::error::ApiError;
-use crate::http::router::{Access, On, known_peer};
+use crate::error::ApiError;
+use crate::router::{Access, On, known_peer};
+use pilgrimage_broker::gate::{Ending, Gate, Need, audit_rejected_credentials};
+use pilgrimage_broker::{Broker, UserBroker};
+use pilgrimage_core::auth::{AuthError, Operation, Resource};
 
 /// What the audit log says about a response, besides its request and its status.
 #[derive(Debug, Clone)]
 pub(crate) struct AuditDetail(pub(crate) String);
 
 /// Checks a request to a node without authentication.
-pub(in crate::http) fn admit_anonymous(
+pub(crate) fn admit_anonymous(
     parts: &mut Parts,
     access: Access,
     resource: &Resource,
@@ -31,7 +32,7 @@ pub(in crate::http) fn admit_anonymous(
 }
 
 /// Authenticates a request, or else gives its response. On a public route the caller may stay unknown.
-pub(in crate::http) async fn authenticate(
+pub(crate) async fn authenticate(
     broker: &Broker,
     access: Access,
     parts: &Parts,
@@ -49,14 +50,9 @@ pub(in crate::http) async fn authenticate(
         Some(presented) => match presented.verify(broker, peer).await {
             Ok(user) => return Ok(Some(user)),
             Err(error) => {
-                broker.audit(AuditEvent {
-                    event: "denied",
-                    principal: presented.claimed_user(broker),
-                    address: Some(peer.ends.1),
-                    action: action(&parts.method, parts.uri.path()),
-                    result: "denied",
-                    detail: Some(error.to_string()),
-                });
+                let action = action(&parts.method, parts.uri.path());
+                let claimed = presented.claimed_user(broker);
+                audit_rejected_credentials(broker, claimed, peer.ends.1, action, &error);
                 error
             }
         },
@@ -91,8 +87,7 @@ fn action(method: &Method, path: &str) -> String {
 }
 
 /// Authorizes an authenticated request, serves it within the caller's quota and rights, and audits it.
-pub(in crate::http) async fn serve(
-    broker: &Broker,
+pub(crate) async fn serve(
     mut user: UserBroker,
     (access, resource): (Access, Resource),
     request: Request<Body>,
@@ -101,77 +96,28 @@ pub(in crate::http) async fn serve(
     let (method, uri) = (request.method().clone(), request.uri().clone());
     user.remember_grants();
     let user = Arc::new(user);
-    let event = |event, result| user.event(event, action(&method, uri.path()), result);
-    let is_change = match access.operation {
-        Operation::Describe | Operation::Read | Operation::Write => false,
-        Operation::Create | Operation::Alter | Operation::Delete | Operation::Admin => {
-            !method.is_safe()
-        }
+    let need = Need {
+        operation: access.operation,
+        resource: (!matches!(access.resource, On::Any | On::Public)).then_some(&resource),
+        is_read_only: method.is_safe(),
+        skips_quota: matches!(access.resource, On::Public) || uri.path() == "/v1/logout",
     };
-    let mut change = Unfinished(broker, None);
-    let response = match authorize(&user, access, &resource, uri.path()).await {
-        Ok(()) => {
-            change.1 = is_change.then(|| event("change", "unknown"));
-            run(&user, access, request, route).await
-        }
+    let mut gate = Gate::new(&user, || action(&method, uri.path()));
+    let response = match gate.admit(need).await {
+        Ok(()) => run(&user, access, request, route).await,
         Err(error) => ApiError::from(error).into_response(),
     };
-    let status = response.status();
-    let recorded = match change.1.take() {
-        _ if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            event("denied", "denied")
-        }
-        Some(change) if status.is_success() => AuditEvent {
-            result: "success",
-            ..change
-        },
-        // A timeout or a lost leader leaves the outcome open.
-        Some(change) if status.is_server_error() => change,
-        Some(change) => AuditEvent {
-            result: "failure",
-            ..change
-        },
-        None => return response,
+    let ending = match response.status() {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ending::Denied,
+        status if status.is_success() => Ending::Success,
+        status if status.is_server_error() => Ending::Unknown,
+        _ => Ending::Failure,
     };
-    let detail = response
-        .extensions()
-        .get()
-        .map(|AuditDetail(detail)| detail.clone());
-    broker.audit(AuditEvent { detail, ..recorded });
+    gate.finish(ending, || {
+        let detail = response.extensions().get();
+        detail.map(|AuditDetail(detail)| detail.clone())
+    });
     response
-}
-
-/// Records a change whose client went away before it ended: it may take effect all the same.
-struct Unfinished<'a>(&'a Broker, Option<AuditEvent>);
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        if let Some(event) = self.1.take() {
-            self.0.audit(event);
-        }
-    }
-}
-
-async fn authorize(
-    user: &UserBroker,
-    access: Access,
-    resource: &Resource,
-    path: &str,
-) -> Result<(), AuthError> {
-    match (access.resource, access.operation, resource) {
-        (On::Public, ..) => return Ok(()),
-        (On::Any, ..) => {}
-        (_, Operation::Write, Resource::Topic(topic)) => {
-            user.authorize_creating(Operation::Write, topic).await?
-        }
-        (_, operation, resource) => user.authorize(operation, resource).await?,
-    }
-    // An admin who has set too low a limit can still raise it, and anyone can log out.
-    match access.operation {
-        Operation::Admin => Ok(()),
-        _ if path == "/v1/logout" => Ok(()),
-        _ => user.admit(),
-    }
 }
 
 async fn run(

@@ -9,12 +9,14 @@ use axum::response::IntoResponse;
 
 use super::caller::Caller;
 use super::credentials::COOKIE;
-use crate::api::v1::{AuthMethod, Identity, Login, PasswordChange, Problem, Session};
-use crate::http::App;
-use crate::http::conn::middleware::Peer;
-use crate::http::error::ApiError;
-use crate::http::extract::Json;
-use crate::types::Code;
+use crate::App;
+use crate::conn::middleware::Peer;
+use crate::error::ApiError;
+use crate::extract::Json;
+use pilgrimage_api::v1::{
+    AuthMethod, Identity, IdentityFields, Login, PasswordChange, Problem, Session,
+};
+use pilgrimage_core::types::Code;
 
 pub(super) fn no_authentication() -> ApiError {
     ApiError::new(
@@ -77,12 +79,12 @@ pub(crate) async fn logout(caller: Caller) -> Result<impl IntoResponse, ApiError
 pub(crate) async fn whoami(caller: Caller) -> axum::Json<Identity> {
     axum::Json(match caller.user() {
         Some(user) => user.identity(),
-        None => Identity {
+        None => Identity::from(IdentityFields {
             name: "anonymous".into(),
             roles: Vec::new(),
             method: AuthMethod::Anonymous,
             expires_at: None,
-        },
+        }),
     })
 }
 

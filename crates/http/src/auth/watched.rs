@@ -17,10 +17,10 @@ use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 use tower::Service;
 
-use crate::auth::Operation;
-use crate::broker::UserBroker;
-use crate::http::error::ApiError;
-use crate::types::Outcome;
+use crate::error::ApiError;
+use pilgrimage_broker::UserBroker;
+use pilgrimage_core::auth::Operation;
+use pilgrimage_core::types::Outcome;
 
 /// How often a request is checked again while no data flows. Data is checked piece by piece.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,13 +12,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Frame, SizeHint};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
 use super::pieces::Pieces;
-use crate::copy::append;
-use crate::http::error::ApiError;
-use crate::types::{Code, limits};
+use crate::error::ApiError;
+use pilgrimage_broker::budget::{Admission, Share};
+use pilgrimage_core::copy::append;
+use pilgrimage_core::types::Code;
 
 /// How fast a body must arrive.
 #[derive(Debug, Clone, Copy)]
@@ -137,52 +136,6 @@ where
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// The node's memory for bodies that wait to be appended.
-#[derive(Debug, Clone)]
-pub(crate) struct Admission(Arc<Semaphore>);
-
-/// A share of that memory, given back when dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Share(Option<OwnedSemaphorePermit>);
-
-impl Share {
-    /// Joins another share to this one.
-    pub(crate) fn add(&mut self, other: Self) {
-        match (&mut self.0, other.0) {
-            (Some(mine), Some(more)) => mine.merge(more),
-            (mine, more) => *mine = mine.take().or(more),
-        }
-    }
-}
-
-impl Admission {
-    pub(crate) fn new(bytes: usize) -> Self {
-        Self(Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))))
-    }
-
-    /// Takes a share for `bytes`, now or not at all.
-    pub(crate) fn try_take(&self, bytes: usize) -> Result<Share, ApiError> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        match self.0.clone().try_acquire_many_owned(bytes) {
-            Ok(permit) => Ok(Share(Some(permit))),
-            Err(_) => Err(ApiError::new(
-                Code::Overloaded,
-                "too many bytes of other produce requests are being appended; try again shortly",
-            )),
-        }
-    }
-
-    fn is_short(&self) -> bool {
-        self.0.available_permits() < limits::INFLIGHT_PRODUCE_BYTES / 4
-    }
-
-    /// Takes a share for `bytes` as soon as there is one.
-    pub(crate) async fn take(&self, bytes: usize) -> Share {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Share(self.0.clone().acquire_many_owned(bytes).await.ok())
     }
 }
 
@@ -413,6 +366,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pilgrimage_core::types::limits;
 
     const SHORT: Duration = Duration::from_millis(30);
 
@@ -479,7 +433,7 @@ mod tests {
             let (longer, body) = is_longer(&HeaderMap::new(), body, bytes, &admission)
                 .await
                 .unwrap();
-            assert_eq!(admission.0.available_permits(), 100);
+            assert_eq!(admission.free(), 100);
             (longer, read(body, 100).await)
         };
         const PARTS: &[&str] = &["who", "le"];
@@ -524,12 +478,12 @@ mod tests {
         let (bytes, share) = read_admitted(&HeaderMap::new(), body, 100, Some(&admission))
             .await
             .unwrap();
-        assert_eq!((bytes.len(), admission.0.available_permits()), (10, 0));
+        assert_eq!((bytes.len(), admission.free()), (10, 0));
         drop(share);
-        assert_eq!(admission.0.available_permits(), 10);
+        assert_eq!(admission.free(), 10);
         let body = paced(&["12345", "678901"], false, Pace::WHOLE);
         let refused = read_admitted(&HeaderMap::new(), body, 100, Some(&admission)).await;
         assert_eq!(refused.unwrap_err().code(), Code::Overloaded);
-        assert_eq!(admission.0.available_permits(), 10);
+        assert_eq!(admission.free(), 10);
     }
 }

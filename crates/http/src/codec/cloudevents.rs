@@ -12,11 +12,11 @@ use percent_encoding::percent_decode;
 use serde_json::value::RawValue;
 
 use super::json_in::{Listed, not_json, too_many};
-use crate::api::v1::parse::{slice_of, value_of};
-use crate::http::error::ApiError;
-use crate::http::extract::cut;
-use crate::record::{Format, Record, check_json};
-use crate::types::{Code, limits};
+use crate::error::ApiError;
+use crate::extract::cut;
+use pilgrimage_api::v1::parse::{slice_of, value_of};
+use pilgrimage_core::record::{Format, Record, check_json};
+use pilgrimage_core::types::{Code, limits};
 
 /// The attribute in a header: unquoted, then percent-decoded, and UTF-8 (HTTP binding, 3.1.3.2).
 pub(crate) fn attribute_in(name: &str, header: &HeaderValue) -> Result<Bytes, ApiError> {

@@ -8,8 +8,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use flate2::write::MultiGzDecoder;
 use zstd::stream::raw::{DParameter, Operation};
 
-use crate::http::error::ApiError;
-use crate::types::Code;
+use crate::error::ApiError;
+use pilgrimage_core::types::Code;
 
 /// Unpacked bytes that are held at once for zstd.
 const PIECE: usize = 64 * 1024;

@@ -9,11 +9,11 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::body::flowing;
-use crate::broker::{Broker, Decoded, Decoder, FetchError, Polled, Portion};
-use crate::http::conn::response_budget::Desk;
-use crate::http::error::ApiError;
-use crate::record::{Record, RecordRef};
-use crate::types::{Offset, TopicName};
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use pilgrimage_broker::{Broker, Decoded, Decoder, FetchError, Polled, Portion};
+use pilgrimage_core::record::{Record, RecordRef};
+use pilgrimage_core::types::{Offset, TopicName};
 
 /// Most bytes that one pass decodes, not counting its last record. A few stored bytes can decode to megabytes.
 const PASS_BYTES: usize = 16 * 1024 * 1024;

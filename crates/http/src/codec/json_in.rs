@@ -5,11 +5,11 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::api::v1::ProducerStamp;
-use crate::api::v1::parse::{self, Addressed, WireRecord, plain};
-use crate::http::error::ApiError;
-use crate::record::{Format, Record};
-use crate::types::{Code, limits};
+use crate::error::ApiError;
+use pilgrimage_api::v1::ProducerStamp;
+use pilgrimage_api::v1::parse::{self, Addressed, WireRecord, plain};
+use pilgrimage_core::record::{Format, Record};
+use pilgrimage_core::types::{Code, limits};
 
 /// Takes the one record that `line`, a slice of itself, consists of.
 pub(crate) fn record_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
@@ -194,8 +194,8 @@ impl<'de> Visitor<'de> for Records<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::check_json;
-    use crate::types::{Partition, Timestamp};
+    use pilgrimage_core::record::check_json;
+    use pilgrimage_core::types::{Partition, Timestamp};
 
     fn records(json: &str) -> Result<Vec<Addressed>, ApiError> {
         records_of(&Bytes::copy_from_slice(json.as_bytes())).map(|(records, _)| records)
@@ -349,7 +349,8 @@ mod tests {
     #[test]
     fn a_client_is_told_of_objects_and_not_of_our_types() {
         let json = r#"{"renew":["one"]}"#;
-        let error = serde_json::from_str::<crate::api::v1::AcknowledgeRequest>(json).unwrap_err();
+        let error =
+            serde_json::from_str::<pilgrimage_api::v1::AcknowledgeRequest>(json).unwrap_err();
         assert_eq!(
             not_json(&error).problem().detail,
             "invalid request body: invalid type: string \"one\", expected an object at line 1 column 15"

@@ -4,17 +4,18 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::body::{Progress, Share, announced_length, too_large};
+use super::body::{Progress, announced_length, too_large};
 use super::cloudevents::{event_at, events_of};
 use super::json_in::{Asked, record_at, records_of};
 use super::pieces::Pieces;
-use crate::api::v1::{Addressed, ProducerStamp};
-use crate::broker::RecordList;
-use crate::copy::append;
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::produce::forward::HELD;
-use crate::types::{Partition, limits};
+use crate::App;
+use crate::error::ApiError;
+use crate::produce::forward::HELD;
+use pilgrimage_api::v1::{Addressed, ProducerStamp};
+use pilgrimage_broker::RecordList;
+use pilgrimage_broker::budget::Share;
+use pilgrimage_core::copy::append;
+use pilgrimage_core::types::{Partition, limits};
 
 /// What a list is written as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,14 +77,17 @@ pub(crate) async fn read_into(
     let (mut pieces, mut progress) = (Pieces::of_text(headers, body)?, Progress::new());
     let (mut splitter, mut length) = (Splitter::new(form), 0);
     let (mut share, mut admitted) = (Share::default(), 0);
-    while let Some(mut piece) = progress.next(&mut pieces, admitted, &app.admission).await? {
+    while let Some(mut piece) = progress
+        .next(&mut pieces, admitted, &app.budgets.requests)
+        .await?
+    {
         length += piece.len();
         if LIMIT < length {
             return Err(too_large(LIMIT));
         }
         let held = splitter.held() + list.held() + piece.len();
         if admitted < held {
-            share.add(app.admission.try_take(held - admitted)?);
+            share.add(app.budgets.requests.try_take(held - admitted)?);
             admitted = held;
         }
         while let Some(element) = splitter.next(&mut piece) {

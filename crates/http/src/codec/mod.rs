@@ -11,4 +11,3 @@ pub(super) mod pieces;
 pub(super) mod query;
 pub(super) mod settings;
 pub(super) mod text;
-pub(super) mod topic_change;

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use super::body::read_error;
 use super::content_encoding::{Decoder, Encoding};
 use super::text::TextDecoder;
-use crate::http::error::ApiError;
+use crate::error::ApiError;
 
 /// Decompressed bytes after which other tasks get the thread: little input may expand to gigabytes.
 const YIELD_BYTES: usize = 4 * 1024 * 1024;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
-use crate::http::error::ApiError;
-use crate::http::extract::cut;
+use crate::error::ApiError;
+use crate::extract::cut;
 
 /// Parameters that handlers read with [`bytes`].
 const BINARY: [&str; 2] = ["key", "header"];

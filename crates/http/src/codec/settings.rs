@@ -8,13 +8,12 @@ use axum::http::Request;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::topic_change::TopicChange;
-use crate::api::v1::QueuePatch;
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::extract::{cut, json_body, parse};
-use crate::schema::nesting::parse_json;
-use crate::types::{parse_size, parse_span};
+use crate::App;
+use crate::error::ApiError;
+use crate::extract::{cut, json_body, parse};
+use pilgrimage_api::v1::QueuePatch;
+use pilgrimage_core::types::{TopicConfigPatch, parse_size, parse_span};
+use pilgrimage_schema::nesting::parse_json;
 
 type Fields = Map<String, Value>;
 
@@ -30,7 +29,7 @@ pub(crate) trait Patch: DeserializeOwned {
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError>;
 }
 
-impl Patch for TopicChange {
+impl Patch for TopicConfigPatch {
     const READ_ONLY: &[&str] = &["name", "id", "created_at", "compaction"];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {

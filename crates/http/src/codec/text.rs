@@ -2,8 +2,8 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::http::error::ApiError;
-use crate::types::Code;
+use crate::error::ApiError;
+use pilgrimage_core::types::Code;
 
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 

@@ -20,15 +20,15 @@ use tower::Service;
 use super::response_budget::Untaken;
 use super::tcp_acks::Ends;
 use super::timeouts::Answering;
-use crate::api::v1::{NDJSON, PROBLEM};
-use crate::auth::guard::{AllowedHosts, Provenance, check};
-use crate::auth::{Policy, Principal};
-use crate::http::codec::body::{Pace, PacedBody};
-use crate::http::error::ApiError;
-use crate::http::extract::records_type;
-use crate::http::produce::shortcut::Shortcut;
-use crate::http::{App, assets, registry};
-use crate::types::Code;
+use crate::codec::body::{Pace, PacedBody};
+use crate::error::ApiError;
+use crate::extract::records_type;
+use crate::produce::shortcut::Shortcut;
+use crate::{App, assets, registry};
+use pilgrimage_api::v1::{NDJSON, PROBLEM};
+use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
+use pilgrimage_core::auth::{Policy, Principal};
+use pilgrimage_core::types::Code;
 
 /// Who is at the other end of a connection, and what it may ask for.
 #[derive(Debug, Clone)]
@@ -91,7 +91,7 @@ pub(crate) async fn answer(
     let is_upload = request.version() < Version::HTTP_2
         && body_bytes.is_none_or(|bytes| SMALL_BODY_BYTES < bytes);
     let is_registry = registry::protocol::is_route(request.uri().path());
-    let mut response = match admit(&peer, &request) {
+    let mut response = match admit(app, &peer, &request) {
         Err(refused) => refused.into_response(),
         Ok(()) if origin.is_some() && is_preflight(&request) => preflight(&request),
         Ok(()) => {
@@ -171,7 +171,7 @@ fn text_of(headers: &HeaderMap, name: HeaderName) -> Result<Option<Cow<'_, str>>
 /// Bytes of all header names and values of a request.
 const HEADER_BYTES: usize = 32 * 1024;
 
-fn admit(peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
+fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
     let headers = request.headers();
     let bytes = headers
         .iter()
@@ -217,7 +217,7 @@ fn admit(peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
         sec_fetch_mode: mode.as_deref(),
         sec_fetch_dest: dest.as_deref(),
         safe_method: matches!(*request.method(), Method::GET | Method::HEAD),
-        static_page: site.is_some() && assets::is_page(request.uri().path()),
+        static_page: site.is_some() && assets::is_page(app.console, request.uri().path()),
     };
     check(&provenance, &peer.allowed)
         .map_err(|refusal| ApiError::new(refusal.code(), refusal.to_string()))

@@ -13,71 +13,12 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use bytes::Bytes;
 use futures_util::stream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::http::App;
-use crate::http::error::ApiError;
-use crate::http::router::known_peer;
-use crate::types::{Code, limits};
-
-/// The node's memory for answers that wait to be taken.
-#[derive(Debug, Clone)]
-pub(crate) struct Memory {
-    free: Arc<Semaphore>,
-    /// How long a read waits for some before it is turned away.
-    patience: Duration,
-}
-
-/// A part of that memory, given back when dropped.
-#[derive(Debug)]
-pub(crate) struct Room(OwnedSemaphorePermit);
-
-fn used_up() -> ApiError {
-    ApiError::new(
-        Code::Overloaded,
-        "too many response bytes are waiting for slow clients; try again shortly",
-    )
-}
-
-fn permits(bytes: usize) -> u32 {
-    u32::try_from(bytes).unwrap_or(u32::MAX)
-}
-
-impl Memory {
-    pub(crate) fn new(bytes: usize) -> Self {
-        Self {
-            free: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))),
-            patience: Duration::from_secs(10),
-        }
-    }
-
-    async fn take(&self, bytes: usize) -> Result<Room, ApiError> {
-        let free = self.free.clone();
-        if let Ok(room) = free.clone().try_acquire_many_owned(permits(bytes)) {
-            return Ok(Room(room));
-        }
-        let room = free.acquire_many_owned(permits(bytes));
-        match tokio::time::timeout(self.patience, room).await {
-            Ok(Ok(room)) => Ok(Room(room)),
-            _ => Err(used_up()),
-        }
-    }
-
-    /// Makes `room` at least that of `bytes`. What is missing must be there now: who waits for more
-    /// while keeping some may wait for another who does the same.
-    fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
-        let missing = bytes.saturating_sub(room.0.num_permits());
-        if missing != 0 {
-            let more = self.free.clone().try_acquire_many_owned(permits(missing));
-            room.0.merge(more.map_err(|_| used_up())?);
-        }
-        Ok(())
-    }
-
-    fn is_short(&self) -> bool {
-        self.free.available_permits() < limits::UNREAD_ANSWER_BYTES / 4
-    }
-}
+use crate::App;
+use crate::error::ApiError;
+use crate::router::known_peer;
+use pilgrimage_broker::budget::{Memory, Share};
+use pilgrimage_core::types::limits;
 
 /// The pieces that one connection has not taken yet, by the turn in which they were made.
 #[derive(Debug, Default)]
@@ -109,7 +50,7 @@ struct Piece {
     bytes: Bytes,
     connection: Arc<Untaken>,
     turn: usize,
-    _room: Option<Room>,
+    _room: Share,
 }
 
 impl AsRef<[u8]> for Piece {
@@ -134,7 +75,7 @@ impl FromRequestParts<Arc<App>> for Desk {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
         Ok(Self {
-            memory: app.unread.clone(),
+            memory: app.budgets.responses.clone(),
             connection: known_peer(&parts.extensions)?.untaken.clone(),
         })
     }
@@ -146,16 +87,16 @@ impl Desk {
     ///
     /// # Errors
     /// There is none for a while.
-    pub(crate) async fn take(&self, bytes: usize) -> Result<Room, ApiError> {
-        self.memory.take(bytes).await
+    pub(crate) async fn take(&self, bytes: usize) -> Result<Share, ApiError> {
+        Ok(self.memory.take(bytes).await?)
     }
 
     /// Makes the room large enough for what was read.
     ///
     /// # Errors
     /// There is no more.
-    pub(crate) fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
-        self.memory.cover(room, bytes)
+    pub(crate) fn cover(&self, room: &mut Share, bytes: usize) -> Result<(), ApiError> {
+        Ok(self.memory.cover(room, bytes)?)
     }
 
     /// Hands out pieces that were read without taking room before, as whoever reads may have to wait for
@@ -167,10 +108,9 @@ impl Desk {
         let all = pieces.iter().map(Bytes::len).sum::<usize>();
         // One answer may be larger than all the room; then it has it alone.
         let mut room = self.take(all.min(limits::UNREAD_ANSWER_BYTES / 2)).await?;
-        let pieces = pieces.into_iter().map(|bytes| {
-            let own = room.0.split(bytes.len().min(room.0.num_permits()));
-            self.piece(own.map(Room), bytes)
-        });
+        let pieces = pieces
+            .into_iter()
+            .map(|bytes| self.piece(room.split(bytes.len()), bytes));
         Ok(pieces.collect())
     }
 
@@ -190,13 +130,12 @@ impl Desk {
     ///
     /// # Errors
     /// As [`cover`](Self::cover).
-    pub(crate) fn hand_out(&self, mut room: Room, bytes: Bytes) -> Result<Bytes, ApiError> {
+    pub(crate) fn hand_out(&self, mut room: Share, bytes: Bytes) -> Result<Bytes, ApiError> {
         self.cover(&mut room, bytes.len())?;
-        drop(room.0.split(room.0.num_permits() - bytes.len()));
-        Ok(self.piece(Some(room), bytes))
+        Ok(self.piece(room.split(bytes.len()), bytes))
     }
 
-    fn piece(&self, room: Option<Room>, bytes: Bytes) -> Bytes {
+    fn piece(&self, room: Share, bytes: Bytes) -> Bytes {
         let turn = self.connection.turn.load(Ordering::Relaxed);
         self.connection.pieces[turn].fetch_add(1, Ordering::Relaxed);
         Bytes::from_owner(Piece {
@@ -211,13 +150,11 @@ impl Desk {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pilgrimage_core::types::Code;
 
     fn desk(bytes: usize) -> Desk {
         Desk {
-            memory: Memory {
-                patience: Duration::from_millis(30),
-                ..Memory::new(bytes)
-            },
+            memory: Memory::new(bytes, Duration::from_millis(30)),
             connection: Arc::default(),
         }
     }
@@ -227,13 +164,13 @@ mod tests {
         let desk = desk(10);
         let room = desk.take(8).await.unwrap();
         let piece = desk.hand_out(room, Bytes::from("12345")).unwrap();
-        assert_eq!(desk.memory.free.available_permits(), 5);
+        assert_eq!(desk.memory.free(), 5);
         let refused = desk.take(6).await.unwrap_err();
         assert_eq!(refused.code(), Code::Overloaded);
         let (room, ()) = tokio::join!(desk.take(6), async { drop(piece) });
         let larger = desk.hand_out(room.unwrap(), Bytes::from("12345678901"));
         assert_eq!(larger.unwrap_err().code(), Code::Overloaded);
-        assert_eq!(desk.memory.free.available_permits(), 10);
+        assert_eq!(desk.memory.free(), 10);
     }
 
     #[tokio::test]

@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::http::error::ApiError;
-use crate::types::Code;
+use crate::error::ApiError;
+use pilgrimage_core::types::Code;
 
 /// How long a connection may take over each thing that it does.
 #[derive(Debug, Clone, Copy)]

@@ -16,8 +16,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use yasna::{ASN1Result, BERReader, Tag};
 
-use crate::http::error::ApiError;
-use crate::text_file;
+use crate::error::ApiError;
+use pilgrimage_core::text_file;
 
 /// How often the files are read to see whether they have changed.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -186,14 +186,14 @@ pub(crate) type TlsStream = tokio_rustls::server::TlsStream<BufReader<TcpStream>
 
 /// The listener's TLS configuration. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Tls {
+pub struct Tls {
     files: Arc<TlsFiles>,
     config: Arc<ArcSwap<ServerConfig>>,
 }
 
 impl Tls {
     /// Reads and checks the files.
-    pub(crate) async fn load(files: TlsFiles) -> Result<Self, TlsError> {
+    pub async fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let config = Contents::read(&files).await?.server_config()?;
         Ok(Self {
             files: Arc::new(files),
@@ -203,7 +203,7 @@ impl Tls {
 
     /// Applies changes of the files to new connections, until it is dropped. It compares contents, so it also
     /// notices a swapped symbolic link or a copy that keeps its modification time.
-    pub(crate) async fn reload(&self) -> Infallible {
+    pub async fn reload(&self) -> Infallible {
         let mut seen = None;
         loop {
             let read = Contents::read(&self.files).await;

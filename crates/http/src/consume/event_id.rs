@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::groups::member;
-use crate::broker::Place;
-use crate::group::MemberId;
-use crate::http::error::ApiError;
-use crate::http::extract::cut;
-use crate::types::{Offset, Partition, TopicName};
+use crate::error::ApiError;
+use crate::extract::cut;
+use pilgrimage_broker::Place;
+use pilgrimage_core::group::MemberId;
+use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 /// Who reads, and what it has had: `MEMBER.GENERATION`, and for each topic `;TOPIC/` and
 /// `PARTITION:OFFSET` of each of its partitions, with commas between them.

@@ -19,19 +19,19 @@ use utoipa::IntoParams;
 
 use super::event_id::Cursor;
 use super::groups::{membership, start};
-use crate::api::v1::{Problem, SSE};
-use crate::broker::render::json_out::{Layout, put, put_fields};
-use crate::broker::{Broker, Decoded, GroupError, Place, Poll, Polled};
-use crate::group::{MemberId, Subscription};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::body::flowing;
-use crate::http::codec::decoded::decode_polled;
-use crate::http::conn::response_budget::Desk;
-use crate::http::conn::tcp_acks::Ends;
-use crate::http::error::ApiError;
-use crate::http::extract::{Group, Params, no_page};
-use crate::types::{Code, GroupName, Offset};
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::body::flowing;
+use crate::codec::decoded::decode_polled;
+use crate::conn::response_budget::Desk;
+use crate::conn::tcp_acks::Ends;
+use crate::error::ApiError;
+use crate::extract::{Group, Params, no_page};
+use pilgrimage_api::v1::{Problem, SSE};
+use pilgrimage_broker::render::json_out::{Layout, put, put_fields};
+use pilgrimage_broker::{Broker, Decoded, GroupError, Place, Poll, Polled};
+use pilgrimage_core::group::{MemberId, Subscription};
+use pilgrimage_core::types::{Code, GroupName, Offset};
 
 /// Parameters of a group's event stream.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -12,28 +12,28 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::accept::prefers_to_json;
+use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{Group, Json, Params, duration, page_limit, wait, within};
+use crate::fetch::position::From;
+use crate::schemas::ValuesHeader;
+use pilgrimage_api::v1::{
     self, AssignedTopic, BATCHES, CommitRequest, GroupList, GroupMember, GroupOffset,
     GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
     PollRequest, Problem, SkippedRecords,
 };
-use crate::auth::Resource;
-use crate::broker::render::json_out::{Layout, put, put_fields};
-use crate::broker::{
+use pilgrimage_broker::render::json_out::{Layout, put, put_fields};
+use pilgrimage_broker::{
     Broker, Decoded, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion,
     SESSION,
 };
-use crate::group::{MemberId, Phase, Subscription};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::accept::prefers_to_json;
-use crate::http::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
-use crate::http::conn::response_budget::Desk;
-use crate::http::error::ApiError;
-use crate::http::extract::{Group, Json, Params, duration, page_limit, wait, within};
-use crate::http::fetch::position::From;
-use crate::http::schemas::ValuesHeader;
-use crate::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
+use pilgrimage_core::auth::Resource;
+use pilgrimage_core::group::{MemberId, Phase, Subscription};
+use pilgrimage_core::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
 
 pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
     Ok(Place {

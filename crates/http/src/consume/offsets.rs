@@ -7,15 +7,15 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::response::IntoResponse;
 
 use super::groups::offset_of;
-use crate::api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
-use crate::broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::error::ApiError;
-use crate::http::extract::{Group, Json, cut};
-use crate::http::fetch::position::From;
-use crate::record::Fingerprint;
-use crate::types::{Code, Partition, TopicName};
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::error::ApiError;
+use crate::extract::{Group, Json, cut};
+use crate::fetch::position::From;
+use pilgrimage_api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
+use pilgrimage_broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
+use pilgrimage_core::record::Fingerprint;
+use pilgrimage_core::types::{Code, Partition, TopicName};
 
 /// What the offsets of a group are, for [`reset_offsets`] to compare (PROTOCOL G6).
 fn tag_of(partitions: &[PartitionOffset]) -> String {

@@ -15,26 +15,26 @@ use utoipa::IntoParams;
 
 use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::decoded::{DecodeParams, decoded_list};
+use crate::codec::settings;
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
+use crate::schemas::ValuesHeader;
+use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
     QueueCounts, QueueList, QueuePartition, QueuePatch, QueueSettings, QueueSummary,
     RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
-use crate::auth::{Operation, Resource};
-use crate::broker::render::json_out::{Layout, put, put_stored};
-use crate::broker::{
+use pilgrimage_broker::render::json_out::{Layout, put, put_stored};
+use pilgrimage_broker::{
     Acquire, Decoded, GroupError, ListedQueue, Message, QueueDescription, TopicError,
 };
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::decoded::{DecodeParams, decoded_list};
-use crate::http::codec::settings;
-use crate::http::conn::response_budget::Desk;
-use crate::http::error::ApiError;
-use crate::http::extract::{Group, Json, OptionalJson, Params, duration, wait, within};
-use crate::http::schemas::ValuesHeader;
-use crate::queue::{Action, Settings, Token};
-use crate::types::{Code, GroupName, TopicName, limits};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::queue::{Action, Settings, Token};
+use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
 
 const LOCK_MAX: Duration = Duration::from_millis(limits::QUEUE_LOCK_MS_MAX as u64);
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
@@ -124,7 +124,7 @@ pub(crate) async fn put_queue(
     Ok((status, axum::Json(wire(&queue, &described))))
 }
 
-fn counts(at: &crate::broker::QueuePartition) -> QueueCounts {
+fn counts(at: &pilgrimage_broker::QueuePartition) -> QueueCounts {
     let counts = &at.standing.counts;
     QueueCounts {
         ready: at.unseen() + counts.waiting,
@@ -380,9 +380,8 @@ pub(crate) async fn acknowledge(
 pub(crate) fn actions(request: &AcknowledgeRequest) -> Result<Vec<(Token, Action)>, ApiError> {
     let token = |text: &str| {
         let parsed = text.parse::<Token>();
-        parsed.map_err(|error| {
-            ApiError::invalid(format!("{:?}: {error}", crate::http::extract::cut(text)))
-        })
+        parsed
+            .map_err(|error| ApiError::invalid(format!("{:?}: {error}", crate::extract::cut(text))))
     };
     let mut actions = Vec::new();
     for accepted in &request.accept {

@@ -15,20 +15,20 @@ use utoipa::IntoParams;
 
 use super::groups::{place, who};
 use super::queues::actions;
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::codec::body::read_admitted;
+use crate::codec::json_in::{Listed, record_of_line, too_many};
+use crate::error::ApiError;
+use crate::extract::{Params, expect_json, group_name, parse};
+use crate::produce::idempotency::{once, put_replayed};
+use pilgrimage_api::v1::{
     Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
     TransactionRequest,
 };
-use crate::auth::{Operation, Resource};
-use crate::broker::{self, FinishedMessages, FinishedOffsets, Once};
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::codec::body::read_admitted;
-use crate::http::codec::json_in::{Listed, record_of_line, too_many};
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, expect_json, group_name, parse};
-use crate::http::produce::idempotency::{once, put_replayed};
-use crate::types::{Durability, TopicName, limits};
+use pilgrimage_broker::{self as broker, FinishedMessages, FinishedOffsets, Once};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{Durability, TopicName, limits};
 
 /// `api::v1::TransactionRequest`, with records as they stand in the body.
 #[derive(Deserialize, Default)]
@@ -107,7 +107,8 @@ pub(crate) async fn transact(
     let (parts, body) = request.into_parts();
     expect_json(&parts.headers)?;
     let max = limits::JSON_BODY_BYTES;
-    let (bytes, _share) = read_admitted(&parts.headers, body, max, Some(&app.admission)).await?;
+    let (bytes, _share) =
+        read_admitted(&parts.headers, body, max, Some(&app.budgets.requests)).await?;
     let wire: Wire<'_> = parse(&bytes)?;
     let key = match once(&parts.headers, None)? {
         Once::No => None,
@@ -150,7 +151,7 @@ pub(crate) async fn transact(
             durability = Ack::Replicated;
         }
         let of_topic = records.entry(topic.to_string()).or_default();
-        of_topic.push(crate::http::produce::publish::position(&placed));
+        of_topic.push(crate::produce::publish::position(&placed));
     }
     let transacted = Transacted {
         records,
@@ -163,8 +164,8 @@ pub(crate) async fn transact(
 
 type Records = Vec<(
     TopicName,
-    Option<crate::types::Partition>,
-    crate::record::Record,
+    Option<pilgrimage_core::types::Partition>,
+    pilgrimage_core::record::Record,
 )>;
 
 fn records(topics: &BTreeMap<String, Listed<'_>>) -> Result<Records, ApiError> {

@@ -2,11 +2,11 @@
 
 use super::records::Shape;
 use super::scan::{Scan, Sink};
-use crate::broker::Decoded;
-use crate::broker::render::json_out::{Layout, put_record};
-use crate::http::error::ApiError;
-use crate::record::RecordRef;
-use crate::types::Partition;
+use crate::error::ApiError;
+use pilgrimage_broker::Decoded;
+use pilgrimage_broker::render::json_out::{Layout, put_record};
+use pilgrimage_core::record::RecordRef;
+use pilgrimage_core::types::Partition;
 
 /// Writes records in one of the three JSON forms.
 pub(crate) struct Renderer {

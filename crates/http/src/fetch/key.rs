@@ -10,15 +10,15 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::raw::{Found, raw};
-use crate::api::v1::Problem;
-use crate::broker::LookupError;
-use crate::http::App;
-use crate::http::codec::query;
-use crate::http::conn::response_budget::Desk;
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, Topic, cut};
-use crate::http::schemas::Binary;
-use crate::types::{Code, Partition, TopicName};
+use crate::App;
+use crate::codec::query;
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{Params, Topic, cut};
+use crate::schemas::Binary;
+use pilgrimage_api::v1::Problem;
+use pilgrimage_broker::LookupError;
+use pilgrimage_core::types::{Code, Partition, TopicName};
 
 /// Where to look for a key, and whether to decode its value.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 
-use crate::api::v1::compact;
-use crate::broker::{Broker, FetchError, From as Begin, Source};
-use crate::http::error::ApiError;
-use crate::http::extract::{cut, plain_number};
-use crate::types::{
+use crate::error::ApiError;
+use crate::extract::{cut, plain_number};
+use pilgrimage_api::v1::compact;
+use pilgrimage_broker::{Broker, FetchError, From as Begin, Source};
+use pilgrimage_core::types::{
     Clock, FetchPosition, Offset, Partition, ReadReplica, SystemClock, TopicName, parse_time,
     why_no_position,
 };
@@ -163,7 +163,7 @@ impl From {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LeaderEpoch, Timestamp};
+    use pilgrimage_core::types::{LeaderEpoch, Timestamp};
 
     #[test]
     fn positions_are_read_as_clients_write_them() {

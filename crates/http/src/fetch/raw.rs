@@ -16,22 +16,25 @@ use tokio_util::sync::CancellationToken;
 use super::position::{From, Start};
 use super::records::{Wanted, put_marks, too_early};
 use super::scan::{Bounds, Scan, Sink, Step};
-use crate::api::v1::{
+use crate::App;
+use crate::codec::body::flowing;
+use crate::codec::decoded::DecodeParams;
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{Params, PathOffset, PathPartition, Topic};
+use crate::schemas::Binary;
+use pilgrimage_api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_SCHEMA_ID,
     HEADER_TIMESTAMP, Problem,
 };
-use crate::broker::render::filter::Filter;
-use crate::broker::render::headers::{content_type, put_record_headers};
-use crate::broker::{Decoded, FetchError, Fetched, Source};
-use crate::http::App;
-use crate::http::codec::body::flowing;
-use crate::http::codec::decoded::DecodeParams;
-use crate::http::conn::response_budget::{Desk, Room};
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, PathOffset, PathPartition, Topic};
-use crate::http::schemas::Binary;
-use crate::record::{Header, RecordRef, StoredRecord, count_records, seamless};
-use crate::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::render::filter::Filter;
+use pilgrimage_broker::render::headers::{content_type, put_record_headers};
+use pilgrimage_broker::{Decoded, FetchError, Fetched, Source};
+use pilgrimage_core::record::{Header, RecordRef, StoredRecord, count_records, seamless};
+use pilgrimage_core::types::{
+    Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits,
+};
 
 /// Takes the first record that comes.
 #[derive(Default)]
@@ -210,14 +213,14 @@ const SANDBOX: HeaderValue =
     HeaderValue::from_static("sandbox; default-src 'none'; frame-ancestors 'none'");
 
 /// As [`raw`], with the position after the record.
-fn scanned(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+fn scanned(found: Found, scan: &Scan, desk: &Desk, room: Share) -> Result<Response, ApiError> {
     let mut response = raw(found, desk, room)?;
     put_marks(response.headers_mut(), &scan.next(), scan.high_watermark());
     Ok(response)
 }
 
 /// The record's value as the body, and the rest of it in headers.
-pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+pub(super) fn raw(found: Found, desk: &Desk, room: Share) -> Result<Response, ApiError> {
     let Found {
         partition,
         stored,

@@ -20,22 +20,23 @@ use super::formats::Renderer;
 use super::position::Start;
 use super::raw;
 use super::scan::{Bounds, Scan, Step};
-use crate::api::v1::{
+use crate::App;
+use crate::codec::accept::preference;
+use crate::codec::body::flowing;
+use crate::codec::decoded::batches_are_not_decoded;
+use crate::codec::query;
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{PathPartition, Topic, wait, within};
+use crate::redirect::Direct;
+use crate::schemas::{Binary, ValuesHeader};
+use pilgrimage_api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
 };
-use crate::broker::render::filter::Filter;
-use crate::broker::render::json_out::Layout;
-use crate::http::App;
-use crate::http::codec::accept::preference;
-use crate::http::codec::body::flowing;
-use crate::http::codec::decoded::batches_are_not_decoded;
-use crate::http::codec::query;
-use crate::http::conn::response_budget::{Desk, Room};
-use crate::http::error::ApiError;
-use crate::http::extract::{PathPartition, Topic, wait, within};
-use crate::http::redirect::Direct;
-use crate::http::schemas::{Binary, ValuesHeader};
-use crate::types::{Code, Partition, ReadReplica, TopicName, limits};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::render::filter::Filter;
+use pilgrimage_broker::render::json_out::Layout;
+use pilgrimage_core::types::{Code, Partition, ReadReplica, TopicName, limits};
 
 /// Start position, limits, wait time and filters of a read.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -56,7 +57,7 @@ pub(crate) struct ReadParams {
     pub(crate) limit: Option<usize>,
     /// Maximum bytes to read, up to 64 MiB. Default: 1 MiB, or 64 MiB with a filter. Records that a filter
     /// rejects count too. One batch is always read whole.
-    #[serde(default, deserialize_with = "crate::api::v1::size::optional")]
+    #[serde(default, deserialize_with = "pilgrimage_api::v1::size::optional")]
     pub(crate) max_bytes: Option<usize>,
     /// How long to wait for the first record, such as `10s` or `500ms`; at most 60 s.
     pub(crate) wait: Option<String>,
@@ -411,7 +412,7 @@ struct Flow {
     renderer: Renderer,
     desk: Desk,
     /// For what the renderer holds.
-    room: Option<Room>,
+    room: Option<Share>,
     stop: CancellationToken,
     /// How long to wait for the first record.
     until: Instant,

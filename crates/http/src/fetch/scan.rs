@@ -4,12 +4,12 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::position::{Cursor, From, Start};
-use crate::broker::render::filter::Filter;
-use crate::broker::{Broker, Decoded, FetchError, Portion};
-use crate::http::codec::decoded::{decode_portions, json_bytes};
-use crate::http::error::ApiError;
-use crate::record::{Batch, RecordRef};
-use crate::types::{
+use crate::codec::decoded::{decode_portions, json_bytes};
+use crate::error::ApiError;
+use pilgrimage_broker::render::filter::Filter;
+use pilgrimage_broker::{Broker, Decoded, FetchError, Portion};
+use pilgrimage_core::record::{Batch, RecordRef};
+use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
 };
 

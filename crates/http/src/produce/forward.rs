@@ -1,6 +1,6 @@
 //! Streams requests with long bodies to the leader: see [`Broker::pass_on`].
 //!
-//! [`Broker::pass_on`]: crate::broker::Broker::pass_on
+//! [`Broker::pass_on`]: pilgrimage_broker::Broker::pass_on
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
@@ -19,12 +19,13 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
 
-use crate::broker::{Once, Passed, PassedAnswer, PassedRequest};
-use crate::cluster::BodyError;
-use crate::http::App;
-use crate::http::codec::body::{announced_length, is_longer, read_error};
-use crate::http::error::ApiError;
-use crate::types::{Code, Partition, TopicName};
+use crate::App;
+use crate::codec::body::{announced_length, is_longer, read_error};
+use crate::error::ApiError;
+use pilgrimage_broker::{Once, Passed, PassedAnswer, PassedRequest};
+use pilgrimage_cluster::BodyError;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Code, Partition, TopicName};
 
 /// Bytes of a body up to which it is held by the node that was asked.
 pub(crate) const HELD: usize = 1024 * 1024;
@@ -86,7 +87,7 @@ async fn pass_on_if_long(
     request: Request<Body>,
 ) -> Result<ControlFlow<Response<Body>, Request<Body>>, ApiError> {
     let (parts, body) = request.into_parts();
-    let (longer, body) = is_longer(&parts.headers, body, HELD, &app.admission).await?;
+    let (longer, body) = is_longer(&parts.headers, body, HELD, &app.budgets.requests).await?;
     if !longer {
         return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));
     }
@@ -197,7 +198,8 @@ fn read(list: Vec<(String, Vec<u8>)>) -> HeaderMap {
 }
 
 /// Does what other nodes pass on, until `stop`, which comes when the broker has closed: until then it may lead.
-pub(crate) async fn serve_passed(
+#[boxed]
+pub async fn serve_passed(
     mut requests: mpsc::Receiver<Passed>,
     router: Router,
     stop: CancellationToken,

@@ -8,15 +8,15 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use utoipa::IntoParams;
 
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::scope;
+use crate::error::ApiError;
+use pilgrimage_api::v1::{
     HEADER_IDEMPOTENCY_KEY, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE,
     HEADER_REPLAYED, NewProducer, Problem, ProducerStamp,
 };
-use crate::broker::Once;
-use crate::http::App;
-use crate::http::auth::caller::scope;
-use crate::http::error::ApiError;
-use crate::record::Producer;
+use pilgrimage_broker::Once;
+use pilgrimage_core::record::Producer;
 
 /// Headers that make a request safe to retry.
 #[derive(IntoParams)]

@@ -20,15 +20,16 @@ use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 use super::idempotency::put_replayed;
 use super::publish::{acknowledge, position, proof};
 use super::records::{ProduceParams, address};
-use crate::api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
-use crate::broker::{Once, Produce, ProduceError, Produced};
-use crate::http::App;
-use crate::http::codec::accept::prefers_to_json;
-use crate::http::codec::body::{Progress, Share, flowing};
-use crate::http::codec::json_in::{record_of_line, value_of_line};
-use crate::http::codec::pieces::Pieces;
-use crate::http::error::ApiError;
-use crate::types::{Acks, Code, Offset, Outcome, TopicName, limits};
+use crate::App;
+use crate::codec::accept::prefers_to_json;
+use crate::codec::body::{Progress, flowing};
+use crate::codec::json_in::{record_of_line, value_of_line};
+use crate::codec::pieces::Pieces;
+use crate::error::ApiError;
+use pilgrimage_api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::{Once, Produce, ProduceError, Produced};
+use pilgrimage_core::types::{Acks, Code, Offset, Outcome, TopicName, limits};
 
 /// Bytes of lines after which a group is full.
 const GROUP_BYTES: usize = 1024 * 1024;
@@ -83,7 +84,7 @@ impl Lines {
             }
             let next = self
                 .progress
-                .next(&mut self.pieces, self.admitted, &app.admission);
+                .next(&mut self.pieces, self.admitted, &app.budgets.requests);
             match next.await? {
                 Some(piece) => self.piece = piece,
                 None => self.ended = true,
@@ -97,7 +98,7 @@ impl Lines {
             return Err(ApiError::new(Code::TooLarge, detail));
         }
         while GROUP_BYTES + self.admitted < self.partial.len() {
-            self.share.add(app.admission.try_take(GROUP_BYTES)?);
+            self.share.add(app.budgets.requests.try_take(GROUP_BYTES)?);
             self.admitted += GROUP_BYTES;
         }
         Ok(())
@@ -302,7 +303,7 @@ impl Intake {
         let share = loop {
             tokio::select! {
                 biased;
-                share = self.app.admission.take(bytes) => break share,
+                share = self.app.budgets.requests.take(bytes) => break share,
                 // What is under way has memory, too, and gives it back only while somebody polls it.
                 Some(done) = self.under_way.next() => self.done.push_back(done),
             }

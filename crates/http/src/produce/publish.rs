@@ -14,21 +14,23 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
 use super::idempotency::{OnceHeaders, once, put_replayed};
-use crate::api::v1::{
+use crate::App;
+use crate::codec::body::read_admitted;
+use crate::codec::text::as_utf8;
+use crate::codec::{cloudevents, query};
+use crate::error::ApiError;
+use crate::extract::{Params, Topic, media_type};
+use crate::redirect::Direct;
+use crate::schemas::{Accepted, Binary, CloudEvent, CloudEventBatch};
+use pilgrimage_api::v1::{
     Ack, Addressed, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, HEADER_PREFIX, Position,
     Problem, Published,
 };
-use crate::broker::{Acks, Placed, Produce, Produced};
-use crate::http::App;
-use crate::http::codec::body::read_admitted;
-use crate::http::codec::text::as_utf8;
-use crate::http::codec::{cloudevents, query};
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, Topic, media_type};
-use crate::http::redirect::Direct;
-use crate::http::schemas::{Accepted, Binary, CloudEvent, CloudEventBatch};
-use crate::record::{Format, Record, says_when};
-use crate::types::{Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date};
+use pilgrimage_broker::{Acks, Placed, Produce, Produced};
+use pilgrimage_core::record::{Format, Record, says_when};
+use pilgrimage_core::types::{
+    Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date,
+};
 
 /// The acknowledgement level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
@@ -188,7 +190,8 @@ pub(crate) async fn publish(
     };
     let (parts, body) = request.into_parts();
     let limit = limits::RECORD_BYTES_MAX as usize;
-    let (value, _share) = read_admitted(&parts.headers, body, limit, Some(&app.admission)).await?;
+    let (value, _share) =
+        read_admitted(&parts.headers, body, limit, Some(&app.budgets.requests)).await?;
     let records = match kind.as_deref() {
         Some(CLOUDEVENT) => vec![cloudevents::event_of(&as_utf8(value)?)?],
         Some(CLOUDEVENT_BATCH) => cloudevents::events_of(&as_utf8(value)?)?,
@@ -328,5 +331,5 @@ fn check_body(value: &Bytes) -> Result<(), ApiError> {
         .map_err(|_| refused("the body is not JSON: it is not UTF-8".into()))?;
     serde_json::from_str::<serde::de::IgnoredAny>(text)
         .map_err(|error| refused(format!("the body is not JSON: {error}")))?;
-    crate::record::check_json(text).map_err(|why| refused(why.to_string()))
+    pilgrimage_core::record::check_json(text).map_err(|why| refused(why.to_string()))
 }

@@ -15,24 +15,25 @@ use super::forward::{Unnamed, pass_on};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, append, position, proof};
-use crate::api::v1::{
+use crate::App;
+use crate::auth::caller::scope;
+use crate::codec::body::read_admitted;
+use crate::codec::cloudevents;
+use crate::codec::json_splitter::{Form, may_be_long, read_into};
+use crate::codec::text::as_utf8;
+use crate::error::ApiError;
+use crate::extract::{Params, Topic, not_taken, records_type};
+use crate::redirect::Direct;
+use crate::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
+use pilgrimage_api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
     ProduceRequest, Produced, ProducedBatches, StreamAck,
 };
-use crate::broker::{self, Once, Produce};
-use crate::http::App;
-use crate::http::auth::caller::scope;
-use crate::http::codec::body::{Share, read_admitted};
-use crate::http::codec::cloudevents;
-use crate::http::codec::json_splitter::{Form, may_be_long, read_into};
-use crate::http::codec::text::as_utf8;
-use crate::http::error::ApiError;
-use crate::http::extract::{Params, Topic, not_taken, records_type};
-use crate::http::redirect::Direct;
-use crate::http::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
-use crate::partition::Appended;
-use crate::record::split_batches;
-use crate::types::{Code, Offset, Partition, TopicName, limits};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::{self as broker, Once, Produce};
+use pilgrimage_core::record::split_batches;
+use pilgrimage_core::types::{Code, Offset, Partition, TopicName, limits};
+use pilgrimage_node::partition::Appended;
 
 /// Parameters of a produce request.
 #[derive(Debug, Clone, Deserialize, IntoParams)]
@@ -71,7 +72,7 @@ pub(crate) struct ProduceParams {
     params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders),
     request_body(content(
         (ProduceRequest = "application/json"),
-        (crate::api::v1::NewRecord = "application/x-ndjson"),
+        (pilgrimage_api::v1::NewRecord = "application/x-ndjson"),
         (CloudEvent = "application/cloudevents+json"),
         (CloudEventBatch = "application/cloudevents-batch+json"),
         (Binary = "application/vnd.pilgrimage.batches"),
@@ -174,8 +175,13 @@ async fn place(
 }
 
 async fn whole(app: &App, headers: &HeaderMap, body: Body) -> Result<(Bytes, Share), ApiError> {
-    let (bytes, share) =
-        read_admitted(headers, body, limits::JSON_BODY_BYTES, Some(&app.admission)).await?;
+    let (bytes, share) = read_admitted(
+        headers,
+        body,
+        limits::JSON_BODY_BYTES,
+        Some(&app.budgets.requests),
+    )
+    .await?;
     Ok((as_utf8(bytes)?, share))
 }
 
@@ -264,10 +270,15 @@ async fn produce_batches(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let (bytes, _share) =
-        read_admitted(headers, body, limits::BATCH_BYTES, Some(&app.admission)).await?;
+    let (bytes, _share) = read_admitted(
+        headers,
+        body,
+        limits::BATCH_BYTES,
+        Some(&app.budgets.requests),
+    )
+    .await?;
     let mut batches = split_batches(bytes)
-        .map_err(|error| ApiError::new(Code::InvalidBody, crate::http::error::chain(&error)))?;
+        .map_err(|error| ApiError::new(Code::InvalidBody, crate::error::chain(&error)))?;
     if let Some(scope) = scope(headers) {
         let scoped = batches.into_iter().map(|batch| {
             let id = scope.producer(batch.header.producer_id);

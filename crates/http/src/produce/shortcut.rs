@@ -12,28 +12,28 @@ use axum::http::{HeaderName, Method, Request};
 use axum::response::{IntoResponse, Response};
 
 use super::publish::{PublishParams, publish};
-use crate::api::v1::HEADER_REDIRECT;
-use crate::auth::{Operation, Resource};
-use crate::http::App;
-use crate::http::auth::caller::{PRINCIPAL, check_anonymous};
-use crate::http::codec::query;
-use crate::http::conn::middleware::Peer;
-use crate::http::extract::{Params, Topic};
-use crate::http::redirect::Direct;
-use crate::types::TopicName;
+use crate::App;
+use crate::auth::caller::{PRINCIPAL, check_anonymous};
+use crate::codec::query;
+use crate::conn::middleware::Peer;
+use crate::extract::{Params, Topic};
+use crate::redirect::Direct;
+use pilgrimage_api::v1::HEADER_REDIRECT;
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::TopicName;
 
 /// The route's label in metrics.
-pub(in crate::http) const ROUTE: &str = "/v1/topics/{topic}/publish";
+pub(crate) const ROUTE: &str = "/v1/topics/{topic}/publish";
 
 /// The arguments of an authorised request to `/publish`.
-pub(in crate::http) struct Shortcut {
+pub(crate) struct Shortcut {
     topic: TopicName,
     params: PublishParams,
 }
 
 impl Shortcut {
     /// None if the request needs the router.
-    pub(in crate::http) fn of<B>(app: &App, peer: &Peer, request: &Request<B>) -> Option<Self> {
+    pub(crate) fn of<B>(app: &App, peer: &Peer, request: &Request<B>) -> Option<Self> {
         let path = request.uri().path();
         let name = path.strip_prefix("/v1/topics/")?.strip_suffix("/publish")?;
         let is_special = |name: &HeaderName| name == HEADER_REDIRECT || *name == PRINCIPAL;
@@ -49,7 +49,7 @@ impl Shortcut {
         Some(Self { topic, params })
     }
 
-    pub(in crate::http) async fn serve(self, app: &Arc<App>, request: Request<Body>) -> Response {
+    pub(crate) async fn serve(self, app: &Arc<App>, request: Request<Body>) -> Response {
         let began = Instant::now();
         let (topic, params) = (Topic(self.topic), Params(self.params));
         let published = publish(State(app.clone()), Direct, topic, params, request).await;

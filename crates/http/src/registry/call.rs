@@ -10,16 +10,16 @@ use axum::response::IntoResponse;
 use serde::Serialize;
 
 use super::protocol::{Context, response_type};
-use crate::api::v1::{RegistryError, SchemaDefinition, SchemaType, VersionId};
-use crate::auth::{AuthError, Operation};
-use crate::broker::Broker;
-use crate::http::App;
-use crate::http::auth::caller::Caller;
-use crate::http::auth::gate::AuditDetail;
-use crate::http::error::ApiError;
-use crate::http::extract::{cut, path_param};
-use crate::schema::SubjectName;
-use crate::schema::registry::Version;
+use crate::App;
+use crate::auth::caller::Caller;
+use crate::auth::gate::AuditDetail;
+use crate::error::ApiError;
+use crate::extract::{cut, path_param};
+use pilgrimage_api::v1::{RegistryError, SchemaDefinition, SchemaType, VersionId};
+use pilgrimage_broker::Broker;
+use pilgrimage_core::auth::{AuthError, Operation};
+use pilgrimage_schema::SubjectName;
+use pilgrimage_schema::registry::Version;
 
 /// Why a request failed. The middleware gives a problem document the registry's form.
 #[derive(Debug, thiserror::Error)]
@@ -114,7 +114,7 @@ impl Call {
     }
 
     pub(super) async fn require_admin(&self) -> Result<(), Refusal> {
-        let cluster = crate::auth::Resource::Cluster;
+        let cluster = pilgrimage_core::auth::Resource::Cluster;
         Ok(self.caller.require(Operation::Admin, cluster).await?)
     }
 
@@ -138,7 +138,7 @@ impl Call {
     /// The versions that the caller may read. Fails if there are none.
     pub(super) fn readable(&self, mut versions: Vec<Version>) -> Result<Vec<Version>, Refusal> {
         if versions.is_empty() {
-            return Err(crate::schema::registry::schema_not_found().into());
+            return Err(pilgrimage_schema::registry::schema_not_found().into());
         }
         versions.retain(|version| self.may(Operation::Read, &version.subject));
         match self.caller.user() {

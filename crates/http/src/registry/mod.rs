@@ -11,7 +11,7 @@ mod subjects;
 use utoipa_axum::routes;
 
 use super::router::{Access, ApiRouter, On};
-use crate::auth::Operation;
+use pilgrimage_core::auth::Operation;
 
 /// The OpenAPI tag of these routes.
 pub(super) const TAG: &str = "Schema registry";

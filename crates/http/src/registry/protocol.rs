@@ -5,9 +5,9 @@ use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use percent_encoding::percent_decode_str;
 
-use crate::api::v1::{PROBLEM, Problem, RegistryError, SCHEMA_REGISTRY};
-use crate::http::codec::accept::preference;
-use crate::http::extract::media_type;
+use crate::codec::accept::preference;
+use crate::extract::media_type;
+use pilgrimage_api::v1::{PROBLEM, Problem, RegistryError, SCHEMA_REGISTRY};
 
 const JSON_TYPES: [&str; 3] = [
     SCHEMA_REGISTRY,
@@ -19,7 +19,7 @@ const JSON_TYPES: [&str; 3] = [
 #[derive(Debug, Clone, Default)]
 pub(super) struct Context(pub(super) String);
 
-pub(in crate::http) fn is_route(path: &str) -> bool {
+pub(crate) fn is_route(path: &str) -> bool {
     matches!(
         path.split('/').nth(1),
         Some(
@@ -35,7 +35,7 @@ pub(in crate::http) fn is_route(path: &str) -> bool {
 }
 
 /// Moves the prefix `/contexts/{context}` of a registry route into an extension, and drops a trailing slash.
-pub(in crate::http) fn normalize_path<B>(request: &mut Request<B>) {
+pub(crate) fn normalize_path<B>(request: &mut Request<B>) {
     let uri = request.uri();
     let path = uri.path().trim_end_matches('/');
     let prefixed = path.strip_prefix("/contexts/");
@@ -88,17 +88,8 @@ pub(super) fn check_body_type(headers: &HeaderMap) -> Result<(), RegistryError> 
     }
 }
 
-impl IntoResponse for RegistryError {
-    fn into_response(self) -> Response<Body> {
-        let status =
-            StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let body = serde_json::to_vec(&self).unwrap_or_default();
-        (status, [(header::CONTENT_TYPE, SCHEMA_REGISTRY)], body).into_response()
-    }
-}
-
 /// Gives an error of the shared middleware the registry's form. Its status and headers stay.
-pub(in crate::http) async fn as_registry_error(response: Response<Body>) -> Response<Body> {
+pub(crate) async fn as_registry_error(response: Response<Body>) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     let kind = HeaderValue::from_static(SCHEMA_REGISTRY);
     let given = parts.headers.insert(header::CONTENT_TYPE, kind.clone());

@@ -13,16 +13,17 @@ use utoipa::ToSchema;
 
 use super::call::{Call, Refusal};
 use super::protocol::check_body_type;
-use crate::api::v1::{RegistryError, SchemaDefinition, SchemaReference, SchemaType};
-use crate::auth::Operation;
-use crate::http::App;
-use crate::http::codec::body::{Share, read_admitted};
-use crate::http::codec::text::as_utf8;
-use crate::http::extract::parse;
-use crate::schema::nesting::parse_json;
-use crate::schema::registry::Requested;
-use crate::schema::{SubjectName, limits};
-use crate::types::Code;
+use crate::App;
+use crate::codec::body::read_admitted;
+use crate::codec::text::as_utf8;
+use crate::extract::parse;
+use pilgrimage_api::v1::{RegistryError, SchemaDefinition, SchemaReference, SchemaType};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_core::auth::Operation;
+use pilgrimage_core::types::Code;
+use pilgrimage_schema::nesting::parse_json;
+use pilgrimage_schema::registry::Requested;
+use pilgrimage_schema::{SubjectName, limits};
 
 /// Room for the largest schema, escaped.
 const BODY_BYTES: usize = 4 * limits::SCHEMA_BYTES;
@@ -39,17 +40,23 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
     async fn from_request(request: Request<Body>, app: &Arc<App>) -> Result<Self, Refusal> {
         let (parts, body) = request.into_parts();
         check_body_type(&parts.headers)?;
-        let (bytes, share) =
-            match read_admitted(&parts.headers, body, BODY_BYTES, Some(&app.admission)).await {
-                Err(error) if error.problem().code == Code::TooLarge => {
-                    let message = format!(
-                        "A schema must not be larger than {} KiB",
-                        limits::SCHEMA_BYTES >> 10
-                    );
-                    return Err(RegistryError::new(RegistryError::TOO_LARGE, message).into());
-                }
-                read => read?,
-            };
+        let (bytes, share) = match read_admitted(
+            &parts.headers,
+            body,
+            BODY_BYTES,
+            Some(&app.budgets.requests),
+        )
+        .await
+        {
+            Err(error) if error.problem().code == Code::TooLarge => {
+                let message = format!(
+                    "A schema must not be larger than {} KiB",
+                    limits::SCHEMA_BYTES >> 10
+                );
+                return Err(RegistryError::new(RegistryError::TOO_LARGE, message).into());
+            }
+            read => read?,
+        };
         let parsed =
             parse(&as_utf8(bytes)?).map_err(|error| unprocessable(&error.problem().detail))?;
         Ok(Self(parsed, share))
@@ -108,17 +115,14 @@ impl SchemaRequest {
         // Clients write 0 or -1 for none.
         let positive =
             |number: Option<i32>| number.filter(|number| 0 < *number).map(i32::unsigned_abs);
+        let schema_type = schema_type.map_err(|error| unprocessable(error.message))?;
+        let mut definition = SchemaDefinition::new(schema_type.unwrap_or_default(), self.schema);
+        definition.references = references;
+        definition.metadata = bounded("metadata", self.metadata)?;
+        definition.rule_set = bounded("ruleSet", self.rule_set)?;
         Ok(Requested {
             subject,
-            definition: SchemaDefinition {
-                schema: self.schema,
-                schema_type: schema_type
-                    .map_err(|error| unprocessable(error.message))?
-                    .unwrap_or_default(),
-                references,
-                metadata: bounded("metadata", self.metadata)?,
-                rule_set: bounded("ruleSet", self.rule_set)?,
-            },
+            definition,
             normalize: call.flag("normalize"),
             id: positive(self.id),
             version: positive(self.version),

@@ -10,10 +10,10 @@ use super::TAG;
 use super::call::{Call, Refusal, Reply};
 use super::params::{Deleted, Format, InContext, Page, Prefix};
 use super::protocol::not_found;
-use crate::api::v1::{SchemaDefinition, SchemaType, SchemaVersion};
-use crate::auth::Operation::{Describe, Read};
-use crate::schema::SubjectName;
-use crate::schema::registry::{Version, schema_not_found};
+use pilgrimage_api::v1::{SchemaDefinition, SchemaType, SchemaVersion};
+use pilgrimage_core::auth::Operation::{Describe, Read};
+use pilgrimage_schema::SubjectName;
+use pilgrimage_schema::registry::{Version, schema_not_found};
 
 /// A schema, whichever subjects have it.
 #[derive(Debug, Serialize, ToSchema)]

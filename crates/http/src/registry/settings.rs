@@ -7,10 +7,10 @@ use super::TAG;
 use super::call::{Call, Reply};
 use super::params::{DefaultToGlobal, Force, Subject};
 use super::request::Json;
-use crate::api::v1::{
+use pilgrimage_api::v1::{
     CompatibilityLevel, CompatibilityPolicy, RegistryConfig, RegistryError, RegistryMode,
 };
-use crate::auth::Operation::{Alter, Read};
+use pilgrimage_core::auth::Operation::{Alter, Read};
 
 /// The settings to change; the others keep their values.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -86,14 +86,13 @@ pub(super) async fn put_subject_config(
     Json(change, _share): Json<ConfigChange>,
 ) -> Reply {
     let scope = call.scope(Alter).await?;
-    let config = RegistryConfig {
-        compatibility_level: change.compatibility.map(|text| text.parse()).transpose()?,
-        compatibility_policy: change
-            .compatibility_policy
-            .map(|text| text.parse())
-            .transpose()?,
-        normalize: change.normalize,
-    };
+    let mut config = RegistryConfig::default();
+    config.compatibility_level = change.compatibility.map(|text| text.parse()).transpose()?;
+    config.compatibility_policy = change
+        .compatibility_policy
+        .map(|text| text.parse())
+        .transpose()?;
+    config.normalize = change.normalize;
     if config == RegistryConfig::default() {
         let message =
             "The body names no setting: give compatibility, compatibilityPolicy or normalize";

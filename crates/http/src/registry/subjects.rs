@@ -6,9 +6,11 @@ use super::params::{
     Deleted, Format, Normalize, Page, Permanent, Prefix, Subject, Verbose, VersionNumber,
 };
 use super::request::{Json, SchemaRequest};
-use crate::api::v1::{CompatibilityReport, RegistryError, SchemaType, SchemaVersion, VersionId};
-use crate::auth::Operation::{Delete, Describe, Read, Write};
-use crate::schema::SubjectName;
+use pilgrimage_api::v1::{
+    CompatibilityReport, RegistryError, SchemaType, SchemaVersion, VersionId,
+};
+use pilgrimage_core::auth::Operation::{Delete, Describe, Read, Write};
+use pilgrimage_schema::SubjectName;
 
 /// The subjects that the caller may see.
 #[utoipa::path(get, path = "/subjects", tag = TAG,
@@ -187,6 +189,7 @@ async fn check(call: &Call, body: SchemaRequest, against: Option<VersionId>) -> 
         let CompatibilityReport {
             is_compatible,
             messages,
+            ..
         } = report;
         return Ok(
             call.json(serde_json::json!({"is_compatible": is_compatible, "messages": messages}))

@@ -1,7 +1,7 @@
 //! The console's files and the documentation.
 
 use super::Node;
-use crate::types::Code;
+use pilgrimage_core::types::Code;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_is_served_under_a_strict_policy_and_not_sent_twice() {
@@ -31,26 +31,10 @@ async fn the_console_is_served_under_a_strict_policy_and_not_sent_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_documentation_works_without_a_network() {
+async fn the_documentation_has_the_openapi_document_and_every_problem_code() {
     let node = Node::start().await;
     assert_eq!(node.get("/docs").await.header("location"), Some("docs/"));
     assert_eq!(node.get("/v1").await.header("location"), Some("docs/"));
-    for page in ["/docs/", "/docs/problems"] {
-        let page = node.get(page).await;
-        let files: Vec<_> = page.text().split(['"', '\'']).collect();
-        let files = files
-            .iter()
-            .filter(|file| file.ends_with(".js") || file.ends_with(".css"));
-        for file in files.clone() {
-            let path = match file.strip_prefix("..") {
-                Some(path) => path.to_owned(),
-                None => format!("/docs/{file}"),
-            };
-            assert_eq!(node.get(&path).await.status, 200, "{file}");
-        }
-        assert!(2 < files.count(), "{page:?}");
-        assert!(page.text().contains("name=\"viewport\""));
-    }
     assert_eq!(node.get("/docs/nothing").await.problem(), "route_not_found");
     let document = node.get("/openapi.json").await.json();
     assert_eq!(

@@ -1,9 +1,9 @@
 //! Browsers: pages of other origins stay out, and answers are harmless in their hands.
 
 use super::Node;
-use crate::http::Options;
-use crate::http::routes::document;
-use crate::http::serve::Settings;
+use crate::Options;
+use crate::routes::document;
+use crate::serve::Settings;
 
 /// Every method and path of the document, with something in place of its parameters.
 fn every_route() -> Vec<(&'static str, String)> {
@@ -37,7 +37,7 @@ async fn no_web_page_of_another_origin_reaches_any_route() {
     let own = format!("http://localhost:{port}");
     let routes = every_route()
         .into_iter()
-        .chain(["/", "/docs/", "/js/main.js"].map(|page| ("GET", page.to_owned())));
+        .chain(["/", "/docs/", "/index.html"].map(|page| ("GET", page.to_owned())));
     for (method, path) in routes {
         for (headers, code) in [
             (&[("host", "evil.example")][..], "host_not_allowed"),
@@ -60,7 +60,7 @@ async fn no_web_page_of_another_origin_reaches_any_route() {
             ),
         ] {
             let answer = node.ask(method, &path, headers, b"").await;
-            if crate::http::registry::protocol::is_route(&path) {
+            if crate::registry::protocol::is_route(&path) {
                 let status = if code == "invalid_request" { 400 } else { 403 };
                 assert_eq!(answer.status, status, "{method} {path} {headers:?}");
                 continue;

@@ -7,9 +7,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::{Answer, Node, PATIENCE};
-use crate::http::Options;
-use crate::http::conn::timeouts::Patience;
-use crate::http::serve::{Settings, hold_off};
+use crate::Options;
+use crate::conn::timeouts::Patience;
+use crate::serve::{Settings, hold_off};
 
 /// Sends bytes as they are; what comes back until the server closes.
 async fn exchange(node: &Node, bytes: &[u8]) -> String {

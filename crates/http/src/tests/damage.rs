@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use serde_json::{Value, json};
 
 use super::{Node, PATIENCE};
-use crate::storage::{StdDisk, inspect};
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
+use pilgrimage_storage::{StdDisk, inspect};
 
 const JSON: &str = "application/json";
 
@@ -23,7 +23,7 @@ fn damage(node: &Node, id: &str, offset: u64) {
     let (path, position) = found.unwrap();
     let file = File::options().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
-    let at = position + crate::record::HEADER_LEN as u64 + 2;
+    let at = position + pilgrimage_core::record::HEADER_LEN as u64 + 2;
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }

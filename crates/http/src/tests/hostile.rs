@@ -5,9 +5,9 @@ use std::io::Read;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Answer, Node, PATIENCE};
-use crate::api::v1::BATCHES;
-use crate::record::{BatchBuilder, Codec, Producer, Record};
-use crate::types::{Timestamp, limits};
+use pilgrimage_api::v1::BATCHES;
+use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage_core::types::{Timestamp, limits};
 
 const JSON: &str = "application/json";
 
@@ -336,7 +336,8 @@ async fn produce_bodies_beyond_the_nodes_memory_are_asked_to_come_again() {
     let node = Node::start().await;
     let held = node
         .app
-        .admission
+        .budgets
+        .requests
         .try_take(limits::INFLIGHT_PRODUCE_BYTES - 10)
         .unwrap();
     assert_eq!(

@@ -28,8 +28,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::serve::{Settings, bind, serve};
 use super::{App, Options, router};
-use crate::broker::{self, Broker, Brokers};
-use crate::tasks::Tasks;
+use pilgrimage_broker::budget::Budgets;
+use pilgrimage_broker::{self as broker, Broker, Brokers};
+use pilgrimage_core::tasks::Tasks;
+
+/// Stands in for the console.
+#[derive(rust_embed::Embed)]
+#[folder = "src/tests/pages/"]
+struct Pages;
 
 /// A node on a free port, with a directory of its own.
 struct Node {
@@ -58,7 +64,17 @@ impl Node {
         let (tasks, stop) = (Tasks::new(), CancellationToken::new());
         let broker_tasks = Tasks::new();
         let brokers = Brokers::new(broker, &broker_tasks);
-        let app = Arc::new(App::new(brokers, options, None, stop.clone()).unwrap());
+        let app = Arc::new(
+            App::new(
+                brokers,
+                options,
+                Budgets::default(),
+                Pages::get,
+                None,
+                stop.clone(),
+            )
+            .unwrap(),
+        );
         let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         tasks.spawn(
@@ -201,7 +217,7 @@ impl Answer {
             Some("application/problem+json"),
             "{self:?}"
         );
-        let problem: crate::api::v1::Problem = serde_json::from_slice(&self.body).unwrap();
+        let problem: pilgrimage_api::v1::Problem = serde_json::from_slice(&self.body).unwrap();
         assert_eq!(problem.status, self.status);
         assert_eq!(problem.code.status(), self.status);
         if matches!(self.status, 429 | 503) {

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{Answer, Node};
-use crate::record::{BatchBuilder, Codec, Producer, Record};
-use crate::types::Timestamp;
+use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage_core::types::Timestamp;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const REPLAYED: &str = "idempotent-replayed";

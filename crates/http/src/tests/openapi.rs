@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::Node;
 use super::consumers::JSON;
-use crate::api::v1::{BATCHES, NDJSON};
-use crate::record::{BatchBuilder, Codec, Producer, Record};
-use crate::types::{Clock, SystemClock};
+use pilgrimage_api::v1::{BATCHES, NDJSON};
+use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+use pilgrimage_core::types::{Clock, SystemClock};
 
 fn document() -> Value {
-    serde_json::to_value(crate::http::document()).unwrap()
+    serde_json::to_value(crate::document()).unwrap()
 }
 
 fn resolved<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
@@ -96,7 +96,7 @@ fn binary_bodies_are_binary_strings() {
 /// Schemas are keyed by the bare name of their type, so one would silently replace the other.
 #[test]
 fn no_two_schemas_have_the_same_name() {
-    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
     let mut names = BTreeSet::new();
     while let Some(path) = paths.pop() {
         if let Ok(entries) = path.read_dir() {

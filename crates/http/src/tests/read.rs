@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::{Node, PATIENCE};
-use crate::api::v1::BATCHES;
-use crate::record::split_batches;
-use crate::types::{TopicName, TopicPatch};
+use pilgrimage_api::v1::BATCHES;
+use pilgrimage_core::record::split_batches;
+use pilgrimage_core::types::{TopicName, TopicPatch};
 
 async fn node_with(records: &str) -> Node {
     let node = Node::start().await;

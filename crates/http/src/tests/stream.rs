@@ -6,8 +6,8 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::{Answer, Node, PATIENCE};
-use crate::api::v1::NDJSON;
-use crate::types::limits;
+use pilgrimage_api::v1::NDJSON;
+use pilgrimage_core::types::limits;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_without_lines_succeeds_like_an_empty_list() {
@@ -196,7 +196,8 @@ async fn a_long_body_gets_through_while_others_hold_nearly_all_memory() {
     let room = 3 * 1024 * 1024 / 2;
     let held = node
         .app
-        .admission
+        .budgets
+        .requests
         .try_take(limits::INFLIGHT_PRODUCE_BYTES - room);
     let lines = format!("{{\"value\":\"{}\"}}\n", "x".repeat(1000)).repeat(5000);
     let acked = node.post("/v1/topics/t/records", NDJSON, &lines);

@@ -8,14 +8,14 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::storage::{Disk, DiskFile, OpenMode};
+use pilgrimage_storage::{Disk, DiskFile, OpenMode};
 
 /// "PGRD".
 const MAGIC: u32 = 0x4452_4750;
 /// A slot is a sector of its own, which disks write whole.
 const SLOT: usize = 512;
 const LEN: usize = 48;
-pub(in crate::metadata) const NAME: &str = "raft.guard";
+pub(crate) const NAME: &str = "raft.guard";
 
 /// How far the log had come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

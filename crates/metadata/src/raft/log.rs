@@ -16,7 +16,7 @@ use super::record::{Encoded, Record};
 use super::recovery::{self, OpenError};
 use super::writer::{Done, Request, Writer};
 use super::{APPEND_BYTES, Entry, LogId, Proposal, Types, Vote, alone};
-use crate::storage::Disk;
+use pilgrimage_storage::Disk;
 
 /// Requests that may wait for the writer; whoever sends one more waits for room.
 const QUEUE: usize = 1024;
@@ -32,23 +32,23 @@ struct Memory {
 
 /// A handle to the log; clones speak to the same one. Its writer ends with the last of them.
 #[derive(Debug, Clone)]
-pub(in crate::metadata) struct RaftLog {
+pub(crate) struct RaftLog {
     // Held only to look or to change, never across an await.
     memory: Arc<Mutex<Memory>>,
     queue: mpsc::Sender<Request>,
 }
 
 /// An opened log.
-pub(in crate::metadata) struct Opened {
-    pub(in crate::metadata) log: RaftLog,
+pub(crate) struct Opened {
+    pub(crate) log: RaftLog,
     /// Resolves when the writer has ended.
-    pub(in crate::metadata) ended: oneshot::Receiver<()>,
+    pub(crate) ended: oneshot::Receiver<()>,
 }
 
 impl RaftLog {
     /// Opens the log of `node` in `dir`, making it if there is none, with files of `size` bytes.
     /// Blocks.
-    pub(in crate::metadata) fn open(
+    pub(crate) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
         node: u64,
@@ -85,12 +85,12 @@ impl RaftLog {
     }
 
     /// The last entry, or what was purged last.
-    pub(in crate::metadata) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.memory().last
     }
 
     /// The id of the last entry's proposal, if that is a command.
-    pub(in crate::metadata) fn last_command(&self) -> Option<Uuid> {
+    pub(crate) fn last_command(&self) -> Option<Uuid> {
         let memory = self.memory();
         let (_, entry) = memory.entries.last_key_value()?;
         match &entry.payload {
@@ -100,7 +100,7 @@ impl RaftLog {
     }
 
     /// Who votes, if the log says so.
-    pub(in crate::metadata) fn voters(&self) -> Option<Vec<u64>> {
+    pub(crate) fn voters(&self) -> Option<Vec<u64>> {
         let memory = self.memory();
         let mut entries = memory.entries.values().rev();
         entries.find_map(|entry| match &entry.payload {
@@ -111,7 +111,7 @@ impl RaftLog {
 
     /// Makes `node` the only member, by an entry after all there is, in a term that nobody has seen, and has
     /// `then` follow it. Nobody else may decide any more. The log is to be opened anew.
-    pub(in crate::metadata) async fn reduce_to(
+    pub(crate) async fn reduce_to(
         &self,
         node: u64,
         address: &str,

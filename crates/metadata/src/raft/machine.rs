@@ -14,10 +14,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::snapshot::{self, Meta, Newest, Snapshots};
 use super::writer::is_full;
 use super::{HandleError, LogId, Membership, RaftRpc, RaftTransport, Types};
-use crate::metadata::ballast;
-use crate::metadata::owner::{Message, OwnerError, Progress};
-use crate::metadata::state::{self, State};
-use crate::types::NodeId;
+use crate::ballast;
+use crate::owner::{Message, OwnerError, Progress};
+use crate::state::{self, State};
+use pilgrimage_core::types::NodeId;
 
 /// How long to wait before a full disk, or nodes that did not answer, are tried again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub(in crate::metadata) struct Machine {
+pub(crate) struct Machine {
     own: u64,
     transport: Arc<dyn RaftTransport>,
     owner: mpsc::Sender<Message>,
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Machine {
 }
 
 impl Machine {
-    pub(in crate::metadata) fn new(
+    pub(crate) fn new(
         own: u64,
         owner: mpsc::Sender<Message>,
         snapshots: Snapshots,
@@ -163,7 +163,7 @@ fn meta(progress: Progress) -> Meta {
 }
 
 /// A node's state, for one that cannot trust its own.
-pub(in crate::metadata) fn encode_state(
+pub(crate) fn encode_state(
     progress: Progress,
     state: &state::snapshot::Snapshot,
 ) -> Result<Bytes, HandleError> {

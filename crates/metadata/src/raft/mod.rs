@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 use super::catalog::CatalogEdit;
 use super::command::Command;
-use crate::types::CleanupPatch;
+use pilgrimage_core::types::CleanupPatch;
 
 pub(super) use guard::NAME as GUARD;
 pub(super) use log::{Opened as OpenedLog, RaftLog};

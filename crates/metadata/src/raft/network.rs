@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use super::machine::Machine;
 use super::snapshot::Meta;
 use super::{Types, Vote};
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 /// What a node asks of another's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -97,7 +97,7 @@ pub struct Unreachable {
 pub trait RaftTransport: Send + Sync + 'static {
     /// Sends a request and waits for the answer. Whoever waits may give up: dropping the future
     /// must not harm the connection. The other side passes it to
-    /// [`Store::handle`](crate::metadata::Store::handle).
+    /// [`Store::handle`](crate::Store::handle).
     fn call(
         &self,
         to: NodeId,
@@ -139,16 +139,13 @@ pub enum HandleError {
     Stopped(String),
 }
 
-pub(in crate::metadata) fn encode<T: Serialize>(value: &T) -> Result<Bytes, HandleError> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, HandleError> {
     serde_json::to_vec(value)
         .map(Bytes::from)
         .map_err(|error| HandleError::Stopped(error.to_string()))
 }
 
-pub(in crate::metadata) fn decode<T: DeserializeOwned>(
-    rpc: RaftRpc,
-    body: &[u8],
-) -> Result<T, HandleError> {
+pub(crate) fn decode<T: DeserializeOwned>(rpc: RaftRpc, body: &[u8]) -> Result<T, HandleError> {
     serde_json::from_slice(body).map_err(|error| HandleError::Malformed {
         rpc,
         why: error.to_string(),
@@ -181,7 +178,7 @@ fn decode_snapshot(body: &Bytes) -> Result<(Vote, SnapshotOf<Types, Bytes>), Han
 }
 
 /// Answers a request of another node's openraft.
-pub(in crate::metadata) async fn handle(
+pub(crate) async fn handle(
     raft: &openraft::Raft<Types, Machine>,
     rpc: RaftRpc,
     body: &Bytes,
@@ -229,13 +226,13 @@ pub(in crate::metadata) async fn handle(
 const ENTRIES_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Makes connections for openraft.
-pub(in crate::metadata) struct Network {
-    pub(in crate::metadata) own: u64,
-    pub(in crate::metadata) transport: Arc<dyn RaftTransport>,
+pub(crate) struct Network {
+    pub(crate) own: u64,
+    pub(crate) transport: Arc<dyn RaftTransport>,
 }
 
 /// openraft's way to one other node.
-pub(in crate::metadata) struct Peer {
+pub(crate) struct Peer {
     own: u64,
     target: u64,
     transport: Arc<dyn RaftTransport>,

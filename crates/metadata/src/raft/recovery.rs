@@ -13,17 +13,17 @@ use super::guard::{self, Found, Guard, Mark};
 use super::record::{self, Head, Invalid, Record};
 use super::writer::{self, Segment, Tail};
 use super::{Entry, LogId, Vote};
-use crate::storage::{Disk, DiskFile, OpenMode, create_dirs};
+use pilgrimage_storage::{Disk, DiskFile, OpenMode, create_dirs};
 
 /// Why the Raft log could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::metadata) enum OpenError {
+pub(crate) enum OpenError {
     /// It ends before the place to which it was once known to reach.
     #[error(
         "the Raft log in {} has lost its end: it held entries up to {had} in term {term}, and ends \
          after {has}; this node must not vote any more. {}",
         dir.display(),
-        crate::metadata::KEEP_STORAGE
+        crate::KEEP_STORAGE
     )]
     Amnesia {
         dir: PathBuf,

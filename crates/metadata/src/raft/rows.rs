@@ -4,8 +4,8 @@ use sqlx::sqlite::SqliteConnection;
 use sqlx::{Row, query};
 
 use super::{LogId, Membership};
-use crate::metadata::owner::Progress;
-use crate::metadata::rows::{ReadError, checksum, damaged, verify};
+use crate::owner::Progress;
+use crate::rows::{ReadError, checksum, damaged, verify};
 
 const TABLE: &str = "raft";
 
@@ -18,7 +18,7 @@ fn row_checksum(applied: Option<&str>, membership: &str, diverged: bool) -> i64 
 }
 
 /// Reads the row; none if no Raft log was ever beside the database.
-pub(in crate::metadata) async fn read_progress(
+pub(crate) async fn read_progress(
     conn: &mut SqliteConnection,
 ) -> Result<Option<Progress>, ReadError> {
     let sql = "SELECT applied, membership, diverged, crc FROM raft";
@@ -44,7 +44,7 @@ pub(in crate::metadata) async fn read_progress(
 }
 
 /// Writes the row: the last statement of every transaction.
-pub(in crate::metadata) async fn write_progress(
+pub(crate) async fn write_progress(
     conn: &mut SqliteConnection,
     progress: &Progress,
 ) -> Result<(), sqlx::Error> {
@@ -70,9 +70,7 @@ pub(in crate::metadata) async fn write_progress(
 }
 
 /// Removes every row of the state, for another to take its place in the same transaction.
-pub(in crate::metadata) async fn delete_state(
-    conn: &mut SqliteConnection,
-) -> Result<(), sqlx::Error> {
+pub(crate) async fn delete_state(conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
     // Those that refer to others first.
     for sql in [
         "DELETE FROM positions",

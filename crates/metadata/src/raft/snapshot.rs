@@ -16,9 +16,9 @@ use openraft::alias::SnapshotMetaOf;
 use serde::{Deserialize, Serialize};
 
 use super::Types;
-use crate::metadata::state::State;
-use crate::metadata::state::snapshot::Snapshot;
-use crate::storage::{Disk, OpenMode};
+use crate::state::State;
+use crate::state::snapshot::Snapshot;
+use pilgrimage_storage::{Disk, OpenMode};
 
 /// "PRSN".
 const MAGIC: &[u8; 4] = b"PRSN";
@@ -83,11 +83,11 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<(Meta, State)> {
 
 /// The directory of the snapshot files. Blocks.
 #[derive(Clone)]
-pub(in crate::metadata) struct Snapshots {
-    pub(in crate::metadata) disk: Arc<dyn Disk>,
-    pub(in crate::metadata) dir: PathBuf,
+pub(crate) struct Snapshots {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
     /// One is written at a time, whether it was made here or came from another node.
-    pub(in crate::metadata) saving: Arc<Mutex<()>>,
+    pub(crate) saving: Arc<Mutex<()>>,
 }
 
 /// What is there of snapshots.

@@ -18,8 +18,8 @@ use super::Types;
 use super::guard::{Guard, Mark};
 use super::record::{Encoded, Head, Record};
 use super::recovery::{self, Contents, Recovered};
-use crate::metadata::ballast;
-use crate::storage::{Disk, DiskFile, OpenMode};
+use crate::ballast;
+use pilgrimage_storage::{Disk, DiskFile, OpenMode};
 
 /// Most requests that share a sync.
 const BATCH: usize = 256;

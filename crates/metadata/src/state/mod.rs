@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, CatalogEdit, CatalogEntry};
 use super::command::{Applied, Command, Rejected};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry, View};
-use crate::types::{
+use pilgrimage_core::types::{
     BrokerId, CleanupPatch, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
     TopicId, limits,
 };

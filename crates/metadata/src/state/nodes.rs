@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Change, State};
-use crate::metadata::command::{Applied, Heirs, Registration, Rejected};
-use crate::metadata::view::{NodeEntry, NodeStatus, Successor};
-use crate::types::{Incarnation, NodeId, limits};
+use crate::command::{Applied, Heirs, Registration, Rejected};
+use crate::view::{NodeEntry, NodeStatus, Successor};
+use pilgrimage_core::types::{Incarnation, NodeId, limits};
 
 impl State {
     /// N1 to N3.
@@ -277,7 +277,7 @@ impl State {
     }
 
     /// Adds a node, in place of what was known of it.
-    pub(in crate::metadata) fn add_node(&mut self, node: Arc<NodeEntry>) {
+    pub(crate) fn add_node(&mut self, node: Arc<NodeEntry>) {
         Arc::make_mut(&mut self.view.nodes).insert(node.id, node);
     }
 }

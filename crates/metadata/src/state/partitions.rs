@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, Load, State};
-use crate::metadata::command::{Applied, Heirs, Registration, Rejected};
-use crate::metadata::view::{Key, NodeEntry, NodeStatus, TopicEntry};
-use crate::placement::{self, NodeLoad};
-use crate::replication::control::{self, AlterAnswer, AlterPartition, Standing};
-use crate::types::{
+use crate::command::{Applied, Heirs, Registration, Rejected};
+use crate::view::{Key, NodeEntry, NodeStatus, TopicEntry};
+use pilgrimage_core::placement::{self, NodeLoad};
+use pilgrimage_core::replication::control::{self, AlterAnswer, AlterPartition, Standing};
+use pilgrimage_core::types::{
     Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, Replica,
     Timestamp, TopicId, TopicSettings, limits,
 };
@@ -481,11 +481,7 @@ impl State {
 
     /// Adds a partition's record, unless its topic has no such partition or it is there already:
     /// then returns false.
-    pub(in crate::metadata) fn add_partition(
-        &mut self,
-        key: Key,
-        record: Arc<PartitionRecord>,
-    ) -> bool {
+    pub(crate) fn add_partition(&mut self, key: Key, record: Arc<PartitionRecord>) -> bool {
         let topic = self.view.topic_by_id(key.0);
         let exists = topic.is_some_and(|topic| key.1.0 < topic.settings.partitions);
         if !exists || self.view.partitions.contains_key(&key) {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Position, State};
-use crate::metadata::view::{DeletedTopic, Key, NodeEntry, TopicEntry};
-use crate::types::{LeaderEpoch, PartitionRecord};
+use crate::view::{DeletedTopic, Key, NodeEntry, TopicEntry};
+use pilgrimage_core::types::{LeaderEpoch, PartitionRecord};
 
 /// The whole state. Made without copying what is in it, so that it can be written while commands
 /// go on. The number in the serialized name is the version of the form.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::metadata) enum Snapshot {
+pub(crate) enum Snapshot {
     #[serde(rename = "state/1")]
     State(Contents),
 }
@@ -20,7 +20,7 @@ pub(in crate::metadata) enum Snapshot {
 /// Everything, in the order of its keys, so that equal states have equal snapshots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(in crate::metadata) struct Contents {
+pub(crate) struct Contents {
     applied: u64,
     #[serde(rename = "solo_epoch")]
     past_epoch: LeaderEpoch,
@@ -37,11 +37,11 @@ pub(in crate::metadata) struct Contents {
 /// A snapshot that no state can have given.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the snapshot contradicts itself: {0}")]
-pub(in crate::metadata) struct InvalidSnapshot(String);
+pub(crate) struct InvalidSnapshot(String);
 
 impl State {
     /// The whole state.
-    pub(in crate::metadata) fn to_snapshot(&self) -> Snapshot {
+    pub(crate) fn to_snapshot(&self) -> Snapshot {
         Snapshot::State(Contents {
             applied: self.view.applied,
             past_epoch: self.past_epoch,
@@ -58,7 +58,7 @@ impl State {
     ///
     /// # Errors
     /// [`InvalidSnapshot`] if none can have given it.
-    pub(in crate::metadata) fn from_snapshot(snapshot: Snapshot) -> Result<Self, InvalidSnapshot> {
+    pub(crate) fn from_snapshot(snapshot: Snapshot) -> Result<Self, InvalidSnapshot> {
         let Snapshot::State(contents) = snapshot;
         let mut state = Self::default();
         state.view.applied = contents.applied;
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// Changes that make the whole state out of an empty one.
-    pub(in crate::metadata) fn rows(&self) -> Vec<Change> {
+    pub(crate) fn rows(&self) -> Vec<Change> {
         let nodes = self.view.nodes().cloned().map(Change::PutNode);
         let topics = self.view.topics().cloned().map(Change::PutTopic);
         let partitions = self.view.partitions.entries().cloned();
@@ -117,7 +117,7 @@ impl State {
 
     /// A number that two states share if they are equal, and hardly ever if they are not (M4).
     /// Reads the whole state.
-    pub(in crate::metadata) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         let mut hash = Fnv(FNV_BASIS);
         // Neither a number nor a text can fail to be written, and the writer never does.
         match serde_json::to_writer(&mut hash, &self.to_snapshot()) {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, State};
-use crate::metadata::command::{Applied, Rejected};
-use crate::metadata::view::{DeletedTopic, TopicEntry};
-use crate::types::{
+use crate::command::{Applied, Rejected};
+use crate::view::{DeletedTopic, TopicEntry};
+use pilgrimage_core::types::{
     CleanupPatch, CleanupSettings, InvalidSettings, NodeId, Timestamp, TopicId, TopicName,
     TopicPatch, TopicSettings, limits,
 };
@@ -114,7 +114,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         if self.view.cleanup_of(topic) != *cleanup {
-            let entry = crate::metadata::cleanup::entry(topic, cleanup);
+            let entry = crate::cleanup::entry(topic, cleanup);
             self.put_entry(entry.clone());
             changes.push(Change::Catalog(entry));
         }
@@ -215,7 +215,7 @@ impl State {
     }
 
     /// Adds a topic, unless its name or id is taken: then returns false.
-    pub(in crate::metadata) fn add_topic(&mut self, topic: Arc<TopicEntry>) -> bool {
+    pub(crate) fn add_topic(&mut self, topic: Arc<TopicEntry>) -> bool {
         let topics = Arc::make_mut(&mut self.view.topics);
         if topics.by_name.contains_key(&topic.name) || topics.by_id.contains_key(&topic.id) {
             return false;
@@ -227,7 +227,7 @@ impl State {
     }
 
     /// Lists a topic as deleted, unless it is live: then returns false.
-    pub(in crate::metadata) fn add_deleted(&mut self, deleted: Arc<DeletedTopic>) -> bool {
+    pub(crate) fn add_deleted(&mut self, deleted: Arc<DeletedTopic>) -> bool {
         let topics = Arc::make_mut(&mut self.view.topics);
         if topics.by_id.contains_key(&deleted.id) {
             return false;

@@ -1,7 +1,7 @@
 //! Cleanup settings change in one step with their topic.
 
 use super::*;
-use crate::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
+use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
 
 fn compact() -> CleanupPatch {
     CleanupPolicy::Compact.into()

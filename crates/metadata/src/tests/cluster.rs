@@ -5,8 +5,8 @@ mod moves;
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::replication::control::{AlterAnswer, AlterPartition, ReassignRefused};
-use crate::types::Durability;
+use pilgrimage_core::replication::control::{AlterAnswer, AlterPartition, ReassignRefused};
+use pilgrimage_core::types::Durability;
 
 /// A cluster as far as commands make one.
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl Cluster {
         self.fence_for(n, Vec::new());
     }
 
-    fn fence_for(&mut self, n: u32, heirs: crate::metadata::Heirs) {
+    fn fence_for(&mut self, n: u32, heirs: crate::Heirs) {
         let (id, incarnation) = (NodeId(n), self.incarnation(n));
         self.done(Command::FenceNode {
             id,

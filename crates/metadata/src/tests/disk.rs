@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::*;
-use crate::storage::tests::sim::{Faults, SimDisk};
+use pilgrimage_storage::testing::sim::{Faults, SimDisk};
 
 /// Distance between the bytes that a test damages: `full` in `.ci/soak`, otherwise five times that.
 fn stride(full: usize) -> usize {

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::database::options;
 use super::state::{Change, State};
 use super::*;
-use crate::types::{
+use pilgrimage_core::types::{
     BrokerId, Code, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionEpoch,
     PartitionRecord, Replica, Timestamp, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };

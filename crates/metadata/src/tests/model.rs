@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::metadata::database::migrations;
-use crate::metadata::rows;
-use crate::metadata::state::snapshot::Snapshot;
-use crate::metadata::view::Key;
-use crate::replication::control::{self, AlterPartition};
-use crate::types::Durability;
+use crate::database::migrations;
+use crate::rows;
+use crate::state::snapshot::Snapshot;
+use crate::view::Key;
+use pilgrimage_core::replication::control::{self, AlterPartition};
+use pilgrimage_core::types::Durability;
 
 const NODES: u32 = 4;
 const TOPICS: u32 = 3;

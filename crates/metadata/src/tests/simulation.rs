@@ -2,10 +2,12 @@
 //! placement, in place of the rules themselves.
 
 use super::*;
-use crate::placement::{self, Node, Placed, Role};
-use crate::replication::Standing;
-use crate::replication::tests::sim::controller::{self as sim, Act, Acted, Constitution, index};
-use crate::replication::tests::sim::survives_under;
+use pilgrimage_core::placement::{self, Node, Placed, Role};
+use pilgrimage_core::replication::Standing;
+use pilgrimage_core::replication::testing::controller::{
+    self as sim, Act, Acted, Constitution, index,
+};
+use pilgrimage_core::replication::testing::survives_under;
 
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 

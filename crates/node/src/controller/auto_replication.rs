@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::metadata::{Command, NodeEntry, NodeStatus, View};
-use crate::types::{COPIES, Timestamp, TopicPatch, TopicSettings, majority_above_two};
+use pilgrimage_core::types::{COPIES, Timestamp, TopicPatch, TopicSettings, majority_above_two};
+use pilgrimage_metadata::{Command, NodeEntry, NodeStatus, View};
 
 /// Topics that are changed at a time.
 const AT_ONCE: usize = 32;
@@ -24,7 +24,7 @@ fn copies_on(nodes: usize) -> u32 {
 
 /// Lets a topic that is made now have as many copies as there are nodes. Those that are away for a while count:
 /// they get theirs when they are back.
-pub(crate) fn spread(settings: &mut TopicSettings, view: &View, keeps_min_insync: bool) {
+pub fn spread(settings: &mut TopicSettings, view: &View, keeps_min_insync: bool) {
     let copies = copies_on(view.nodes().filter(|node| stays(node)).count());
     // Who has chosen how many must be in sync has an opinion on how many there are.
     settings.auto_replication = !keeps_min_insync;

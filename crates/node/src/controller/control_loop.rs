@@ -15,12 +15,12 @@ use super::leaderless::Unled;
 use super::node_removal::Forgetting;
 use super::rebalance::Balance;
 use super::{Controller, auto_replication, voters};
-use crate::cluster::{Lane, Link, Live, Probe};
-use crate::metadata::{Command, NodeStatus, Store, View};
 use crate::node::rpc::Peering;
 use crate::node::{Node, is_active};
 use crate::partition;
-use crate::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
+use pilgrimage_cluster::{Lane, Link, Live, Probe};
+use pilgrimage_core::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
+use pilgrimage_metadata::{Command, NodeStatus, Store, View};
 
 /// What the controller is told.
 #[derive(Debug)]
@@ -223,7 +223,7 @@ impl Reign {
             Act::Fence(id, incarnation) => {
                 let name = view.node(id).map(|node| node.name.to_string());
                 tracing::warn!(node = %id, name, "node declared dead");
-                metrics::counter!(crate::telemetry::NODES_FENCED).increment(1);
+                metrics::counter!(pilgrimage_core::telemetry::NODES_FENCED).increment(1);
                 let (replicas, held_down) =
                     (controller.replicas.clone(), self.detector.held_down(now));
                 let command = async move { replicas.fencing(id, incarnation, &held_down).await };
@@ -301,7 +301,13 @@ impl Reign {
     }
 
     /// Lets nodes vote on the metadata, or no more, one at a time (M9).
-    fn keep_voters(&mut self, view: &View, local: &Node, tasks: &crate::tasks::Tasks, now: u64) {
+    fn keep_voters(
+        &mut self,
+        view: &View,
+        local: &Node,
+        tasks: &pilgrimage_core::tasks::Tasks,
+        now: u64,
+    ) {
         if now.saturating_sub(self.voters_at) < VOTERS {
             return;
         }
@@ -374,7 +380,7 @@ impl Reign {
     }
 
     /// Proposes without waiting: what is lost is decided anew at the next look.
-    fn propose(&self, command: Command, store: &Store, tasks: &crate::tasks::Tasks) {
+    fn propose(&self, command: Command, store: &Store, tasks: &pilgrimage_core::tasks::Tasks) {
         self.propose_once_known(std::future::ready(command), store, tasks);
     }
 
@@ -383,7 +389,7 @@ impl Reign {
         &self,
         command: impl Future<Output = Command> + Send + 'static,
         store: &Store,
-        tasks: &crate::tasks::Tasks,
+        tasks: &pilgrimage_core::tasks::Tasks,
     ) {
         let Ok(turn) = self.proposals.clone().try_acquire_owned() else {
             return;
@@ -404,7 +410,7 @@ impl Reign {
 /// Begins what needs the other nodes. It is left when this one ends: they may have ended before it, and the
 /// next controller decides anew.
 fn begin(
-    tasks: &crate::tasks::Tasks,
+    tasks: &pilgrimage_core::tasks::Tasks,
     name: &'static str,
     work: impl Future<Output = ()> + Send + 'static,
 ) {

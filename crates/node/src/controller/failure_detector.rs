@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Incarnation, NodeId, RoundTrip};
+use pilgrimage_core::types::{Incarnation, NodeId, RoundTrip};
 
 /// Milliseconds on the controller's monotonic clock.
 pub(super) type Millis = u64;

@@ -14,11 +14,11 @@ use super::leader_health::Report;
 use super::peer_probe::Pace;
 use crate::node::rpc::ask;
 use crate::node::{Fatal, Node, note_older};
-use crate::types::{Incarnation, NodeId, Timestamp};
+use pilgrimage_core::types::{Incarnation, NodeId, Timestamp};
 
 /// A sign of life (PROTOCOL N4). The answer grants no lease.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     /// Number of metadata commands that the node has applied.
@@ -40,7 +40,7 @@ ask!(Heartbeat, "/cluster/heartbeat", Control, HeartbeatAnswer);
 
 /// Whether the node that was asked is the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum HeartbeatAnswer {
+pub enum HeartbeatAnswer {
     /// It is. The sender's clock is so many milliseconds behind the middle one of the cluster.
     Heard(Option<i64>),
     NotController(Option<NodeId>),
@@ -151,7 +151,7 @@ impl Whom {
 
 impl Controller {
     /// A sign of life of another node.
-    pub(crate) fn heard(&self, beat: &Heartbeat) -> HeartbeatAnswer {
+    pub fn heard(&self, beat: &Heartbeat) -> HeartbeatAnswer {
         if !self.node.store().is_leader() {
             return HeartbeatAnswer::NotController(*self.node.store().leader().borrow());
         }

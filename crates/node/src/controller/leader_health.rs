@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::failure_detector::Millis;
-use crate::types::{NodeId, PartitionRecord};
+use pilgrimage_core::types::{NodeId, PartitionRecord};
 
 /// What a node says of itself with each sign of life.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -136,8 +136,8 @@ impl Connectivity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::control;
-    use crate::types::{LeaderEpoch, Replica};
+    use pilgrimage_core::replication::control;
+    use pilgrimage_core::types::{LeaderEpoch, Replica};
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

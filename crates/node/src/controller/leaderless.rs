@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::failure_detector::Millis;
-use crate::metadata::View;
-use crate::types::{Partition, TopicId, TopicName, UncleanElection};
+use pilgrimage_core::types::{Partition, TopicId, TopicName, UncleanElection};
+use pilgrimage_metadata::View;
 
 /// Since when nobody leads them.
 #[derive(Debug, Default)]

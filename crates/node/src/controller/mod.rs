@@ -1,5 +1,6 @@
-//! The controller (layer 7): the node that leads the metadata detects failures, elects partition leaders
+//! The controller: the node that leads the metadata detects failures, elects partition leaders
 //! and rebalances replicas. Every node runs this layer: it sends heartbeats, and may become the controller.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod auto_replication;
 mod control_loop;
@@ -14,9 +15,9 @@ mod takeover;
 mod voters;
 mod wiped;
 
-pub(crate) use auto_replication::spread;
-pub(crate) use heartbeat::Heartbeat;
-pub(crate) use peer_probe::Greet;
+pub use auto_replication::spread;
+pub use heartbeat::Heartbeat;
+pub use peer_probe::Greet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,13 +29,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::control_loop::News;
 use crate::node::{ClusterClocks, Node};
 use crate::replica::Replicas;
-use crate::types::{NodeId, Partition, TopicName};
+use pilgrimage_core::types::{NodeId, Partition, TopicName};
 
 /// How long the control loop may take to report its view of the nodes.
 const SILENCES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This node's part in controlling the cluster.
-pub(crate) struct Controller {
+pub struct Controller {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
     news: mpsc::Sender<News>,
@@ -48,13 +49,13 @@ pub(crate) struct Controller {
 }
 
 /// The controller's tasks, which start once the node has joined its cluster.
-pub(crate) struct Startup {
+pub struct Startup {
     controller: Arc<Controller>,
     news: mpsc::Receiver<News>,
 }
 
 impl Controller {
-    pub(crate) fn new(
+    pub fn new(
         node: &Arc<Node>,
         replicas: &Arc<Replicas>,
         elections: mpsc::Sender<(TopicName, Partition)>,
@@ -72,7 +73,7 @@ impl Controller {
     }
 
     /// Why this node, which has returned with a new disk, cannot stand in for its former self yet.
-    pub(crate) fn catching_up(&self) -> Option<String> {
+    pub fn catching_up(&self) -> Option<String> {
         let node = &self.node;
         if !self.was_wiped() {
             return None;
@@ -82,7 +83,7 @@ impl Controller {
     }
 
     /// Notes whether this node has a former self. Called after registration, when the metadata is current.
-    pub(crate) fn look_for_former_self(&self) {
+    pub fn look_for_former_self(&self) {
         let (node, view) = (&self.node, self.node.view());
         let mut former = wiped::former_selves(&view, node.id(), &node.options().id);
         self.was_wiped
@@ -90,12 +91,12 @@ impl Controller {
     }
 
     /// Whether this process replaces a former self of the node, or has done so.
-    pub(crate) fn was_wiped(&self) -> bool {
+    pub fn was_wiped(&self) -> bool {
         self.was_wiped.load(Ordering::Relaxed)
     }
 
     /// Milliseconds since each node's last heartbeat; empty unless this node is the controller.
-    pub(crate) async fn silences(&self) -> BTreeMap<NodeId, u64> {
+    pub async fn silences(&self) -> BTreeMap<NodeId, u64> {
         if !self.node.store().is_leader() {
             return BTreeMap::new();
         }
@@ -108,7 +109,7 @@ impl Controller {
 }
 
 impl Startup {
-    pub(crate) fn start(self) {
+    pub fn start(self) {
         let (controller, node) = (&self.controller, &self.controller.node);
         let (probed, unreachable) = watch::channel(BTreeSet::new());
         let tasks = node.tasks();

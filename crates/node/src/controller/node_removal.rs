@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::failure_detector::Millis;
-use crate::metadata::{Command, NodeStatus, RaftStatus, Store, View};
 use crate::partition;
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{Command, NodeStatus, RaftStatus, Store, View};
 
 /// How long a learner may be no node of the cluster: longer than one that joins may take to
 /// register.

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::metadata::View;
 use crate::node::Node;
 use crate::node::rpc::ask;
-use crate::telemetry::Stats;
-use crate::types::NodeId;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::View;
 
 /// Are you there?
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Greet {}
+pub struct Greet {}
 
 ask!(Greet, "/cluster/greet", Control, ());
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::failure_detector::Millis;
 use super::wiped;
-use crate::metadata::{Command, NodeStatus, Successor, View};
-use crate::placement::{self, Node, Placed, Role};
-use crate::types::{NodeId, Partition, TopicId};
+use pilgrimage_core::placement::{self, Node, Placed, Role};
+use pilgrimage_core::types::{NodeId, Partition, TopicId};
+use pilgrimage_metadata::{Command, NodeStatus, Successor, View};
 
 /// Partitions whose replicas are moved at once, over the whole cluster: what is copied competes
 /// with what producers send.
@@ -25,7 +25,7 @@ const SETTLE: Millis = 3_000;
 #[derive(Debug, Default)]
 pub(super) struct Balance {
     looked: Option<Millis>,
-    live: Vec<(crate::types::NodeId, NodeStatus)>,
+    live: Vec<(pilgrimage_core::types::NodeId, NodeStatus)>,
     changed: Millis,
     /// Since when copies of a partition are being made.
     moving: BTreeMap<Key, Millis>,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control_loop::probe_patience;
-use crate::cluster::{Lane, Link, Probe};
 use crate::node::Node;
 use crate::node::rpc::Peering;
-use crate::types::NodeId;
+use pilgrimage_cluster::{Lane, Link, Probe};
+use pilgrimage_core::types::NodeId;
 
 /// How long until a controller is looked for again that was not heard.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::metadata::{NodeEntry, NodeStatus, View};
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{NodeEntry, NodeStatus, View};
 
 /// One step: a second one waits until this one is agreed on (PROTOCOL M9).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +92,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::types::{Incarnation, Timestamp};
+    use pilgrimage_core::types::{Incarnation, Timestamp};
 
     /// Nodes 1, 2, ... as they are.
     fn view(statuses: &[NodeStatus]) -> View {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::metadata::{Command, NodeEntry, NodeStatus, Successor, View};
-use crate::types::{BrokerId, NodeId};
+use pilgrimage_core::types::{BrokerId, NodeId};
+use pilgrimage_metadata::{Command, NodeEntry, NodeStatus, Successor, View};
 
 /// The fenced nodes that had the name `name` before node `id`.
 pub(super) fn former_selves<'a>(
@@ -87,7 +87,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::types::{Incarnation, Timestamp};
+    use pilgrimage_core::types::{Incarnation, Timestamp};
 
     fn node(id: u32, name: &str, status: NodeStatus, successor: Option<u32>) -> NodeEntry {
         NodeEntry {

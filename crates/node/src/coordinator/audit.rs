@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::fold::Fold;
 use super::task::READ_BYTES;
 use crate::partition::PartitionHandle;
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// A new coordinator has taken over what a table said: that is looked at soon.
 const FIRST: Duration = pause(Duration::from_secs(10));
@@ -74,8 +74,8 @@ async fn fold(log: PartitionHandle) -> Option<Folded> {
 mod tests {
     use super::*;
     use crate::coordinator::{Held, Subject};
-    use crate::group::{Group, Offsets};
-    use crate::types::{Partition, TopicId};
+    use pilgrimage_core::group::{Group, Offsets};
+    use pilgrimage_core::types::{Partition, TopicId};
 
     /// Groups by name, each with its committed offset and where the log says all of it.
     fn fold(groups: &[(&str, u64, u64)]) -> Fold {

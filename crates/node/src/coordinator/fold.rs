@@ -8,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::transaction::Transaction;
-use crate::group::{self, Group, Topics};
-use crate::queue::{self, Queue};
-use crate::record::{Batch, Record, RecordRef};
-use crate::types::{GroupName, Offset, Timestamp, TopicId, limits};
+use pilgrimage_core::group::{self, Group, Topics};
+use pilgrimage_core::queue::{self, Queue};
+use pilgrimage_core::record::{Batch, Record, RecordRef};
+use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, limits};
 
 /// What a record is about: its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -446,8 +446,8 @@ impl fmt::Display for Subject {
 mod tests {
     use super::*;
     use crate::coordinator::TransactionAppend;
-    use crate::group::{Offsets, RETENTION_MS};
-    use crate::types::{Partition, TopicId};
+    use pilgrimage_core::group::{Offsets, RETENTION_MS};
+    use pilgrimage_core::types::{Partition, TopicId};
 
     fn ended(decided_at: i64) -> Held {
         Held::Transaction(Transaction {

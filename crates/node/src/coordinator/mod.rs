@@ -1,8 +1,8 @@
-//! One task per hosted partition of the internal topic [`TOPIC`] (layer 4): the owner of the
+//! One task per hosted partition of the internal topic [`TOPIC`]: the owner of the
 //! consumer groups, queues and transactions whose names lead there.
 //!
 //! Its state is a fold of the partition's records. A request is decided in memory by the pure cores
-//! ([`group`](crate::group), [`queue`](crate::queue)), what it changed is appended, and it is
+//! ([`group`](pilgrimage_core::group), [`queue`](pilgrimage_core::queue)), what it changed is appended, and it is
 //! answered once that is committed (PROTOCOL G1, Q1). What arrives while an append is under way
 //! goes into the next one. When an append fails or the leadership goes, everything is dropped and
 //! folded anew by whoever leads next: memory never knows more than the log for long.

@@ -15,10 +15,10 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row, query, raw_sql};
 use tokio::sync::{mpsc, oneshot};
 
 use super::fold::{Held, Kept, Subject};
-use crate::group::Topics;
-use crate::metadata::MasterKeys;
-use crate::tasks::Tasks;
-use crate::types::{Offset, Partition, TopicId};
+use pilgrimage_core::group::Topics;
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{Offset, Partition, TopicId};
+use pilgrimage_metadata::MasterKeys;
 
 /// Up to where a log is taken in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,8 @@ impl Table {
     }
 
     /// As [`start`](Self::start); with master keys, states that hold contents of records are encrypted.
-    pub(crate) fn start_with(
+    #[doc(hidden)]
+    pub fn start_with(
         storage: &Path,
         masters: Option<Arc<ArcSwap<MasterKeys>>>,
         tasks: &Tasks,
@@ -386,7 +387,7 @@ mod tests {
         let held = Held::Transaction(Transaction {
             id: subject,
             fingerprint: 0,
-            decided_at: crate::types::Timestamp(0),
+            decided_at: pilgrimage_core::types::Timestamp(0),
             sources: Vec::new(),
             before: None,
             spread: Vec::new(),

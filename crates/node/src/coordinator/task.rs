@@ -15,12 +15,14 @@ use super::notes::Notes;
 use super::stopwatch::Stopwatch;
 use super::table::Table;
 use super::transaction::Transaction;
-use crate::group::Topics;
-use crate::metadata::{TopicEntry, View};
 use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle, Role};
-use crate::record::{BatchBuilder, Codec, Producer};
-use crate::tasks::Tasks;
-use crate::types::{Acks, Clock, GroupName, LeaderEpoch, Offset, Shape, Timestamp, limits};
+use pilgrimage_core::group::Topics;
+use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{
+    Acks, Clock, GroupName, LeaderEpoch, Offset, Shape, Timestamp, limits,
+};
+use pilgrimage_metadata::{TopicEntry, View};
 
 /// The state, for as long as one request looks at it.
 pub struct Desk<'a> {
@@ -477,11 +479,12 @@ impl Owner {
         }
         log.resume(self.now(), self.clock.now());
         let compares = at == end && end != Offset::ZERO;
-        metrics::counter!(crate::telemetry::COORDINATOR_AUDITS).increment(compares.into());
+        metrics::counter!(pilgrimage_core::telemetry::COORDINATOR_AUDITS)
+            .increment(compares.into());
         let Some(subject) = fold.differs(&log).filter(|_| at == end) else {
             return true;
         };
-        metrics::counter!(crate::telemetry::COORDINATORS_ASTRAY).increment(1);
+        metrics::counter!(pilgrimage_core::telemetry::COORDINATORS_ASTRAY).increment(1);
         tracing::error!(%subject, partition = %self.partition.name(), "coordinator state diverged from its log; replaying the log");
         debug_assert!(false, "{subject} in {}", self.partition.name());
         false

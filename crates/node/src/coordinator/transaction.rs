@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::group::Offsets;
 use crate::partition::Appended;
-use crate::types::{GroupName, Partition, Timestamp, TopicId};
+use pilgrimage_core::group::Offsets;
+use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
 
 /// A transaction of one request (PROTOCOL X1). That it stands in the log is the decision: whatever it
 /// is to append is appended from then on, again and again until every partition has it. Each batch

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{GOSSIP_INTERVAL, Gossip, Live};
-use crate::metadata::View;
 use crate::node::rpc::Peering;
-use crate::types::{Incarnation, NodeId};
+use pilgrimage_cluster::{GOSSIP_INTERVAL, Gossip, Live};
+use pilgrimage_core::types::{Incarnation, NodeId};
+use pilgrimage_metadata::View;
 
 /// Greets the nodes that the metadata knows and gossip does not hear of, one in each round. Gossip keeps nothing
 /// over a restart: nodes that all begin without seeds would never meet in it again.

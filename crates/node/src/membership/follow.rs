@@ -9,13 +9,14 @@ use tokio::time::Instant;
 
 use super::follow_keys;
 use super::join::{AGAIN, SEARCH};
-use crate::cluster::{ClusterSecret, Hello, Peers, Probe, SECRET_FILE_NAME};
-use crate::metadata::data_keys::{STATE, check_master_keys};
-use crate::metadata::{FOLLOW_MARKER, FollowRequest, MasterKeys, Survivor, SurvivorError};
 use crate::node::{OpenError, Options, blocking};
 use crate::partition;
-use crate::tasks::Tasks;
-use crate::types::{Incarnation, NodeId};
+use pilgrimage_cluster::{ClusterSecret, Hello, Peers, Probe, SECRET_FILE_NAME};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Incarnation, NodeId};
+use pilgrimage_metadata::data_keys::{STATE, check_master_keys};
+use pilgrimage_metadata::{FOLLOW_MARKER, FollowRequest, MasterKeys, Survivor, SurvivorError};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -31,7 +32,8 @@ pub(super) async fn clear(storage: &Path) {
 }
 
 /// If the storage was told to follow a recovered cluster, finds that cluster and discards the old metadata.
-pub(crate) async fn follow_recovered(
+#[boxed]
+pub async fn follow_recovered(
     options: &Options,
     master_keys: Option<&MasterKeys>,
 ) -> Result<(), OpenError> {

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::metadata::data_keys::{self, EDIT_KEYS, STATE};
-use crate::metadata::{Catalog, CatalogEntry, EncryptionError, Stopped};
 use crate::node::{Node, OpenError, blocking};
+use pilgrimage_metadata::data_keys::{self, EDIT_KEYS, STATE};
+use pilgrimage_metadata::{Catalog, CatalogEntry, EncryptionError, Stopped};
 
 /// Holds a directory for each cluster that the node has left, with its last `metadata.db`.
 const KEPT: &str = "before-follow";

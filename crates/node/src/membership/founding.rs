@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 /// What one round of queries to the listed nodes has shown.
 #[derive(Debug, Default)]

@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Membership, strangers};
-use crate::cluster::Probe;
-use crate::metadata::{KEEP_STORAGE, is_recovered_from};
 use crate::node::rpc::{ask, ask_at};
 use crate::node::{Fatal, OpenError, Opened, Past};
-use crate::types::{Incarnation, NodeId};
+use pilgrimage_cluster::Probe;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Incarnation, NodeId};
+use pilgrimage_metadata::{KEEP_STORAGE, is_recovered_from};
 
 /// Which process of a node registered last, as far as who is asked has heard.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Latest {
+pub struct Latest {
     pub(crate) node: NodeId,
 }
 
@@ -26,7 +27,8 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Makes sure, before anybody hears of this process, that no other one is this node, and that its cluster
 /// has not been recovered without it. Other clusters stop only a node that has no cluster besides itself (N10).
-pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
+#[boxed]
+pub async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
     let (store, peers, join) = (&opened.store, &opened.peers, &opened.options.cluster.join);
     let (here, past) = (
         opened.endpoint.address.as_str(),
@@ -100,7 +102,7 @@ pub(crate) async fn check_identity(opened: &Opened) -> Result<(), OpenError> {
 
 impl Membership {
     /// Serves [`Latest`].
-    pub(crate) async fn latest(&self, request: Latest) -> Option<(Uuid, Incarnation)> {
+    pub async fn latest(&self, request: Latest) -> Option<(Uuid, Incarnation)> {
         let view = self.node.view();
         let entry = view.node(request.node)?;
         Some((entry.process, entry.incarnation))

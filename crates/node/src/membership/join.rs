@@ -13,17 +13,18 @@ use uuid::Uuid;
 
 use super::Membership;
 use super::founding::{Round, Step};
-use crate::cluster::{Peers, Probe};
-use crate::metadata::data_keys::check_master_keys;
-use crate::metadata::{FollowRequest, KEEP_STORAGE, NodeEntry, NodeStatus};
 use crate::node::OpenError;
 use crate::node::rpc::{AskError, ask, ask_at};
 use crate::partition;
-use crate::types::{BrokerId, NodeId};
+use pilgrimage_cluster::{Peers, Probe};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{BrokerId, NodeId};
+use pilgrimage_metadata::data_keys::check_master_keys;
+use pilgrimage_metadata::{FollowRequest, KEEP_STORAGE, NodeEntry, NodeStatus};
 
 /// A node that wants to be one of the cluster, or is back with another address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Join {
+pub struct Join {
     pub(crate) id: NodeId,
     pub(crate) name: BrokerId,
     pub(crate) disk: Uuid,
@@ -46,7 +47,7 @@ ask!(Join, "/cluster/join", Control, Joined);
 
 /// What a node of the cluster tells one that joins.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Joined {
+pub enum Joined {
     /// It follows the metadata from now on.
     Welcome {
         cluster: Uuid,
@@ -248,7 +249,8 @@ impl Membership {
     }
 
     /// A node wants to be one of the cluster.
-    pub(crate) async fn admit(&self, join: Join) -> Joined {
+    #[boxed]
+    pub async fn admit(&self, join: Join) -> Joined {
         let local = &self.node;
         if !local.store().is_member().await {
             if local.store().identity().follows() {

@@ -1,4 +1,4 @@
-//! This node's membership in its cluster (layer 7): joining, registering each process, and leaving.
+//! This node's membership in its cluster: joining, registering each process, and leaving.
 
 mod addresses;
 mod follow;
@@ -10,9 +10,10 @@ mod quorum_loss;
 mod registration;
 mod strangers;
 
-pub(crate) use follow::follow_recovered;
-pub(crate) use identity::{Latest, check_identity};
-pub(crate) use join::Join;
+pub use follow::follow_recovered;
+pub use identity::Latest;
+pub use identity::check_identity;
+pub use join::Join;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,12 +24,13 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::join::enter;
-use crate::metadata::{FollowRequest, Loss};
 use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
 use crate::replica::{self, Replicas};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_metadata::{FollowRequest, Loss};
 
 /// Takes this node into its cluster and out again, and admits other nodes.
-pub(crate) struct Membership {
+pub struct Membership {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
     endpoint: Endpoint,
@@ -40,7 +42,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Starts to track the other nodes' addresses, which may all have changed since the last run.
-    pub(crate) fn start(node: &Arc<Node>, replicas: &Arc<Replicas>, endpoint: Endpoint) -> Self {
+    pub fn start(node: &Arc<Node>, replicas: &Arc<Replicas>, endpoint: Endpoint) -> Self {
         let (published, strangers) = watch::channel(BTreeMap::new());
         if let Some(gossip) = node.gossip() {
             let (peering, tasks) = (node.peering(), node.tasks());
@@ -65,7 +67,8 @@ impl Membership {
 
     /// Enters a cluster unless the node `is_member` of one, recovers the logs, registers this process
     /// and starts the replicas.
-    pub(crate) async fn join(
+    #[boxed]
+    pub async fn join(
         &self,
         is_member: bool,
         bootstrap_expect: Option<u32>,
@@ -113,18 +116,18 @@ impl Membership {
     }
 
     /// Descriptions of the nodes of other clusters that were found among the nodes of this one.
-    pub(crate) fn strangers(&self) -> Vec<String> {
+    pub fn strangers(&self) -> Vec<String> {
         self.strangers.borrow().values().cloned().collect()
     }
 
     /// Where other nodes reach this one, `HOST:PORT`; empty if they cannot.
-    pub(crate) fn peer_address(&self) -> &str {
+    pub fn peer_address(&self) -> &str {
         &self.endpoint.address
     }
 
     /// How a further broker of this process joins this one's cluster. It has no public face of
     /// its own.
-    pub(crate) fn company(&self) -> ClusterOptions {
+    pub fn company(&self) -> ClusterOptions {
         let own = &self.node.options().cluster;
         match own.listen {
             None => ClusterOptions::default(),

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::join::{AGAIN, DOUBT, SEARCH, STRANGER, Silence};
 use super::strangers::describe;
-use crate::cluster::Probe;
-use crate::metadata::{Command, KEEP_STORAGE, Registration};
 use crate::node::Node;
 use crate::partition;
-use crate::types::{Incarnation, NodeId};
+use pilgrimage_cluster::Probe;
+use pilgrimage_core::types::{Incarnation, NodeId};
+use pilgrimage_metadata::{Command, KEEP_STORAGE, Registration};
 
 /// After an outage of all nodes the metadata still calls them live. Whoever registers leaves the in-sync
 /// sets of its partitions to the others, and where one is enough, a dead one would be all that is left of

@@ -7,10 +7,11 @@ use uuid::Uuid;
 
 use super::join::{AGAIN, Joined, ask_to_join};
 use super::{Membership, quorum_loss};
-use crate::metadata::{Applied, ApplyError, Command, Loss, Registration, Rejected};
 use crate::node::{Fatal, OpenError, Past, blocking, is_whole, note_boot, note_older};
 use crate::partition;
-use crate::types::NodeId;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{Applied, ApplyError, Command, Loss, Registration, Rejected};
 
 /// How long a node that leaves for good waits until others vote.
 const HAND_OVER: Duration = Duration::from_secs(10);
@@ -133,7 +134,8 @@ impl Membership {
     }
 
     /// N7: gives the leaderships away before the node goes, so that nobody waits for it to be missed.
-    pub(crate) async fn leave(&self) {
+    #[boxed]
+    pub async fn leave(&self) {
         let alone = self.node.store().view().borrow().nodes().len() < 2;
         if alone
             || !self.node.store().is_member().await

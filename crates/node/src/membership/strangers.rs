@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::cluster::{Hello, Probe};
-use crate::metadata::{View, is_recovered_from};
 use crate::node::Node;
-use crate::types::NodeId;
+use pilgrimage_cluster::{Hello, Probe};
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{View, is_recovered_from};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
 //! Reading and changing the catalog, which holds the replicated state of users, schemas and other features.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::rpc::{Ask, ask};
-use crate::cluster::PeerError;
-use crate::metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
-use crate::types::{BrokerId, Code};
+use pilgrimage_cluster::PeerError;
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{BrokerId, Code};
+use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
 
 /// How long a read waits for metadata that another node may have just changed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -18,13 +21,13 @@ const EDIT_ATTEMPTS: usize = 100;
 
 /// Succeeds on nodes that know the catalog. Those of format 1 have no such path.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct KnowsCatalog {}
+pub struct KnowsCatalog {}
 
 ask!(KnowsCatalog, "/cluster/catalog", Control, ());
 
 /// Why the catalog was not changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CatalogError {
+pub enum CatalogError {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error("node {0} runs an older version without this feature; upgrade all nodes first")]
@@ -34,7 +37,7 @@ pub(crate) enum CatalogError {
 }
 
 impl CatalogError {
-    pub(crate) fn code(&self) -> Code {
+    pub fn code(&self) -> Code {
         match self {
             Self::Apply(error) => error.code(),
             Self::OlderNode(_) => Code::Conflict,
@@ -43,9 +46,18 @@ impl CatalogError {
     }
 }
 
+impl From<CatalogError> for AuthError {
+    fn from(error: CatalogError) -> Self {
+        match error {
+            CatalogError::Contended => Self::Throttled(error.to_string(), Duration::from_secs(1)),
+            error => Self::Failed(error.code(), error.to_string()),
+        }
+    }
+}
+
 impl Node {
     /// The catalog with everything that any node has acknowledged; without a quorum, as this node knows it.
-    pub(crate) async fn latest_catalog(&self) -> Arc<Catalog> {
+    pub async fn latest_catalog(&self) -> Arc<Catalog> {
         let round = async { self.next_round().await.await };
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, round).await;
         self.store.catalog()
@@ -53,7 +65,7 @@ impl Node {
 
     /// Stores the writes that `decide` makes of the latest catalog, and starts over if the entry `guard` has
     /// changed meanwhile. Every edit that can invalidate a decision must write `guard`.
-    pub(crate) async fn edit_catalog<T, E, F>(
+    pub async fn edit_catalog<T, E, F>(
         &self,
         guard: &str,
         mut decide: impl FnMut(Arc<Catalog>) -> F,
@@ -83,7 +95,8 @@ impl Node {
     }
 
     /// A node of format 1 cannot read a catalog edit, and would fall out of the cluster without saying why.
-    pub(crate) async fn refuse_older_nodes(&self) -> Result<(), CatalogError> {
+    #[boxed]
+    pub async fn refuse_older_nodes(&self) -> Result<(), CatalogError> {
         let view = self.view();
         let others = view
             .nodes()
@@ -92,7 +105,7 @@ impl Node {
             let Some(peer) = self.peering().peer(other.id) else {
                 continue;
             };
-            let Ok(body) = crate::cluster::body_of(&KnowsCatalog {}, &[]) else {
+            let Ok(body) = pilgrimage_cluster::body_of(&KnowsCatalog {}, &[]) else {
                 continue;
             };
             let timeout = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::rpc::ask;
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 /// Longer than the controller takes to declare a node offline.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -15,13 +15,13 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Has a node apply everything that is committed. The response says whether it did.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct CatchUp {}
+pub struct CatchUp {}
 
 ask!(CatchUp, "/cluster/catch-up", Control, bool);
 
 impl Node {
     /// Serves [`CatchUp`].
-    pub(crate) async fn serve_catch_up(&self) -> bool {
+    pub async fn serve_catch_up(&self) -> bool {
         let is_applied = self.store().read_barrier().await.is_ok();
         self.settle().await;
         is_applied
@@ -29,7 +29,7 @@ impl Node {
 
     /// Returns once every node has applied all that is committed now, or is offline. The error names a node that
     /// did neither in time.
-    pub(crate) async fn catch_up_all(&self) -> Result<(), String> {
+    pub async fn catch_up_all(&self) -> Result<(), String> {
         let view = self.view();
         let others = view.nodes().filter(|other| other.id != self.id());
         let waits = others.map(|other| async move {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use crate::types::{Clock, NodeId, Timestamp};
+use pilgrimage_core::types::{Clock, NodeId, Timestamp};
 
 /// How far the wall clock may move against the counting one before it is no longer believed.
 const JUMP_MS: i64 = 5 * 60 * 1000;
@@ -27,7 +27,7 @@ fn counted() -> i64 {
 }
 
 /// The cluster's time, as this node knows it.
-pub(crate) struct ClusterTime {
+pub struct ClusterTime {
     wall: Arc<dyn Clock>,
     /// Wall time minus counted time, at the start.
     anchor: i64,
@@ -39,7 +39,7 @@ pub(crate) struct ClusterTime {
 }
 
 impl ClusterTime {
-    pub(crate) fn new(wall: Arc<dyn Clock>) -> Self {
+    pub fn new(wall: Arc<dyn Clock>) -> Self {
         let anchor = wall.now().0.saturating_sub(counted());
         Self {
             wall,
@@ -61,7 +61,7 @@ impl ClusterTime {
     }
 
     /// The time by which this node may delete, or none while its clock cannot be believed: nothing is old then.
-    pub(crate) fn deletes_by(&self) -> Option<Timestamp> {
+    pub fn deletes_by(&self) -> Option<Timestamp> {
         let wall = self.wall.now();
         let ahead = Some(self.ahead.load(Ordering::Relaxed)).filter(|ahead| *ahead != NONE);
         let time = time_to_delete_by(wall, self.anchor, counted(), ahead);
@@ -72,7 +72,7 @@ impl ClusterTime {
                  until the clock is corrected or this node is restarted"
             );
         }
-        metrics::gauge!(crate::telemetry::RETENTION_PAUSED).set(if time.is_none() {
+        metrics::gauge!(pilgrimage_core::telemetry::RETENTION_PAUSED).set(if time.is_none() {
             1.0
         } else {
             0.0

@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::error::OpenError;
-use crate::metadata::make_room_to_start;
-use crate::storage::{StdDisk, create_dirs};
+use pilgrimage_metadata::make_room_to_start;
+use pilgrimage_storage::{StdDisk, create_dirs};
 
 /// The file that is locked.
 const LOCK: &str = "lock";

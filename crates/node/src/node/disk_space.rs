@@ -8,18 +8,18 @@ use std::time::Duration;
 use super::Node;
 use super::dir_lock::Claimed;
 use super::fatal::Fatal;
-use crate::storage::{Disk, StdDisk};
+use pilgrimage_storage::{Disk, StdDisk};
 
 /// Room on the disk, as last looked at.
 #[derive(Debug, Default)]
-pub(crate) struct Space {
-    pub(crate) free: AtomicU64,
-    pub(crate) total: AtomicU64,
+pub struct Space {
+    pub free: AtomicU64,
+    pub total: AtomicU64,
 }
 
 impl Space {
     /// Whether only what is kept free is left.
-    pub(crate) fn is_short(&self) -> bool {
+    pub fn is_short(&self) -> bool {
         let (free, total) = (
             self.free.load(Ordering::Relaxed),
             self.total.load(Ordering::Relaxed),
@@ -35,14 +35,14 @@ impl Space {
 
     /// Takes `bytes` off what is free until the next look, so that a burst between two looks does
     /// not take the room that deletes need.
-    pub(crate) fn spend(&self, bytes: usize) {
+    pub fn spend(&self, bytes: usize) {
         let spent = |free: u64| Some(free.saturating_sub(bytes as u64));
         let _ = self
             .free
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
     }
 
-    pub(crate) fn look(&self, disk: &dyn Disk, storage: &Path) {
+    pub fn look(&self, disk: &dyn Disk, storage: &Path) {
         // A disk that cannot be asked is not called full: the append itself will tell.
         if let Ok((free, total)) = disk.space(storage) {
             self.free.store(free, Ordering::Relaxed);
@@ -53,7 +53,7 @@ impl Space {
 
 /// Bytes of a disk that stay free: 8 % but at most 2 GiB (PROTOCOL D3), so that deletes, metadata and
 /// retention still work when producers have filled the rest.
-pub(crate) fn kept_free(total: u64) -> u64 {
+pub fn kept_free(total: u64) -> u64 {
     (total / 100 * 8).min(2 << 30)
 }
 

@@ -1,5 +1,6 @@
 //! Changes of the cluster's keys: switching encryption on, creating and rotating data keys, and replacing the
 //! master key. Each step is one catalog edit, so a crash leaves every data key readable.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::future::ready;
 use std::sync::Arc;
@@ -11,12 +12,13 @@ use tokio::time::Instant;
 
 use super::rpc::{Ask, ask};
 use super::{CatalogError, CatchUp, Fatal, Node, OpenError};
-use crate::auth::directory::SIGNING_KEY;
-use crate::cluster::{PeerError, body_of, decode};
-use crate::metadata::data_keys::{self, EDIT_KEYS, KeyState, SESSION_KEY, STATE};
-use crate::metadata::{Catalog, CatalogEntry, EncryptionError, MasterKeys, View};
-use crate::storage::KeySource;
-use crate::types::{BrokerId, Code, NodeId, TopicId};
+use pilgrimage_cluster::{PeerError, body_of, decode};
+use pilgrimage_core::auth::directory::SIGNING_KEY;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{BrokerId, Code, NodeId, TopicId};
+use pilgrimage_metadata::data_keys::{self, EDIT_KEYS, KeyState, SESSION_KEY, STATE};
+use pilgrimage_metadata::{Catalog, CatalogEntry, EncryptionError, MasterKeys, View};
+use pilgrimage_storage::KeySource;
 
 /// Most data keys of a topic.
 const TOPIC_KEYS: u32 = 10_000;
@@ -30,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the ids of a node's master keys.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ListMasterKeys {
+pub struct ListMasterKeys {
     /// Whether it reads its key file again first.
     pub(crate) reload: bool,
 }
@@ -172,7 +174,8 @@ impl Node {
     }
 
     /// Gives each of these topics a new data key; without `rotate`, only its first. Returns how many got one.
-    pub(crate) async fn add_data_keys(
+    #[boxed]
+    pub async fn add_data_keys(
         &self,
         topics: &[TopicId],
         rotate: bool,
@@ -209,7 +212,7 @@ impl Node {
         Ok((writes, added))
     }
 
-    pub(crate) fn key_state(
+    pub fn key_state(
         &self,
         catalog: &Catalog,
     ) -> Result<(KeyState, Arc<MasterKeys>), EncryptionError> {
@@ -218,13 +221,14 @@ impl Node {
     }
 
     /// Fails while encryption is off.
-    pub(crate) async fn require_encryption(&self) -> Result<(), EncryptionError> {
+    pub async fn require_encryption(&self) -> Result<(), EncryptionError> {
         self.key_state(&*self.latest_catalog().await).map(drop)
     }
 
     /// Has every node read its key file again, and wraps all secrets with the newest key in this node's.
     /// Returns that key's id and the number of secrets that another one had wrapped.
-    pub(crate) async fn rewrap_secrets(&self) -> Result<(String, u64), EncryptionError> {
+    #[boxed]
+    pub async fn rewrap_secrets(&self) -> Result<(String, u64), EncryptionError> {
         self.require_encryption().await?;
         let nodes = self.master_keys_of_nodes(true).await;
         let newest = self.keyring.ids().pop().ok_or_else(disabled)?;
@@ -292,10 +296,7 @@ impl Node {
     }
 
     /// Serves [`ListMasterKeys`].
-    pub(crate) async fn list_master_keys(
-        &self,
-        request: ListMasterKeys,
-    ) -> Result<Vec<String>, String> {
+    pub async fn list_master_keys(&self, request: ListMasterKeys) -> Result<Vec<String>, String> {
         if request.reload {
             let reloaded = self.keyring.reload().await;
             reloaded.map_err(|error| error.to_string())?;
@@ -304,7 +305,8 @@ impl Node {
     }
 
     /// The master keys of every node, this one included.
-    pub(crate) async fn master_keys_of_nodes(&self, reload: bool) -> Vec<NodeKeys> {
+    #[boxed]
+    pub async fn master_keys_of_nodes(&self, reload: bool) -> Vec<NodeKeys> {
         let (view, request) = (self.view(), ListMasterKeys { reload });
         let nodes: Vec<_> = view.nodes().map(|at| (at.id, at.name.clone())).collect();
         let each = nodes

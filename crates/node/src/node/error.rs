@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::routing::RouteError;
-use crate::cluster::SecretError;
-use crate::metadata;
 use crate::partition::{self, MaintainError};
-use crate::types::{
+use pilgrimage_cluster::SecretError;
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::types::{
     Code, InvalidName, InvalidSettings, Offset, Partition, TopicName, TopicPartition,
 };
+use pilgrimage_metadata as metadata;
 
 /// Why a broker could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -169,8 +170,15 @@ impl TopicError {
     }
 }
 
+impl From<TopicError> for AuthError {
+    fn from(error: TopicError) -> Self {
+        Self::Failed(error.code(), error.to_string())
+    }
+}
+
 impl TopicError {
-    pub(crate) fn from_apply(topic: &TopicName, error: &metadata::ApplyError) -> Self {
+    #[doc(hidden)]
+    pub fn from_apply(topic: &TopicName, error: &metadata::ApplyError) -> Self {
         use metadata::{ApplyError, Rejected};
         match error {
             ApplyError::Rejected(Rejected::TopicNotFound) => Self::NotFound(topic.clone()),

@@ -24,19 +24,19 @@ pub enum Fatal {
     #[error(
         "this storage is an older copy: it lacks metadata that the node had acknowledged. It cannot \
          rejoin its cluster as it is. {}",
-        crate::metadata::KEEP_STORAGE
+        pilgrimage_metadata::KEEP_STORAGE
     )]
     Older,
 }
 
 impl Node {
     /// Reports that the node cannot continue.
-    pub(crate) fn fail(&self, fatal: Fatal) {
+    pub fn fail(&self, fatal: Fatal) {
         self.fatal.send_replace(Some(fatal));
     }
 
     /// Returns when the node cannot continue; never because it is closing.
-    pub(crate) async fn failed(&self) -> Fatal {
+    pub async fn failed(&self) -> Fatal {
         let mut reported = self.fatal.subscribe();
         let failed = tokio::select! {
             fatal = reported.wait_for(Option::is_some) => fatal.ok().and_then(|fatal| *fatal),

@@ -10,18 +10,18 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::metadata::data_keys::{self, SESSION_KEY, STATE};
-use crate::metadata::{Catalog, EncryptionError, MasterKeys, View};
-use crate::record::cipher::{DataKey, KeyError};
-use crate::storage::KeySource;
-use crate::types::TopicId;
+use pilgrimage_core::record::cipher::{DataKey, KeyError};
+use pilgrimage_core::types::TopicId;
+use pilgrimage_metadata::data_keys::{self, SESSION_KEY, STATE};
+use pilgrimage_metadata::{Catalog, EncryptionError, MasterKeys, View};
+use pilgrimage_storage::KeySource;
 
 /// How long an append waits for the first data key of its topic.
 const FIRST_KEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Changes of the catalog wake no watcher of the view.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(crate) struct Keyring {
+pub struct Keyring {
     masters: Option<Arc<ArcSwap<MasterKeys>>>,
     view: watch::Receiver<Arc<View>>,
 }
@@ -33,11 +33,11 @@ impl Keyring {
     }
 
     /// The master keys, following every [`reload`](Self::reload).
-    pub(crate) fn shared(&self) -> Option<Arc<ArcSwap<MasterKeys>>> {
+    pub fn shared(&self) -> Option<Arc<ArcSwap<MasterKeys>>> {
         self.masters.clone()
     }
 
-    pub(crate) fn masters(&self) -> Option<Arc<MasterKeys>> {
+    pub fn masters(&self) -> Option<Arc<MasterKeys>> {
         self.masters.as_ref().map(|masters| masters.load_full())
     }
 
@@ -73,7 +73,7 @@ impl Keyring {
     }
 
     /// The key that signs sessions under encryption.
-    pub(crate) fn session_key(&self, catalog: &Catalog) -> Option<zeroize::Zeroizing<Vec<u8>>> {
+    pub fn session_key(&self, catalog: &Catalog) -> Option<zeroize::Zeroizing<Vec<u8>>> {
         self.masters()?.open(catalog.get(SESSION_KEY)?, SESSION_KEY)
     }
 }

@@ -1,5 +1,6 @@
-//! This node (layer 5): its identity, its replica of the metadata, its topic table, and RPC to the
+//! This node: its identity, its replica of the metadata, its topic table, and RPC to the
 //! other nodes. Every layer above works through [`Node`].
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod catalog;
 mod catch_up;
@@ -15,25 +16,32 @@ mod options;
 mod others;
 mod read_index;
 mod routing;
-pub(crate) mod rpc;
+pub mod rpc;
 mod shutdown_marker;
 mod topics;
 
-pub(crate) use catalog::{CatalogError, KnowsCatalog};
-pub(crate) use catch_up::CatchUp;
+pub use catalog::CatalogError;
+pub use catalog::KnowsCatalog;
+pub use catch_up::CatchUp;
 pub(crate) use cluster_time::ClusterClocks;
-pub(crate) use disk_space::{Space, kept_free};
-pub(crate) use encryption::ListMasterKeys;
+pub(crate) use disk_space::Space;
+pub use disk_space::kept_free;
+pub use encryption::ListMasterKeys;
 pub use error::{OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
-pub(crate) use open::{Endpoint, Opened, blocking, has_copies, topics_dir};
+pub use open::Opened;
+pub(crate) use open::{Endpoint, blocking, has_copies, topics_dir};
 pub use options::{ClusterOptions, ExtraOptions, Options, Scrub};
-pub(crate) use others::{is_active, name_of};
-pub(crate) use read_index::Round;
+pub(crate) use others::is_active;
+pub use others::name_of;
+pub use read_index::Round;
 pub use routing::RouteError;
-pub(crate) use routing::Site;
+pub use routing::Site;
 pub(crate) use shutdown_marker::{Past, is_whole, note_boot, note_break, note_older, replace_file};
-pub(crate) use topics::{Place, STICKY_BYTES, Topic, TopicMap};
+pub use topics::Place;
+pub use topics::STICKY_BYTES;
+pub use topics::Topic;
+pub(crate) use topics::TopicMap;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,16 +54,16 @@ use tokio_util::sync::CancellationToken;
 use self::cluster_time::ClusterTime;
 use self::keyring::Keyring;
 use self::rpc::Peering;
-use crate::cluster::{Gossip, Hello};
-use crate::metadata::{Store, View};
-use crate::storage::FileCache;
-use crate::tasks::Tasks;
-use crate::telemetry::Stats;
-use crate::types::{Clock, Incarnation, NodeId, Timestamp};
+use pilgrimage_cluster::{Gossip, Hello};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::{Clock, Incarnation, NodeId, Timestamp};
+use pilgrimage_metadata::{Store, View};
+use pilgrimage_storage::FileCache;
 
 /// What all parts of a running node share. Tasks may hold it: they end when [`tasks`](Self::tasks)
 /// is stopped, and the directory is released with the last reference.
-pub(crate) struct Node {
+pub struct Node {
     options: Options,
     id: NodeId,
     started_at: Timestamp,
@@ -83,15 +91,15 @@ pub(crate) struct Node {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
-    pub(crate) fn id(&self) -> NodeId {
+    pub fn id(&self) -> NodeId {
         self.id
     }
 
-    pub(crate) fn options(&self) -> &Options {
+    pub fn options(&self) -> &Options {
         &self.options
     }
 
-    pub(crate) fn started_at(&self) -> Timestamp {
+    pub fn started_at(&self) -> Timestamp {
         self.started_at
     }
 
@@ -100,65 +108,65 @@ impl Node {
     }
 
     /// This node's wall clock.
-    pub(crate) fn now(&self) -> Timestamp {
+    pub fn now(&self) -> Timestamp {
         self.clock.now()
     }
 
-    pub(crate) fn cluster_time(&self) -> &Arc<ClusterTime> {
+    pub fn cluster_time(&self) -> &Arc<ClusterTime> {
         &self.cluster_time
     }
 
-    pub(crate) fn stats(&self) -> &Arc<Stats> {
+    pub fn stats(&self) -> &Arc<Stats> {
         &self.stats
     }
 
-    pub(crate) fn store(&self) -> &Store {
+    pub fn store(&self) -> &Store {
         &self.store
     }
 
-    pub(crate) fn keyring(&self) -> &Arc<Keyring> {
+    pub fn keyring(&self) -> &Arc<Keyring> {
         &self.keyring
     }
 
     /// The newest metadata that this node has applied.
-    pub(crate) fn view(&self) -> Arc<View> {
+    pub fn view(&self) -> Arc<View> {
         self.store.view().borrow().clone()
     }
 
     /// The newest metadata for which the local logs are open.
-    pub(crate) fn settled(&self) -> watch::Receiver<Arc<View>> {
+    pub fn settled(&self) -> watch::Receiver<Arc<View>> {
         self.settled.clone()
     }
 
-    pub(crate) fn peering(&self) -> &Peering {
+    pub fn peering(&self) -> &Peering {
         &self.peering
     }
 
     /// None for a node without a peer listener.
-    pub(crate) fn gossip(&self) -> Option<&Gossip> {
+    pub fn gossip(&self) -> Option<&Gossip> {
         self.gossip.as_ref()
     }
 
-    pub(crate) fn space(&self) -> &Arc<Space> {
+    pub fn space(&self) -> &Arc<Space> {
         &self.space
     }
 
     /// Holds the lock on the directory, as every log and its readers do.
-    pub(crate) fn files(&self) -> &Arc<FileCache> {
+    pub fn files(&self) -> &Arc<FileCache> {
         &self.files
     }
 
-    pub(crate) fn tasks(&self) -> &Tasks {
+    pub fn tasks(&self) -> &Tasks {
         &self.tasks
     }
 
     /// How this process introduces itself to other nodes.
-    pub(crate) fn hello(&self) -> watch::Receiver<Hello> {
+    pub fn hello(&self) -> watch::Receiver<Hello> {
         self.hello.subscribe()
     }
 
     /// The default value until the cluster has registered this process.
-    pub(crate) fn incarnation(&self) -> Incarnation {
+    pub fn incarnation(&self) -> Incarnation {
         self.hello.borrow().incarnation
     }
 
@@ -171,7 +179,7 @@ impl Node {
     }
 
     /// Cancelled when an operator asks this node to shut down.
-    pub(crate) fn stop_request(&self) -> &CancellationToken {
+    pub fn stop_request(&self) -> &CancellationToken {
         &self.stop_request
     }
 
@@ -180,18 +188,18 @@ impl Node {
         self.leaving.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed)
     }
 
     /// Whether the node's tasks have been told to stop.
-    pub(crate) fn is_closing(&self) -> bool {
+    pub fn is_closing(&self) -> bool {
         self.tasks.stopping().is_cancelled()
     }
 
     /// Joins all tasks and closes the metadata. Records a graceful shutdown only if that worked and
     /// all logs were flushed.
-    pub(crate) async fn close(&self, logs_flushed: bool) {
+    pub async fn close(&self, logs_flushed: bool) {
         // A process that the cluster never registered cannot vouch for the one before it.
         let mut is_graceful = logs_flushed && self.incarnation() != Incarnation::default();
         if let Err(error) = self.tasks.shutdown(SHUTDOWN_TIMEOUT).await {

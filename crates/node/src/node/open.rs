@@ -1,4 +1,5 @@
 //! Opening a node, in two steps so that its identity can be checked before any peer hears from it.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -20,16 +21,17 @@ use super::keyring::Keyring;
 use super::options::{ClusterOptions, Options};
 use super::rpc::{Peering, Wires};
 use super::{Node, read_index};
-use crate::cluster::{
+use crate::partition;
+use pilgrimage_cluster::{
     ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
     SecretError, reachable,
 };
-use crate::metadata::data_keys::check_master_keys;
-use crate::metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
-use crate::partition;
-use crate::storage::{FileCache, StdDisk};
-use crate::tasks::Tasks;
-use crate::types::{Clock, Incarnation, SystemClock, Timestamp, TopicPatch};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Clock, Incarnation, SystemClock, Timestamp, TopicPatch};
+use pilgrimage_metadata::data_keys::check_master_keys;
+use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
+use pilgrimage_storage::{FileCache, StdDisk};
 
 /// How long a directory is waited for: a broker that was only dropped is still closing its logs.
 const CLAIM: Duration = Duration::from_secs(1);
@@ -38,13 +40,13 @@ const CLAIM: Duration = Duration::from_secs(1);
 const METADATA_ROOM: u64 = 1 << 20;
 
 /// A node with its directory locked and its metadata open, which neither gossips nor sends Raft messages yet.
-pub(crate) struct Opened {
-    pub(crate) options: Options,
+pub struct Opened {
+    pub options: Options,
     pub(crate) store: Store,
     pub(crate) peers: Peers,
-    pub(crate) endpoint: Endpoint,
+    pub endpoint: Endpoint,
     /// Whether the directory belongs to a cluster already.
-    pub(crate) is_member: bool,
+    pub is_member: bool,
     master_keys: Option<MasterKeys>,
     listener: Option<TcpListener>,
     started_at: Timestamp,
@@ -57,30 +59,30 @@ pub(crate) struct Opened {
 
 /// What other nodes need to reach this one.
 #[derive(Clone)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     /// `HOST:PORT`; empty without a peer listener.
     pub(crate) address: String,
-    pub(crate) secret: ClusterSecret,
+    pub secret: ClusterSecret,
 }
 
 /// What a new [`Node`] hands to the layers above it.
-pub(crate) struct Startup {
+pub struct Startup {
     /// The peer listener, if there is one.
-    pub(crate) listener: Option<TcpListener>,
+    pub listener: Option<TcpListener>,
     /// The sender behind [`Node::settled`].
-    pub(crate) settled: watch::Sender<Arc<View>>,
-    pub(crate) background: Background,
+    pub settled: watch::Sender<Arc<View>>,
+    pub background: Background,
 }
 
 /// The node's own tasks, which start once it has joined its cluster.
-pub(crate) struct Background {
+pub struct Background {
     node: Arc<Node>,
     claimed: Claimed,
     confirms: mpsc::Receiver<read_index::Waiting>,
 }
 
 impl Background {
-    pub(crate) fn start(self) {
+    pub fn start(self) {
         let (node, tasks) = (&self.node, &self.node.tasks);
         tasks.spawn(
             "confirm",
@@ -94,10 +96,8 @@ impl Background {
 }
 
 impl Opened {
-    pub(crate) async fn new(
-        options: Options,
-        master_keys: Option<MasterKeys>,
-    ) -> Result<Self, OpenError> {
+    #[boxed]
+    pub async fn new(options: Options, master_keys: Option<MasterKeys>) -> Result<Self, OpenError> {
         options.defaults.with(&TopicPatch::default())?;
         if let Some(keys) = &master_keys {
             let checked = keys.check_outside(&options.storage);
@@ -158,7 +158,8 @@ impl Opened {
     }
 
     /// Connects Raft to the network and starts to gossip.
-    pub(crate) async fn connect(self) -> Result<(Arc<Node>, Startup), OpenError> {
+    #[boxed]
+    pub async fn connect(self) -> Result<(Arc<Node>, Startup), OpenError> {
         let peering = Peering::new(self.peers.clone(), self.store.view(), self.tasks.clone());
         self.wires.connect(peering.clone());
         let space = Arc::new(Space::default());
@@ -244,7 +245,7 @@ async fn open_store(
     address: &str,
 ) -> Result<Store, OpenError> {
     let path = options.storage.join("metadata.db");
-    let failed = |error: crate::metadata::OpenError| OpenError::Metadata {
+    let failed = |error: pilgrimage_metadata::OpenError| OpenError::Metadata {
         path: path.clone(),
         reason: partition::chain(&error),
     };

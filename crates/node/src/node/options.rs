@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::cluster::ClusterSecret;
-use crate::metadata::MasterKeys;
-use crate::types::{AddressRange, BrokerId, RoundTrip, TopicSettings};
+use pilgrimage_cluster::ClusterSecret;
+use pilgrimage_core::types::{AddressRange, BrokerId, RoundTrip, TopicSettings};
+use pilgrimage_metadata::MasterKeys;
 
 /// How a broker is opened.
 #[derive(Debug, Clone)]

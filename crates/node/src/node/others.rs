@@ -1,17 +1,18 @@
 //! What this node knows of the other nodes: their names, their status, and whether there is a quorum.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::Node;
-use crate::metadata::{NodeStatus, View};
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{NodeStatus, View};
 
 impl Node {
     /// The node's name, or its number if the name has passed to another node.
-    pub(crate) fn name_of(&self, node: NodeId) -> String {
+    pub fn name_of(&self, node: NodeId) -> String {
         name_of(&self.view(), node)
     }
 
     /// Whether anybody can change the metadata, as far as this node hears.
-    pub(crate) fn has_majority(&self) -> bool {
+    pub fn has_majority(&self) -> bool {
         let leader = *self.store.leader().borrow();
         let hears = |node| {
             let gossip = self.gossip.as_ref();
@@ -24,7 +25,7 @@ impl Node {
     }
 }
 
-pub(crate) fn name_of(view: &View, node: NodeId) -> String {
+pub fn name_of(view: &View, node: NodeId) -> String {
     match view.node(node) {
         Some(entry) if view.node_by_name(&entry.name).is_some_and(|n| n.id == node) => {
             entry.name.to_string()

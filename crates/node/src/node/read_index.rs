@@ -17,15 +17,15 @@ use super::error::TopicError;
 use super::routing::RouteError;
 use super::rpc::NotLeader;
 use super::topics::Topic;
-use crate::metadata::{ApplyError, Store};
 use crate::partition::{PartitionHandle, Role};
-use crate::types::TopicName;
+use pilgrimage_core::types::TopicName;
+use pilgrimage_metadata::{ApplyError, Store};
 
 /// Waits for the next round.
 pub(super) type Waiting = oneshot::Sender<()>;
 
 /// The end of a round.
-pub(crate) type Round = oneshot::Receiver<()>;
+pub type Round = oneshot::Receiver<()>;
 
 /// Those that may wait for a round to begin.
 pub(super) const WAITING: usize = 4096;
@@ -63,10 +63,7 @@ impl Node {
     ///
     /// # Errors
     /// While nobody can tell.
-    pub(crate) async fn known_topic(
-        &self,
-        name: &TopicName,
-    ) -> Result<Option<Arc<Topic>>, TopicError> {
+    pub async fn known_topic(&self, name: &TopicName) -> Result<Option<Arc<Topic>>, TopicError> {
         match self.find_topic(name) {
             Some(topic) => Ok(Some(topic)),
             None => Box::pin(self.find_topic_after_round(name)).await,
@@ -95,13 +92,13 @@ impl Node {
     ///
     /// # Errors
     /// [`TopicError::NotFound`], and as [`known_topic`](Self::known_topic).
-    pub(crate) async fn existing_topic(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+    pub async fn existing_topic(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
         let known = self.known_topic(name).await?;
         known.ok_or_else(|| TopicError::NotFound(name.clone()))
     }
 
     /// A round that begins after this call.
-    pub(crate) async fn next_round(&self) -> Round {
+    pub async fn next_round(&self) -> Round {
         let (reply, round) = oneshot::channel();
         // Without anybody to ask it fails.
         let _ = self.confirms.send(reply).await;
@@ -114,7 +111,7 @@ impl Node {
     ///
     /// # Errors
     /// The outer one if another leads; the inner one if nobody can tell.
-    pub(crate) async fn confirm_end(
+    pub async fn confirm_end(
         &self,
         handle: &PartitionHandle,
     ) -> Result<Result<(), RouteError>, NotLeader> {
@@ -127,7 +124,7 @@ impl Node {
     ///
     /// # Errors
     /// As there.
-    pub(crate) async fn confirm_by(
+    pub async fn confirm_by(
         &self,
         round: Round,
         handle: &PartitionHandle,

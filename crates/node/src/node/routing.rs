@@ -1,4 +1,5 @@
 //! Routes a request to the leader of its partition, on this node or another.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use super::error::UnknownPartition;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
-use crate::types::{Code, LeaderEpoch, NodeId, Partition, TopicPartition};
+use pilgrimage_core::types::{Code, LeaderEpoch, NodeId, Partition, TopicPartition};
 
 /// Where a partition is led.
-pub(crate) enum Site {
+pub enum Site {
     Here(PartitionHandle),
     There(NodeId),
 }
@@ -90,11 +91,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 
 impl Node {
     /// Where the partition is led, waiting a little while nobody leads it.
-    pub(crate) async fn site(
-        &self,
-        topic: &Arc<Topic>,
-        partition: Partition,
-    ) -> Result<Site, RouteError> {
+    pub async fn site(&self, topic: &Arc<Topic>, partition: Partition) -> Result<Site, RouteError> {
         self.site_until(topic, partition, Instant::now() + PATIENCE)
             .await
     }
@@ -164,7 +161,7 @@ impl Node {
     }
 
     /// What it means that a partition has no leader.
-    pub(crate) fn unled(&self, partition: TopicPartition) -> RouteError {
+    pub fn unled(&self, partition: TopicPartition) -> RouteError {
         let view = self.view();
         let is_lost = view.topic(&partition.topic).is_some_and(|topic| {
             let record = view.partition(topic.id, partition.partition);
@@ -191,7 +188,7 @@ impl Node {
 
     /// Asks the partition's leader, wherever it is: `here` answers if that is this node. Asks anew
     /// while the answer is that the leadership is elsewhere.
-    pub(crate) async fn at_leader<A, T, F>(
+    pub async fn at_leader<A, T, F>(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::types::Incarnation;
+use pilgrimage_core::types::Incarnation;
 
 /// The registrations with the cluster that were asked for from a storage. One that lacks the newest of its
 /// node is an older copy of the node's disk: its Raft log has lost what it had promised to keep, and must not

@@ -1,4 +1,5 @@
 //! The topic table: every topic with its partitions and this node's replicas of them.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,34 +12,35 @@ use tokio::sync::watch;
 use super::Node;
 use super::error::UnknownPartition;
 use super::rpc::{NotLeader, PartitionKey};
-use crate::metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry};
 use crate::partition::PartitionHandle;
-use crate::types::{
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{
     CleanupPatch, CleanupSettings, Partition, PartitionRecord, TopicId, TopicName, TopicPartition,
 };
+use pilgrimage_metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry};
 
 /// All topics by name. A change publishes a clone that shares the unchanged entries.
 pub(crate) type TopicMap = ChunkedMap<TopicName, Arc<Topic>>;
 
 /// A topic at work: its metadata, and what this node has of its partitions.
-pub(crate) struct Topic {
-    pub(crate) entry: Arc<TopicEntry>,
+pub struct Topic {
+    pub entry: Arc<TopicEntry>,
     /// From the same view as `entry`, which is replaced whenever these change.
-    pub(crate) cleanup: CleanupSettings,
+    pub cleanup: CleanupSettings,
     /// Index = partition.
-    pub(crate) partitions: Vec<Place>,
+    pub partitions: Vec<Place>,
     /// Changes whenever readers may see more, here or elsewhere.
-    pub(crate) progress: watch::Sender<u64>,
+    pub progress: watch::Sender<u64>,
     /// Changes whenever readers may see more of what this node leads.
-    pub(crate) led: watch::Sender<u64>,
-    pub(crate) sticky: Arc<Sticky>,
+    pub led: watch::Sender<u64>,
+    pub sticky: Arc<Sticky>,
     /// Somebody has had the idempotency keys read that are in the logs here.
-    pub(crate) keys_read: Arc<AtomicBool>,
+    pub keys_read: Arc<AtomicBool>,
 }
 
 impl Topic {
     /// The partition's handle, if this node leads it now.
-    pub(crate) fn leading(
+    pub fn leading(
         &self,
         partition: Partition,
     ) -> Result<Option<&PartitionHandle>, UnknownPartition> {
@@ -46,21 +48,18 @@ impl Topic {
         Ok(hosted.filter(|handle| handle.role().leads))
     }
 
-    pub(crate) fn place(&self, partition: Partition) -> Result<&Place, UnknownPartition> {
+    pub fn place(&self, partition: Partition) -> Result<&Place, UnknownPartition> {
         self.partitions
             .get(partition.0 as usize)
             .ok_or_else(|| self.unknown(partition))
     }
 
-    pub(crate) fn check_partition(
-        &self,
-        partition: Partition,
-    ) -> Result<Partition, UnknownPartition> {
+    pub fn check_partition(&self, partition: Partition) -> Result<Partition, UnknownPartition> {
         self.place(partition).map(|_| partition)
     }
 
     /// The partition's name for people.
-    pub(crate) fn name_of(&self, partition: Partition) -> TopicPartition {
+    pub fn name_of(&self, partition: Partition) -> TopicPartition {
         TopicPartition {
             topic: self.entry.name.clone(),
             partition,
@@ -68,7 +67,7 @@ impl Topic {
     }
 
     /// The partitions that this node has a copy of.
-    pub(crate) fn hosted(&self) -> impl Iterator<Item = &PartitionHandle> {
+    pub fn hosted(&self) -> impl Iterator<Item = &PartitionHandle> {
         self.partitions
             .iter()
             .filter_map(|place| place.hosted.as_ref())
@@ -106,29 +105,29 @@ impl Topic {
 
 /// One partition, as the cluster agrees, and this node's copy of it.
 #[derive(Clone)]
-pub(crate) struct Place {
-    pub(crate) record: Arc<PartitionRecord>,
-    pub(crate) hosted: Option<PartitionHandle>,
+pub struct Place {
+    pub record: Arc<PartitionRecord>,
+    pub hosted: Option<PartitionHandle>,
     /// Why this node cannot open its copy.
-    pub(crate) failed: Option<Arc<str>>,
+    pub failed: Option<Arc<str>>,
 }
 
 impl Node {
     /// A snapshot of the table.
-    pub(crate) fn topics(&self) -> Arc<TopicMap> {
+    pub fn topics(&self) -> Arc<TopicMap> {
         self.topics.load_full()
     }
 
     /// The table itself, for the `replica` layer, which is its only writer.
-    pub(crate) fn topic_table(&self) -> &Arc<ArcSwap<TopicMap>> {
+    pub fn topic_table(&self) -> &Arc<ArcSwap<TopicMap>> {
         &self.topics
     }
 
-    pub(crate) fn find_topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
+    pub fn find_topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
         self.topics.load().get(name).cloned()
     }
 
-    pub(crate) fn topic_by_id(&self, id: TopicId) -> Option<Arc<Topic>> {
+    pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<Topic>> {
         let view = self.store().view();
         let name = view
             .borrow()
@@ -138,19 +137,20 @@ impl Node {
     }
 
     /// This node's copy of the partition.
-    pub(crate) fn hosted(&self, key: PartitionKey) -> Option<PartitionHandle> {
+    pub fn hosted(&self, key: PartitionKey) -> Option<PartitionHandle> {
         let topic = self.topic_by_id(key.topic)?;
         let place = topic.partitions.get(key.partition.0 as usize)?;
         place.hosted.clone()
     }
 
     /// Changes the metadata, and waits until this node works by it.
-    pub(crate) async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
+    pub async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
         self.change_with(command, CleanupPatch::default()).await
     }
 
     /// As [`change`](Self::change), for a command that creates or alters a topic together with its cleanup settings.
-    pub(crate) async fn change_with(
+    #[boxed]
+    pub async fn change_with(
         &self,
         command: Command,
         cleanup: CleanupPatch,
@@ -172,7 +172,7 @@ impl Node {
     }
 
     /// Waits until this node works by what it knows.
-    pub(crate) async fn settle(&self) {
+    pub async fn settle(&self) {
         let now = self.view();
         let mut settled = self.settled();
         let reached = settled.wait_for(|settled| {
@@ -184,20 +184,20 @@ impl Node {
     }
 
     /// The names of these topics, as far as they exist.
-    pub(crate) fn names(&self, ids: impl Iterator<Item = TopicId>) -> BTreeMap<TopicId, TopicName> {
+    pub fn names(&self, ids: impl Iterator<Item = TopicId>) -> BTreeMap<TopicId, TopicName> {
         let view = self.view();
         let named = |id| Some((id, view.topic_by_id(id)?.name.clone()));
         ids.filter_map(named).collect()
     }
 
     /// Whether there certainly is no topic of this name: not only that this node has not heard of it.
-    pub(crate) async fn is_deleted(&self, name: &TopicName) -> bool {
+    pub async fn is_deleted(&self, name: &TopicName) -> bool {
         let is_known = || self.store().view().borrow().topic(name).is_some();
         !is_known() && self.store().read_barrier().await.is_ok() && !is_known()
     }
 
     /// The partition, if it is led here.
-    pub(crate) fn led_partition(
+    pub fn led_partition(
         &self,
         key: PartitionKey,
     ) -> Result<(Arc<Topic>, PartitionHandle), NotLeader> {
@@ -226,10 +226,10 @@ const SETTLE: Duration = Duration::from_secs(10);
 /// Chooses a partition for records without a key: the same one for a while, so that small requests
 /// share a write and an fdatasync, then the next (KIP-480).
 #[derive(Debug, Default)]
-pub(crate) struct Sticky(AtomicU64);
+pub struct Sticky(AtomicU64);
 
 impl Sticky {
-    pub(crate) fn choose(&self, bytes: usize, partitions: u32) -> u32 {
+    pub fn choose(&self, bytes: usize, partitions: u32) -> u32 {
         // Who has more than a turn's bytes has one turn: in steps of several, some partitions are never due.
         let bytes = (bytes as u64).min(STICKY_BYTES);
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
@@ -238,7 +238,7 @@ impl Sticky {
 }
 
 /// Bytes after which keyless records move on to the next partition.
-pub(crate) const STICKY_BYTES: u64 = 64 * 1024;
+pub const STICKY_BYTES: u64 = 64 * 1024;
 
 #[cfg(test)]
 mod tests {

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::handle::AppendRequest;
 use super::job::Waiting;
-use crate::record::cipher::{DataKey, Encryptor, KeyError};
-use crate::record::{BatchError, Extension, Header, Mark};
-use crate::storage::{KeySource, LogReader};
+use pilgrimage_core::record::cipher::{DataKey, Encryptor, KeyError};
+use pilgrimage_core::record::{BatchError, Extension, Header, Mark};
+use pilgrimage_storage::{KeySource, LogReader};
 
 /// Requests of this size are encrypted by their sender, while the log's writer flushes earlier ones. Smaller
 /// ones share the key setup of their group, and larger ones would stall an async thread.

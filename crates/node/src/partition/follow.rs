@@ -8,9 +8,11 @@ use tokio::time::Instant;
 
 use super::handle::{PartitionHandle, Request};
 use super::job::Job;
-use crate::replication::{EpochCache, Fetch, FetchAnswer, Follower, Step, TruncationRefused};
-use crate::storage::{Horizon, ReplicaBatches};
-use crate::types::{NodeId, Offset};
+use pilgrimage_core::replication::{
+    EpochCache, Fetch, FetchAnswer, Follower, Step, TruncationRefused,
+};
+use pilgrimage_core::types::{NodeId, Offset};
+use pilgrimage_storage::{Horizon, ReplicaBatches};
 
 /// Where requests to each node go. They outlive what a partition does: the streams between nodes
 /// tell of themselves once, also to one that leads at that moment. There may be several to one node
@@ -213,8 +215,8 @@ impl Follow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::LogPosition;
-    use crate::types::{Incarnation, PartitionRecord};
+    use pilgrimage_core::replication::LogPosition;
+    use pilgrimage_core::types::{Incarnation, PartitionRecord};
 
     #[test]
     fn f6_what_cannot_be_had_is_asked_for_less_and_less_often() {

@@ -14,10 +14,10 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::job::{self, Done, Job, Outcome, Surroundings, Waiting};
 use super::{AppendError, chain, once};
-use crate::record;
-use crate::storage::{FileCache, Journal, PartitionLog, Replayed, StorageError};
-use crate::telemetry::Stats;
-use crate::types::{Durability, TopicPartition};
+use pilgrimage_core::record;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::{Durability, TopicPartition};
+use pilgrimage_storage::{FileCache, Journal, PartitionLog, Replayed, StorageError};
 
 /// The age at which a journal file is discarded. This bounds how long deleted records remain in it, and how long
 /// the journal pauses after a failure.

@@ -9,15 +9,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::encrypt::{self, Unmasked};
 use super::{AppendError, MaintainError};
-use crate::producer::Original;
-use crate::record::{Header, PartOf};
-use crate::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
-use crate::storage::{
+use pilgrimage_core::producer::Original;
+use pilgrimage_core::record::{Header, PartOf};
+use pilgrimage_core::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
+use pilgrimage_core::types::{
+    Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
+};
+use pilgrimage_storage::{
     Horizon, LogOptions, LogReader, Mended, PartitionLog, ReadError, Recompressed, ReplicaBatches,
     StorageError,
-};
-use crate::types::{
-    Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
 };
 
 /// Whether a partition takes appends.
@@ -505,7 +505,7 @@ impl PartitionHandle {
     }
 
     /// Returns once the idempotency keys of this log are among the node's
-    /// [`KnownKeys`](crate::storage::KnownKeys), or cannot be read. After a start, that is a look into
+    /// [`KnownKeys`](pilgrimage_storage::KnownKeys), or cannot be read. After a start, that is a look into
     /// the log.
     pub async fn share_keys(&self) {
         let (reply, done) = oneshot::channel();

@@ -12,11 +12,11 @@ use super::handle::{AppendRequest, Appended, Message, Reply};
 use super::once::{self, Plan, Planned};
 use super::sought::OVERTAKEN;
 use super::{AppendError, MaintainError, SequenceError, chain};
-use crate::producer::Draft;
-use crate::record::{Header, Mark};
-use crate::storage::{self, Horizon, PartitionLog, ReplicaBatches, StorageError};
-use crate::telemetry::Stats;
-use crate::types::{Acks, Durability, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use pilgrimage_core::producer::Draft;
+use pilgrimage_core::record::{Header, Mark};
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::{Acks, Durability, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use pilgrimage_storage::{self as storage, Horizon, PartitionLog, ReplicaBatches, StorageError};
 
 /// A producer that waits, and what it waits for.
 pub(super) struct Waiting {
@@ -50,7 +50,7 @@ impl Waiting {
     /// Whether any of its batches is known when it is sent again.
     pub(super) fn is_marked(&self) -> bool {
         let mut batches = self.request.batches.iter();
-        batches.any(|batch| crate::record::is_marked(batch))
+        batches.any(|batch| pilgrimage_core::record::is_marked(batch))
     }
 }
 

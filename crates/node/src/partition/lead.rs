@@ -9,8 +9,10 @@ use tokio::time::Instant;
 use super::handle::{PartitionHandle, Ready, ReplicaProgress, Shared};
 use super::job::Written;
 use super::{AppendError, task::Hosted};
-use crate::replication::{AlterPartition, Effect, EpochCache, Fetch, FetchAnswer, Leader};
-use crate::types::{Acks, LeaderEpoch, NodeId, Offset};
+use pilgrimage_core::replication::{
+    AlterPartition, Effect, EpochCache, Fetch, FetchAnswer, Leader,
+};
+use pilgrimage_core::types::{Acks, LeaderEpoch, NodeId, Offset};
 
 /// What a partition asks of the controller.
 #[derive(Debug, Clone)]

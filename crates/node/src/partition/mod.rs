@@ -1,4 +1,4 @@
-//! One task per hosted partition (layer 4): the only writer of its log.
+//! One task per hosted partition: the only writer of its log.
 //!
 //! The task drains its mailbox into one vectored write and one `fdatasync` (natural group commit:
 //! what arrives while the disk is busy goes into the next group), then answers everybody at once.
@@ -6,7 +6,7 @@
 //! Readers never pass through it: they read what is published, straight from the segments.
 //!
 //! It leads the partition or follows its leader, as the metadata says: what that means is decided
-//! by [`replication`](crate::replication), and done here. Disk work runs on a blocking thread
+//! by [`replication`](pilgrimage_core::replication), and done here. Disk work runs on a blocking thread
 //! that holds the log meanwhile; the task goes on hearing followers, so that they copy what the
 //! leader is still syncing (PROTOCOL A5).
 
@@ -34,8 +34,8 @@ pub use task::{Hosted, spawn};
 
 use serde::{Deserialize, Serialize};
 
-use crate::storage::StorageError;
-use crate::types::{Offset, TopicPartition};
+use pilgrimage_core::types::{Offset, TopicPartition};
+use pilgrimage_storage::StorageError;
 
 /// Why an append was turned away, or its outcome is unknown.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
@@ -219,7 +219,7 @@ impl MaintainError {
 }
 
 /// An error and all its causes in one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

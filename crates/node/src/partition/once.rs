@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::handle::{Appended, Reply};
 use super::job::{Answer, Waiting, Written};
 use super::{AppendError, SequenceError};
-use crate::producer::{Draft, Verdict};
-use crate::record::{Header, Mark};
-use crate::storage::LogReader;
-use crate::types::{Acks, Offset, TopicPartition};
+use pilgrimage_core::producer::{Draft, Verdict};
+use pilgrimage_core::record::{Header, Mark};
+use pilgrimage_core::types::{Acks, Offset, TopicPartition};
+use pilgrimage_storage::LogReader;
 
 /// How long a batch waits for the one before it (P3): HTTP/2 and several connections reorder.
 pub(super) const EARLY_WAIT: Duration = Duration::from_millis(250);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::job::Waiting;
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// No log ends here: an append that expects it is a question, answered with what was appended before.
 pub const ASKS: Offset = Offset(u64::MAX);

@@ -12,17 +12,17 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::lead::Lead;
 use super::*;
-use crate::replication::{
+use pilgrimage_core::replication::{
     EpochCache, Fetch, FetchAnswer, Leader, LogPosition, PartitionView, Standing, Timing, control,
 };
-use crate::storage::tests::sim::{Faults, SimDisk};
-use crate::storage::tests::{EPOCH, batch, open_on, options, small_segments};
-use crate::storage::{LogOptions, ReplicaBatches};
-use crate::tasks::Tasks;
-use crate::types::{
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{
     Acks, Clock, Durability, Incarnation, LeaderEpoch, NodeId, Partition, PartitionEpoch, Replica,
     SystemClock,
 };
+use pilgrimage_storage::testing::sim::{Faults, SimDisk};
+use pilgrimage_storage::testing::{EPOCH, batch, open_on, options, small_segments};
+use pilgrimage_storage::{LogOptions, ReplicaBatches};
 
 async fn host(disk: &SimDisk, options: LogOptions, durability: Durability) -> PartitionHandle {
     let (handle, _) = spawned(disk, options);

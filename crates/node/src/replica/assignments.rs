@@ -7,12 +7,12 @@ use tokio::sync::watch;
 
 use super::log_dirs::log_options;
 use super::replication_stream::Following;
-use crate::metadata::{NodeEntry, NodeStatus, TopicEntry, View};
 use crate::node::rpc::PartitionKey;
 use crate::node::{Topic, TopicMap};
 use crate::partition::{Assignment, PartitionHandle};
-use crate::replication::{PartitionView, Standing};
-use crate::types::{Incarnation, NodeId, Partition, PartitionRecord, TopicName};
+use pilgrimage_core::replication::{PartitionView, Standing};
+use pilgrimage_core::types::{Incarnation, NodeId, Partition, PartitionRecord, TopicName};
+use pilgrimage_metadata::{NodeEntry, NodeStatus, TopicEntry, View};
 
 /// What the partition tasks were last sent.
 pub(super) struct Assignments {

@@ -1,4 +1,5 @@
 //! Schedules key compaction, and agrees with the other replicas on removing tombstones (PROTOCOL 2.19).
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::Replicas;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{MaintainError, PartitionHandle, chain};
-use crate::storage::{
+use pilgrimage_core::types::{CleanupSettings, Clock, NodeId, Offset, Timestamp};
+use pilgrimage_storage::{
     CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
     StorageError,
 };
-use crate::types::{CleanupSettings, Clock, NodeId, Offset, Timestamp};
 
 /// How long a replica may take to report its horizon.
 const HORIZON_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +30,7 @@ const ATTEMPTS: usize = 3;
 
 /// Requests a replica's horizon.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetHorizon {
+pub struct GetHorizon {
     key: PartitionKey,
 }
 
@@ -37,7 +38,7 @@ ask!(GetHorizon, "/partition/horizon", Bulk, Option<Horizon>);
 
 /// Has a follower compact now. Carries the settings, because its metadata may lag.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CompactReplica {
+pub struct CompactReplica {
     key: PartitionKey,
     settings: CleanupSettings,
     seals: bool,
@@ -85,7 +86,7 @@ async fn schedule(replicas: &Replicas) {
 
 impl Replicas {
     /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
-    pub(crate) async fn compact_now(
+    pub async fn compact_now(
         &self,
         partition: &PartitionHandle,
     ) -> Result<CompactionStats, MaintainError> {
@@ -113,7 +114,7 @@ impl Replicas {
         Ok(partition.reader().compaction_stats())
     }
 
-    pub(crate) async fn compact_replica(&self, request: CompactReplica) {
+    pub async fn compact_replica(&self, request: CompactReplica) {
         let Some(partition) = self.node.hosted(request.key) else {
             return;
         };
@@ -128,7 +129,7 @@ impl Replicas {
         }
     }
 
-    pub(crate) async fn horizon(&self, request: GetHorizon) -> Option<Horizon> {
+    pub async fn horizon(&self, request: GetHorizon) -> Option<Horizon> {
         Some(self.node.hosted(request.key)?.reader().horizon())
     }
 

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::repair::{DamageState, Discovery};
-use crate::metadata::{TopicEntry, View};
 use crate::node::{OpenError, Topic};
 use crate::partition::{self, GroupCommit, Hosted, PartitionHandle, Proposal};
-use crate::storage::{
-    self, Disk, FileCache, KeySource, KnownKeys, LogOptions, PartitionLog, Recovery,
-};
-use crate::tasks::Tasks;
-use crate::telemetry::Stats;
-use crate::types::{
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::{
     Clock, NodeId, Partition, PartitionRecord, TimestampType, TopicId, TopicPartition,
     TopicSettings,
+};
+use pilgrimage_metadata::{TopicEntry, View};
+use pilgrimage_storage::{
+    self as storage, Disk, FileCache, KeySource, KnownKeys, LogOptions, PartitionLog, Recovery,
 };
 
 /// What all partitions of the node share.
@@ -226,8 +226,8 @@ pub(super) fn log_options(settings: &TopicSettings, record: &PartitionRecord) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::tests::sim::{Faults, SimDisk};
-    use crate::types::SystemClock;
+    use pilgrimage_core::types::SystemClock;
+    use pilgrimage_storage::testing::sim::{Faults, SimDisk};
     use uuid::Uuid;
 
     #[test]

@@ -1,5 +1,6 @@
 //! Collects the log ends of replicas, so that an election picks the one with the most records (PROTOCOL
 //! E1).
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,21 +9,21 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Replicas;
-use crate::metadata::{Command, Heirs};
 use crate::node::is_active;
 use crate::node::rpc::{PartitionKey, ask};
-use crate::record::Header;
-use crate::replication::control::{self, Extent};
-use crate::replication::heir;
-use crate::storage::ReadError;
-use crate::types::{
+use pilgrimage_core::record::Header;
+use pilgrimage_core::replication::control::{self, Extent};
+use pilgrimage_core::replication::heir;
+use pilgrimage_core::types::{
     Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, TopicId,
 };
+use pilgrimage_metadata::{Command, Heirs};
+use pilgrimage_storage::ReadError;
 
 /// How far the node's copies go of the partitions that `leader` leads.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct FollowerEnds {
-    pub(crate) leader: NodeId,
+pub struct FollowerEnds {
+    pub leader: NodeId,
 }
 
 ask!(
@@ -34,7 +35,7 @@ ask!(
 
 /// How far the node's copy goes, whoever leads; none if it cannot say.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct AskExtent {
+pub struct AskExtent {
     pub(crate) key: PartitionKey,
     /// The reign of which nobody is the leader. Who has not heard of it may still follow one that cuts its
     /// log.
@@ -116,7 +117,7 @@ impl Replicas {
     }
 
     /// How far this node's copies go of what `leader` leads, as an acknowledgement would count them (F5).
-    pub(crate) async fn follower_ends(&self, leader: NodeId) -> Vec<(PartitionKey, Offset)> {
+    pub async fn follower_ends(&self, leader: NodeId) -> Vec<(PartitionKey, Offset)> {
         let topics = self.node.topics();
         let mut asked = Vec::new();
         for topic in topics.values() {
@@ -135,7 +136,7 @@ impl Replicas {
     }
 
     /// How far the copies go, of those that say so: a log that is not open may have anything.
-    pub(crate) async fn extents(
+    pub async fn extents(
         &self,
         topic: TopicId,
         partition: Partition,
@@ -168,7 +169,7 @@ impl Replicas {
     }
 
     /// How far this node's copy of a partition goes: the epoch of its last batch and its end.
-    pub(crate) async fn extent(&self, question: AskExtent) -> Option<Extent> {
+    pub async fn extent(&self, question: AskExtent) -> Option<Extent> {
         let handle = self.node.hosted(question.key)?;
         let mut roles = handle.roles();
         let follows_nobody =

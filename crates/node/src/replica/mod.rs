@@ -1,4 +1,4 @@
-//! This node's replicas (layer 6): opened as the metadata says, replicated from their leaders, repaired,
+//! This node's replicas: opened as the metadata says, replicated from their leaders, repaired,
 //! scrubbed, compacted and cut by retention.
 
 mod assignments;
@@ -13,17 +13,20 @@ mod repair_source;
 mod replication_stream;
 mod retention;
 mod scrub;
-#[cfg(test)]
-pub(crate) mod tests;
+#[doc(hidden)]
+pub mod testing;
 
-pub(crate) use compaction::{CompactReplica, GetHorizon};
-pub(crate) use log_ends::{AskExtent, FollowerEnds};
-pub(crate) use repair::open_range;
+pub use compaction::CompactReplica;
+pub use compaction::GetHorizon;
+pub use log_ends::AskExtent;
+pub use log_ends::FollowerEnds;
+pub use repair::open_range;
 pub use repair::{DamageState, DamagedRange};
-pub(crate) use repair_source::Lacking;
-pub(crate) use replication_stream::REPLICATE;
-pub(crate) use retention::Needed;
-pub(crate) use scrub::{Compare, CompareRecords};
+pub use repair_source::Lacking;
+pub use replication_stream::REPLICATE;
+pub use retention::Needed;
+pub use scrub::Compare;
+pub use scrub::CompareRecords;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,11 +40,11 @@ use self::reconcile::{Reconciler, Shows};
 use self::repair::{Damaged, Discovery};
 use self::replication_stream::{Following, Live};
 use self::retention::Known;
-use crate::metadata::View;
 use crate::node::{Node, OpenError, blocking, topics_dir};
 use crate::partition::{self, GroupCommit, Proposal};
-use crate::storage::{Journal, KnownKeys, Replayed, StdDisk};
-use crate::types::{Partition, TopicId, limits};
+use pilgrimage_core::types::{Partition, TopicId, limits};
+use pilgrimage_metadata::View;
+use pilgrimage_storage::{Journal, KnownKeys, Replayed, StdDisk};
 
 /// Logs that write at once; beyond that, more threads only take turns on the same disk.
 const WRITERS: usize = 32;
@@ -49,7 +52,7 @@ const WRITERS: usize = 32;
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The replicas on this node.
-pub(crate) struct Replicas {
+pub struct Replicas {
     node: Arc<Node>,
     keys: Arc<KnownKeys>,
     group_commit: GroupCommit,
@@ -67,7 +70,7 @@ pub(crate) struct Replicas {
 }
 
 /// The start of the replicas, whose steps alternate with the node's registration.
-pub(crate) struct Startup {
+pub struct Startup {
     replicas: Arc<Replicas>,
     host: Arc<Host>,
     reconciler: Reconciler,
@@ -78,7 +81,7 @@ pub(crate) struct Startup {
 }
 
 /// Replays the journal that an earlier process has left in `storage`, which must be locked.
-pub(crate) async fn open_journal(storage: &Path) -> Result<(Journal, Replayed), OpenError> {
+pub async fn open_journal(storage: &Path) -> Result<(Journal, Replayed), OpenError> {
     let path = storage.to_owned();
     blocking(move || {
         Journal::open(Arc::new(StdDisk), &topics_dir(&path)).map_err(|error| {
@@ -91,7 +94,7 @@ pub(crate) async fn open_journal(storage: &Path) -> Result<(Journal, Replayed), 
 
 impl Replicas {
     /// Opens no log yet: see [`Startup`].
-    pub(crate) fn new(
+    pub fn new(
         node: &Arc<Node>,
         settled: watch::Sender<Arc<View>>,
         journal: (Journal, Replayed),
@@ -149,18 +152,18 @@ impl Replicas {
     }
 
     /// The idempotency keys in the logs here.
-    pub(crate) fn keys(&self) -> &KnownKeys {
+    pub fn keys(&self) -> &KnownKeys {
         &self.keys
     }
 
     /// Takes the offsets from which queues still need records; retention stops there.
-    pub(crate) fn retention_floor(&self) -> &watch::Sender<Known> {
+    pub fn retention_floor(&self) -> &watch::Sender<Known> {
         &self.retention_floor
     }
 
     /// Flushes and closes every log, after the node's tasks were told to stop. Returns whether
     /// everything is on disk.
-    pub(crate) async fn close(&self) -> bool {
+    pub async fn close(&self) -> bool {
         // The reconciler ends first, or it could open a log after the table was emptied.
         let mut settled = self.node.settled();
         let reconciler_ended = async { while settled.changed().await.is_ok() {} };
@@ -203,7 +206,7 @@ impl Startup {
     }
 
     /// Gives every replica its role and starts the tasks of this layer.
-    pub(crate) async fn start(mut self) {
+    pub async fn start(mut self) {
         let (replicas, node) = (&self.replicas, &self.replicas.node);
         let view = node.view();
         self.reconciler.reconcile(&view).await;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::node::{TopicMap, replace_file};
-use crate::tasks::Tasks;
-use crate::types::{Durability, NodeId, Offset, Partition, PartitionRecord, TopicId};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{Durability, NodeId, Offset, Partition, PartitionRecord, TopicId};
 
 const FILE: &str = "copies.json";
 /// How often it is looked whether further copies have records.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::metadata::{Applied, Command};
 use crate::node::{self, Node};
 use crate::partition::{self, Proposal};
-use crate::types::Durability;
+use pilgrimage_core::types::Durability;
+use pilgrimage_metadata::{Applied, Command};
 
 /// Proposals that may be in flight at once.
 const PROPOSALS: usize = 64;

@@ -14,13 +14,15 @@ use super::assignments::Assignments;
 use super::log_dirs::Host;
 use super::nonempty_marker::{self, Witness};
 use super::replication_stream::Following;
-use crate::cluster::Hello;
-use crate::metadata::{ApplyError, Command, Rejected, Store, TopicEntry, View};
 use crate::node::rpc::PartitionKey;
 use crate::node::{OpenError, Place, Topic, TopicMap};
 use crate::partition::{self, PartitionHandle};
-use crate::storage::{PartitionLog, Recovery};
-use crate::types::{Incarnation, NodeId, Offset, Partition, PartitionRecord, TopicId, TopicName};
+use pilgrimage_cluster::Hello;
+use pilgrimage_core::types::{
+    Incarnation, NodeId, Offset, Partition, PartitionRecord, TopicId, TopicName,
+};
+use pilgrimage_metadata::{ApplyError, Command, Rejected, Store, TopicEntry, View};
+use pilgrimage_storage::{PartitionLog, Recovery};
 
 /// Logs opened at once.
 const OPENERS: usize = 4;

@@ -21,8 +21,8 @@ use super::repair_source::gather;
 use crate::node::Node;
 use crate::node::rpc::PartitionKey;
 use crate::partition::{self, PartitionHandle, Proposal};
-use crate::storage::{Damage, Gap, ReadError, Survey};
-use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
+use pilgrimage_core::types::{NodeId, Offset, Timestamp, TopicPartition};
+use pilgrimage_storage::{Damage, Gap, ReadError, Survey};
 
 /// Records of this node's copy of a partition that are, or were, damaged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ const RETRY_WANTED: Duration = Duration::from_secs(10);
 
 impl Replicas {
     /// Records of this node's copies that are, or were, damaged.
-    pub(crate) fn damaged(&self) -> Damaged {
+    pub fn damaged(&self) -> Damaged {
         self.damaged.borrow().clone()
     }
 
@@ -150,7 +150,7 @@ impl Replicas {
     }
 
     /// A read of `at` has failed. If that is for damage, it is seen to.
-    pub(crate) fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
+    pub fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
         let at = match error {
             ReadError::Corrupt { offset } => *offset,
             ReadError::Io(_) if !error.lacks_key() => at,
@@ -167,7 +167,7 @@ impl Replicas {
 }
 
 /// The open range in which a record lies.
-pub(crate) fn open_range<'a>(
+pub fn open_range<'a>(
     damaged: &'a [DamagedRange],
     partition: &TopicPartition,
     at: Offset,
@@ -525,7 +525,7 @@ async fn look_and_mend(
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, crate::storage::StorageError> + Send + 'static,
+    work: impl FnOnce() -> Result<T, pilgrimage_storage::StorageError> + Send + 'static,
 ) -> Result<T, String> {
     let done = tokio::task::spawn_blocking(work).await;
     let done = done.map_err(|error| error.to_string())?;

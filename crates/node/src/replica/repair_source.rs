@@ -11,9 +11,9 @@ use super::Replicas;
 use crate::node::Node;
 use crate::node::rpc::{FETCH_BYTES, PartitionKey, ask, bare};
 use crate::partition::PartitionHandle;
-use crate::record::Header;
-use crate::storage::{Damage, Horizon, ReadError};
-use crate::types::{NodeId, Offset};
+use pilgrimage_core::record::Header;
+use pilgrimage_core::types::{NodeId, Offset};
+use pilgrimage_storage::{Damage, Horizon, ReadError};
 
 /// How long another node may take to send what it has.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Records that another copy cannot read: whole batches follow, from the first that this one has of
 /// them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Lacking {
+pub struct Lacking {
     pub(crate) key: PartitionKey,
     pub(crate) offsets: Range<Offset>,
 }
@@ -31,7 +31,7 @@ ask!(Lacking, "/partition/lacking", Bulk, Source);
 /// The state of the replica that responds to [`Lacking`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Source {
+pub enum Source {
     /// Whether it could look. It was never compacted.
     Plain(bool),
     /// It could look, and is compacted up to this horizon.
@@ -95,7 +95,7 @@ pub(super) async fn gather(
 
 impl Replicas {
     /// What another copy lacks, from this one, whoever leads.
-    pub(crate) async fn lacking(&self, ask: Lacking) -> (Source, Bytes) {
+    pub async fn lacking(&self, ask: Lacking) -> (Source, Bytes) {
         let Some(handle) = self.node.hosted(ask.key) else {
             return bare(Source::Plain(false));
         };

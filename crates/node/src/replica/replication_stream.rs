@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::Replicas;
-use crate::cluster::{Body, Lane};
 use crate::node::Space;
 use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::partition::{PartitionHandle, Ready, Request, Upstream};
-use crate::replication::{Fetch, FetchAnswer};
-use crate::storage::{Gap, Horizon, ReadError, ReplicaBatches};
-use crate::types::NodeId;
+use pilgrimage_cluster::{Body, Lane};
+use pilgrimage_core::replication::{Fetch, FetchAnswer};
+use pilgrimage_core::types::NodeId;
+use pilgrimage_storage::{Gap, Horizon, ReadError, ReplicaBatches};
 
 /// Bytes of records in one answer.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -36,7 +36,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// How often a follower without room looks whether there is some.
 const ROOM: Duration = Duration::from_millis(250);
 /// A follower's requests flow one way and the leader's answers the other.
-pub(crate) const REPLICATE: &str = "/partition/replicate";
+pub const REPLICATE: &str = "/partition/replicate";
 
 /// One follower's request in the stream.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -384,7 +384,7 @@ impl Replicas {
     }
 
     /// The leader's end of a stream: requests come in `incoming`, answers go out in the body.
-    pub(crate) fn serve_follower(self: &Arc<Self>, incoming: Incoming) -> Body {
+    pub fn serve_follower(self: &Arc<Self>, incoming: Incoming) -> Body {
         let (outgoing, messages) = mpsc::channel(WAITING);
         let (session, ready) = mpsc::unbounded_channel();
         let tasks = self.node.tasks();

@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::node::{KnowsCatalog, Node};
-use crate::types::{Compression, Offset, Partition, TopicId};
+use pilgrimage_core::types::{Compression, Offset, Partition, TopicId};
 
 /// From where on queues need the records of partitions.
-pub(crate) type Needed = BTreeMap<(TopicId, Partition), Offset>;
+pub type Needed = BTreeMap<(TopicId, Partition), Offset>;
 
 /// None until all coordinators have said so once: so long everything stays.
 pub(crate) type Known = Option<Arc<Needed>>;

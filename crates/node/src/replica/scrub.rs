@@ -3,6 +3,7 @@
 //!
 //! The leader reads its partition piece by piece, and each follower returns a digest of the same piece,
 //! so every replica is read once. Where the bytes differ because of a rewrite, the records are compared.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,12 +20,12 @@ use super::repair::{DamageState, Discovery};
 use crate::node::Scrub;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
-use crate::storage::{Digest, ReadError, RecordDigest};
-use crate::types::{NodeId, Offset, Timestamp, TopicPartition};
+use pilgrimage_core::types::{NodeId, Offset, Timestamp, TopicPartition};
+use pilgrimage_storage::{Digest, ReadError, RecordDigest};
 
 /// What these records of a follower's copy come to.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Compare {
+pub struct Compare {
     pub(crate) key: PartitionKey,
     pub(crate) offsets: Range<Offset>,
 }
@@ -33,7 +34,7 @@ ask!(Compare, "/partition/compare", Bulk, Option<Digest>);
 
 /// Requests a digest of the records instead of the bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CompareRecords(Compare);
+pub struct CompareRecords(Compare);
 
 ask!(
     CompareRecords,
@@ -276,7 +277,7 @@ impl Replicas {
         })
     }
 
-    pub(crate) async fn compare_records(&self, request: CompareRecords) -> Option<RecordDigest> {
+    pub async fn compare_records(&self, request: CompareRecords) -> Option<RecordDigest> {
         let Compare { key, offsets } = request.0;
         let reader = self.node.hosted(key)?.reader().clone();
         let digest = tokio::task::spawn_blocking(move || reader.digest_records(offsets));
@@ -299,7 +300,7 @@ impl Replicas {
         Ok(digest)
     }
 
-    pub(crate) async fn compare(&self, ask: Compare) -> Option<Digest> {
+    pub async fn compare(&self, ask: Compare) -> Option<Digest> {
         let handle = self.node.hosted(ask.key)?;
         let (from, to) = (ask.offsets.start, ask.offsets.end);
         let mut mended = None;

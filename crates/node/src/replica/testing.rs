@@ -1,11 +1,12 @@
 //! Support for tests of the layers above.
+#![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::storage::FileCache;
-use crate::tasks::Tasks;
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_storage::FileCache;
 
 /// Runs a second reconciler over the node's topic table once, with `view`, and waits for its tasks.
-pub(crate) async fn reconcile_once(local: &Node, view: View) {
+pub async fn reconcile_once(local: &Node, view: View) {
     let (storage, tasks) = (&local.options().storage, Tasks::new());
     let host = Host {
         root: storage.join("topics"),

@@ -7,7 +7,7 @@ use std::collections::{HashSet, VecDeque};
 
 use super::logical::Logical;
 use super::model::{Enum, Kind, Model, Record, Type, TypeId, Union, split_name};
-use crate::schema::limits::MESSAGES;
+use crate::limits::MESSAGES;
 
 /// The most steps of one comparison. Types of the same short name can form quadratically many pairs.
 const STEPS: usize = 2_000_000;

@@ -6,8 +6,8 @@ use super::json::{Shape, too_deep};
 use super::logical::{Logical, parse_uuid};
 use super::model::{Kind, Model, Record, Type, TypeId, Union};
 use super::{encode, violation, within};
-use crate::schema::Violation;
-use crate::schema::limits::{DATA_DEPTH, DECODED_BYTES};
+use crate::Violation;
+use crate::limits::{DATA_DEPTH, DECODED_BYTES};
 
 /// The values allowed in a datum of `len` bytes. Nulls and empty records take no bytes, so a few bytes
 /// could otherwise hold any number of them.

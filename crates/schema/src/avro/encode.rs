@@ -6,8 +6,8 @@ use super::json::{Json, Member, too_deep};
 use super::logical::{Logical, is_negative, parse_uuid};
 use super::model::{Field, Kind, Model, Record, Type, TypeId, Union};
 use super::{decode, violation, within};
-use crate::schema::Violation;
-use crate::schema::limits::{DATA_DEPTH, DECODED_BYTES};
+use crate::Violation;
+use crate::limits::{DATA_DEPTH, DECODED_BYTES};
 
 /// The most steps for one datum. A step is about the work of writing one number.
 const STEPS: usize = 1 << 25;

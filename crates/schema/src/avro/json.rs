@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-use crate::schema::limits::DATA_DEPTH;
+use crate::limits::DATA_DEPTH;
 
 pub(super) type Member<'a> = (Cow<'a, str>, Json<'a>);
 

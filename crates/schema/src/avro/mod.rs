@@ -19,7 +19,7 @@ use json::Json;
 use model::Model;
 
 /// A parsed Avro schema, with the types of its references.
-pub(crate) struct Schema {
+pub struct Schema {
     model: Model,
     text: String,
     normalized: String,
@@ -27,7 +27,7 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Parses `text`, which may use every named type that `imports` define.
-    pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
+    pub fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         let document = parse::document(text)?;
         Ok(Self {
             model: parse::model(&document, imports)?,
@@ -37,7 +37,7 @@ impl Schema {
     }
 
     /// The text to store.
-    pub(crate) fn text(&self, normalize: bool) -> String {
+    pub fn text(&self, normalize: bool) -> String {
         if normalize {
             self.normalized.clone()
         } else {
@@ -53,7 +53,7 @@ impl Schema {
     }
 
     /// Checks that `payload` is exactly one datum.
-    pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Violation> {
+    pub fn check(&self, payload: &[u8]) -> Result<(), Violation> {
         decode::check(&self.model, payload)
     }
 
@@ -66,7 +66,7 @@ impl Schema {
     }
 
     /// A datum as JSON that [`Self::encode`] reads back.
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
+    pub fn decode(&self, payload: &[u8]) -> Result<String, Violation> {
         decode::to_json(&self.model, payload)
     }
 }

@@ -10,9 +10,9 @@ use super::json::Json;
 use super::logical::Logical;
 use super::model::{Enum, Field, Kind, Model, Name, Record, Type, TypeId, Union, split_name};
 use super::{violation, within};
-use crate::schema::limits::SCHEMA_DEPTH;
-use crate::schema::nesting::parse_json;
-use crate::schema::{Import, Violation};
+use crate::limits::SCHEMA_DEPTH;
+use crate::nesting::parse_json;
+use crate::{Import, Violation};
 
 /// The longest name. Every nested type repeats its namespace, so this bounds memory.
 const NAME_BYTES: usize = 512;

@@ -1,7 +1,7 @@
 //! The stack and the work that a schema can demand of the validator, and the bounds on them.
 
 use super::graph::{ANY, Graph, Id, Node};
-use crate::schema::limits;
+use crate::limits;
 
 /// The most subschemas that apply to one value, counting each once for every way to it.
 const FAN_OUT: usize = 20_000;

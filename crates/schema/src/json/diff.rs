@@ -11,7 +11,7 @@ use std::rc::Rc;
 use super::graph::{ANY, Conditional, Graph, Id, Node, OBJECT, TYPE_NAMES, Types, Union};
 use super::matching;
 use super::metered::Meter;
-use crate::schema::limits;
+use crate::limits;
 
 /// The budget of one comparison, and what a new pair costs of it.
 const STEPS: usize = 10_000_000;

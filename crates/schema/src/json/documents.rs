@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use jsonschema::{Draft, ReferencingError, Registry, Uri, uri};
 use serde_json::Value;
 
-use crate::schema::{Import, limits, nesting};
+use crate::{Import, limits, nesting};
 
 /// The URI of the schema that is being parsed.
 pub(super) const ROOT: &str = "subject:///~root";

@@ -9,7 +9,7 @@ use super::diff::{Diff, Problem, Written};
 use super::graph::{
     ANY, ARRAY, Bound, Graph, INTEGER, Id, NUMBER, Node, OBJECT, STRING, Types, type_names,
 };
-use crate::schema::limits;
+use crate::limits;
 
 /// Adds a problem, unless there are enough.
 macro_rules! report {

@@ -19,13 +19,13 @@ mod validator;
 
 use serde::de::IgnoredAny;
 
-use crate::schema::{Import, Violation, limits};
+use crate::{Import, Violation, limits};
 use cost::Cost;
 use graph::Graph;
 use validator::Validator;
 
 /// A JSON Schema with its references resolved.
-pub(crate) struct Schema {
+pub struct Schema {
     text: String,
     graph: Graph,
     validator: Validator,
@@ -33,7 +33,7 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Parses a schema. Without a known `$schema` it is of draft 7.
-    pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
+    pub fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         let root = documents::parse(text)?;
         validator::check_schema(text, documents::draft(&root))?;
         let graph = Graph::new(&documents::registry(root, imports)?)?;
@@ -47,7 +47,7 @@ impl Schema {
     }
 
     /// The schema without blanks; with `normalize`, its keys are also sorted.
-    pub(crate) fn text(&self, normalize: bool) -> String {
+    pub fn text(&self, normalize: bool) -> String {
         if normalize {
             text::sorted(&self.text)
         } else {

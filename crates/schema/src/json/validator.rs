@@ -12,7 +12,7 @@ use super::graph::Graph;
 use super::metered::{Meter, Metered, MeteredJson, MeteredNode, Text, TextNode};
 use super::pattern::{self, Pattern};
 use super::{documents, flat, not_json, text, violation};
-use crate::schema::{Violation, limits};
+use crate::{Violation, limits};
 
 /// The budget of every record, and what each of its bytes adds. A plain schema needs under one step for a byte.
 const BASE_STEPS: usize = 1 << 20;

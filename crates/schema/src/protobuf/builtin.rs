@@ -71,7 +71,7 @@ pub(super) fn file(name: &str) -> Option<Result<File, String>> {
 #[cfg(test)]
 mod tests {
     use super::FILES;
-    use crate::schema::protobuf::Schema;
+    use crate::protobuf::Schema;
 
     #[test]
     fn all_built_in_files_can_be_imported_together() {

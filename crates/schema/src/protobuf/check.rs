@@ -10,7 +10,7 @@ use super::{
     wire::{Raw, Reader, WireType, check_depth},
     within,
 };
-use crate::schema::Violation;
+use crate::Violation;
 
 /// `depth` counts the levels around the message's fields.
 pub(super) fn check(

@@ -15,7 +15,7 @@ use super::{
     wire::{Raw, Reader, WireType, check_depth},
     within,
 };
-use crate::schema::{Violation, limits::DECODED_BYTES};
+use crate::{Violation, limits::DECODED_BYTES};
 
 /// The encoded fields of one record. Each takes memory while its message is sorted.
 const FIELDS: usize = 1 << 20;

@@ -7,7 +7,7 @@ use super::{
     types::{Field, Message, Types},
     wire::WireType,
 };
-use crate::schema::limits::MESSAGES;
+use crate::limits::MESSAGES;
 
 /// The fields that one check compares. A type is compared once with each namesake in another package.
 const COMPARISONS: usize = 2_000_000;

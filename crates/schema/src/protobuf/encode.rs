@@ -24,7 +24,7 @@ use super::{
     wire::{self, Raw, WireType},
     within,
 };
-use crate::schema::Violation;
+use crate::Violation;
 
 pub(super) fn encode(
     types: &Types,

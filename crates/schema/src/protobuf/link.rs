@@ -13,7 +13,7 @@ use super::{
     source,
     validate::Validator,
 };
-use crate::schema::Import;
+use crate::Import;
 
 /// The files that are linked so far. The root file has the empty name, which no import can have.
 #[derive(Clone, Default)]

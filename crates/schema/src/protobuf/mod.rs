@@ -26,13 +26,13 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use prost_reflect::prost::Message as _;
 
 use self::{link::Linker, options::Options, types::Types};
-use crate::schema::{Import, Violation};
+use crate::{Import, Violation};
 
 /// How often a schema is parsed and printed until its text no longer changes. Two passes are the norm.
 const PASSES: usize = 3;
 
 /// A Protobuf file with its imports.
-pub(crate) struct Schema {
+pub struct Schema {
     text: String,
     normalized: String,
     descriptor: Vec<u8>,
@@ -41,7 +41,7 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Parses either form. Imports come from `imports` and the built-in files alone.
-    pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
+    pub fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         let references = Linker::new(imports)?;
         let mut text = text.to_owned();
         // The printed text is what gets stored, so it is parsed too before the schema is accepted.
@@ -72,7 +72,7 @@ impl Schema {
 
     /// The schema as `.proto` text, without comments. `normalize` also sorts imports, fields and enum values,
     /// and orders options by name instead of by number.
-    pub(crate) fn text(&self, normalize: bool) -> String {
+    pub fn text(&self, normalize: bool) -> String {
         if normalize {
             self.normalized.clone()
         } else {
@@ -81,7 +81,7 @@ impl Schema {
     }
 
     /// The schema as a `FileDescriptorProto` in base64.
-    pub(crate) fn serialized(&self) -> String {
+    pub fn serialized(&self) -> String {
         BASE64_STANDARD.encode(&self.descriptor)
     }
 
@@ -91,7 +91,7 @@ impl Schema {
     }
 
     /// Checks a payload of the message type at `indexes`.
-    pub(crate) fn check(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Violation> {
+    pub fn check(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Violation> {
         let message = self.types.at(indexes)?;
         check::check(&self.types, message, payload, message.levels())
     }
@@ -104,7 +104,7 @@ impl Schema {
     }
 
     /// A payload of the message type at `indexes` as JSON.
-    pub(crate) fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
+    pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
         decode::decode(&self.types, self.types.at(indexes)?, payload)
     }
 }

@@ -14,7 +14,7 @@ use super::{
     violation,
     wire::Raw,
 };
-use crate::schema::Violation;
+use crate::Violation;
 
 /// The greatest magnitude up to which a float holds every integer.
 const EXACT_FLOAT: f64 = (1u64 << 53) as f64;

@@ -4,7 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use prost_reflect::{prost::Message as _, prost_types::FileDescriptorProto};
 
 use super::descriptor::File;
-use crate::schema::limits::SCHEMA_DEPTH;
+use crate::limits::SCHEMA_DEPTH;
 
 /// The length of a dotted name in the text.
 const WRITTEN_NAME_BYTES: usize = 1024;

@@ -9,7 +9,7 @@ use super::{
     well_known::WellKnown,
     wire::WireType,
 };
-use crate::schema::Violation;
+use crate::Violation;
 
 #[derive(Default)]
 pub(super) struct Types {

@@ -10,7 +10,7 @@ use super::{
     scalar::{Scalar, mismatch},
     violation,
 };
-use crate::schema::Violation;
+use crate::Violation;
 
 /// From 0001-01-01 to 9999-12-31.
 const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;

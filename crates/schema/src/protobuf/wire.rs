@@ -1,7 +1,7 @@
 //! The Protobuf binary encoding: tags, varints and lengths.
 
 use super::{descriptor::Type, violation};
-use crate::schema::{Violation, limits::DATA_DEPTH};
+use crate::{Violation, limits::DATA_DEPTH};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WireType {

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::{Registry, Version};
-use crate::schema::{
+use crate::{
     Compiled, Import, RegistryError, SchemaDefinition, SchemaReference, SubjectName, VersionId,
     limits,
 };
@@ -91,7 +91,7 @@ impl Registry<'_> {
     }
 
     /// Compiles a definition. Also returns the size of all the text that went into it.
-    pub(crate) fn compile(
+    pub fn compile(
         self,
         context: &str,
         definition: &SchemaDefinition,
@@ -197,7 +197,7 @@ fn check_limits(definition: &SchemaDefinition) -> Result<(), RegistryError> {
         return Err(too_large("Metadata and rules", limits::METADATA_BYTES));
     }
     // Both could be stored, but not read again.
-    if let Err(why) = crate::schema::nesting::parse_json(extras.as_bytes(), limits::DATA_DEPTH) {
+    if let Err(why) = crate::nesting::parse_json(extras.as_bytes(), limits::DATA_DEPTH) {
         return Err(invalid(definition, &format!("metadata or rules: {why}")));
     }
     if extras.contains("$serde_json::private") {

@@ -2,7 +2,7 @@
 
 use super::edit::{Edit, Write};
 use super::{Padded, Registry, Version, key};
-use crate::schema::{RegistryError, SubjectName, VersionId};
+use crate::{RegistryError, SubjectName, VersionId};
 
 /// Writes of one step of deleting a subject, so that a step fits into a Raft entry.
 const STEP_WRITES: usize = 1000;
@@ -54,7 +54,7 @@ fn check_order(
 
 impl Registry<'_> {
     /// Deletes a version and gives its number. A subject that a topic `is_bound` to keeps at least one.
-    pub(crate) fn delete_version(
+    pub fn delete_version(
         self,
         subject: &SubjectName,
         version: VersionId,
@@ -82,7 +82,7 @@ impl Registry<'_> {
     }
 
     /// One step of deleting a subject.
-    pub(crate) fn delete_subject(
+    pub fn delete_subject(
         self,
         subject: &SubjectName,
         permanent: bool,

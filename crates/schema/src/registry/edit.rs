@@ -6,10 +6,10 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{Padded, Registry, Version, key};
-use crate::schema::{RegistryError, limits};
+use crate::{RegistryError, limits};
 
 /// A key and its new value; none deletes it.
-pub(crate) type Write = (String, Option<Arc<str>>);
+pub type Write = (String, Option<Arc<str>>);
 
 #[derive(Default)]
 pub(super) struct Edit(BTreeMap<String, Option<Arc<str>>>);

@@ -15,6 +15,7 @@
 //! | `referrer`, subject, version, context, id | empty |
 //! | `config` or `mode`, scope | JSON |
 //! | `bytes` | the size of all entries |
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod candidate;
 mod delete;
@@ -30,8 +31,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(crate) use self::edit::Write;
-pub(crate) use self::register::{Load, Requested};
+pub use self::edit::Write;
+pub use self::register::Load;
+pub use self::register::Requested;
 use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits};
 
 /// Makes a key, or the prefix of all keys that start with these parts.
@@ -56,10 +58,10 @@ impl fmt::Display for Padded {
 }
 
 /// Keys and values in the order of the keys.
-pub(crate) type Scan<'a> = Box<dyn Iterator<Item = (&'a str, &'a str)> + Send + 'a>;
+pub type Scan<'a> = Box<dyn Iterator<Item = (&'a str, &'a str)> + Send + 'a>;
 
 /// The store.
-pub(crate) trait Entries: Sync {
+pub trait Entries: Sync {
     fn value(&self, key: &str) -> Option<&str>;
     /// The entries whose keys start with `prefix`.
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_>;
@@ -67,15 +69,15 @@ pub(crate) trait Entries: Sync {
 
 /// The registry at one moment.
 #[derive(Clone, Copy)]
-pub(crate) struct Registry<'a>(pub(crate) &'a dyn Entries);
+pub struct Registry<'a>(pub &'a dyn Entries);
 
 /// A version without its schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Version {
-    pub(crate) subject: SubjectName,
-    pub(crate) number: u32,
-    pub(crate) id: u32,
-    pub(crate) deleted: bool,
+pub struct Version {
+    pub subject: SubjectName,
+    pub number: u32,
+    pub id: u32,
+    pub deleted: bool,
 }
 
 /// A definition without its text.
@@ -99,7 +101,7 @@ fn version_not_found(version: VersionId) -> RegistryError {
     not_found(RegistryError::VERSION_NOT_FOUND, what)
 }
 
-pub(crate) fn schema_not_found() -> RegistryError {
+pub fn schema_not_found() -> RegistryError {
     RegistryError::new(RegistryError::SCHEMA_NOT_FOUND, "Schema not found")
 }
 
@@ -131,7 +133,7 @@ impl<'a> Registry<'a> {
     }
 
     /// All versions of all subjects, soft-deleted ones too.
-    pub(crate) fn all_versions(self) -> impl Iterator<Item = Version> {
+    pub fn all_versions(self) -> impl Iterator<Item = Version> {
         self.0.scan(key!("version"), false).filter_map(version_of)
     }
 
@@ -142,7 +144,7 @@ impl<'a> Registry<'a> {
     }
 
     /// A subject's versions, greatest first. There is at least one.
-    pub(crate) fn versions(
+    pub fn versions(
         self,
         subject: &SubjectName,
         deleted: bool,
@@ -160,7 +162,7 @@ impl<'a> Registry<'a> {
         version_of((&key, self.0.value(&key)?))
     }
 
-    pub(crate) fn version(
+    pub fn version(
         self,
         subject: &SubjectName,
         version: VersionId,
@@ -176,13 +178,13 @@ impl<'a> Registry<'a> {
     }
 
     /// The id of the latest version that is not deleted.
-    pub(crate) fn latest_id(self, subject: &SubjectName) -> Option<u32> {
+    pub fn latest_id(self, subject: &SubjectName) -> Option<u32> {
         let latest = self.history(subject).find(|version| !version.deleted);
         latest.map(|version| version.id)
     }
 
     /// The versions that have this schema, soft-deleted ones too.
-    pub(crate) fn uses(self, context: &str, id: u32) -> impl Iterator<Item = Version> + use<'a> {
+    pub fn uses(self, context: &str, id: u32) -> impl Iterator<Item = Version> + use<'a> {
         let uses = self.tails(key!("use", context, Padded(id)));
         uses.filter_map(move |(subject, number)| self.numbered(subject, number))
     }
@@ -193,12 +195,12 @@ impl<'a> Registry<'a> {
     }
 
     /// Whether a version of the subject has this schema. Soft-deleted versions count.
-    pub(crate) fn has_id(self, subject: &SubjectName, id: u32) -> bool {
+    pub fn has_id(self, subject: &SubjectName, id: u32) -> bool {
         self.uses_in(subject, id).next().is_some()
     }
 
     /// The GUID of a schema that has not been deleted permanently.
-    pub(crate) fn guid(self, context: &str, id: u32) -> Option<&'a str> {
+    pub fn guid(self, context: &str, id: u32) -> Option<&'a str> {
         self.text(context, id)?;
         self.0.value(&key!("id", context, Padded(id)))
     }
@@ -208,12 +210,12 @@ impl<'a> Registry<'a> {
     }
 
     /// The contexts and ids of a GUID.
-    pub(crate) fn ids_of_guid(self, guid: Uuid) -> impl Iterator<Item = (&'a str, u32)> {
+    pub fn ids_of_guid(self, guid: Uuid) -> impl Iterator<Item = (&'a str, u32)> {
         let ids = self.tails(key!("guid", guid));
         ids.filter(move |(context, id)| self.text(context, *id).is_some())
     }
 
-    pub(crate) fn id_of_guid(self, context: &str, guid: [u8; 16]) -> Option<u32> {
+    pub fn id_of_guid(self, context: &str, guid: [u8; 16]) -> Option<u32> {
         let mut ids = self.ids_of_guid(Uuid::from_bytes(guid));
         ids.find(|(found, _)| *found == context).map(|(_, id)| id)
     }
@@ -223,11 +225,7 @@ impl<'a> Registry<'a> {
         stored.ok_or_else(schema_not_found)
     }
 
-    pub(crate) fn definition(
-        self,
-        context: &str,
-        id: u32,
-    ) -> Result<SchemaDefinition, RegistryError> {
+    pub fn definition(self, context: &str, id: u32) -> Result<SchemaDefinition, RegistryError> {
         Ok(SchemaDefinition {
             schema: self.text(context, id).unwrap_or_default().to_owned(),
             ..self.stored(context, id)?.definition
@@ -235,7 +233,7 @@ impl<'a> Registry<'a> {
     }
 
     /// A version with its schema.
-    pub(crate) fn describe(self, version: &Version) -> Result<SchemaVersion, RegistryError> {
+    pub fn describe(self, version: &Version) -> Result<SchemaVersion, RegistryError> {
         let context = version.subject.context();
         Ok(SchemaVersion {
             subject: version.subject.to_string(),
@@ -248,10 +246,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Versions with their schemas, except those that are gone.
-    pub(crate) fn describe_all(
-        self,
-        versions: &[Version],
-    ) -> Result<Vec<SchemaVersion>, RegistryError> {
+    pub fn describe_all(self, versions: &[Version]) -> Result<Vec<SchemaVersion>, RegistryError> {
         let (mut described, mut bytes) = (Vec::new(), 0);
         for version in versions {
             let (context, id) = (version.subject.context(), Padded(version.id));
@@ -275,7 +270,7 @@ impl<'a> Registry<'a> {
     }
 
     /// The latest version whose metadata has all these properties.
-    pub(crate) fn with_properties(
+    pub fn with_properties(
         self,
         subject: &SubjectName,
         properties: &[(&str, &str)],
@@ -292,15 +287,12 @@ impl<'a> Registry<'a> {
     }
 
     /// The contexts and ids of the schemas that refer to a version.
-    pub(crate) fn referrers(
-        self,
-        version: &Version,
-    ) -> impl Iterator<Item = (&'a str, u32)> + use<'a> {
+    pub fn referrers(self, version: &Version) -> impl Iterator<Item = (&'a str, u32)> + use<'a> {
         self.tails(key!("referrer", version.subject, Padded(version.number)))
     }
 
     /// Each subject, and whether all its versions are soft-deleted.
-    pub(crate) fn subjects(self) -> Vec<(SubjectName, bool)> {
+    pub fn subjects(self) -> Vec<(SubjectName, bool)> {
         let mut subjects: Vec<(SubjectName, bool)> = Vec::new();
         for version in self.all_versions() {
             match subjects.last_mut() {

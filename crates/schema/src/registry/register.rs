@@ -1,4 +1,5 @@
 //! Looking a schema up, checking its compatibility, and registering it.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::edit::{Edit, Write};
 use super::{
     Padded, Registry, StoredDefinition, Version, key, schema_not_found, tail, version_not_found,
 };
-use crate::schema::{
+use crate::{
     CompatibilityLevel as Level, CompatibilityReport, Compiled, RegistryError, RegistryMode,
     SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits,
 };
@@ -16,17 +17,17 @@ use crate::schema::{
 const MAX_NUMBER: u32 = i32::MAX.unsigned_abs();
 
 /// Gives the compiled schema of a context and an id.
-pub(crate) type Load<'a> = &'a dyn Fn(&str, u32) -> Result<Arc<Compiled>, RegistryError>;
+pub type Load<'a> = &'a dyn Fn(&str, u32) -> Result<Arc<Compiled>, RegistryError>;
 
 /// A schema that a caller sends for a subject.
 #[derive(Debug, Clone)]
-pub(crate) struct Requested {
-    pub(crate) subject: SubjectName,
-    pub(crate) definition: SchemaDefinition,
-    pub(crate) normalize: bool,
+pub struct Requested {
+    pub subject: SubjectName,
+    pub definition: SchemaDefinition,
+    pub normalize: bool,
     /// The id to import it under.
-    pub(crate) id: Option<u32>,
-    pub(crate) version: Option<u32>,
+    pub id: Option<u32>,
+    pub version: Option<u32>,
 }
 
 fn not_permitted(message: String) -> RegistryError {
@@ -57,7 +58,7 @@ impl Registry<'_> {
     }
 
     /// The version that has this schema.
-    pub(crate) fn find(self, request: &Requested, deleted: bool) -> Result<Version, RegistryError> {
+    pub fn find(self, request: &Requested, deleted: bool) -> Result<Version, RegistryError> {
         let (subject, context) = (&request.subject, request.subject.context());
         self.versions(subject, deleted).map(drop)?;
         let candidate = self.candidate_of(request)?;
@@ -82,7 +83,7 @@ impl Registry<'_> {
     }
 
     /// Checks a schema against one version. With `latest` or none, it is the check that registering makes.
-    pub(crate) fn check(
+    pub fn check(
         self,
         request: &Requested,
         against: Option<VersionId>,
@@ -142,7 +143,7 @@ impl Registry<'_> {
     }
 
     /// Registers a schema. There are no writes if the subject has it already.
-    pub(crate) fn register(
+    pub fn register(
         self,
         request: &Requested,
         load: Load<'_>,

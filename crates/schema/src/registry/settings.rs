@@ -1,8 +1,9 @@
 //! Configuration and modes. A subject inherits them from its context, and a context from the registry.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::edit::{Edit, Write};
 use super::{Registry, key};
-use crate::schema::{RegistryConfig, RegistryError, RegistryMode, SubjectName};
+use crate::{RegistryConfig, RegistryError, RegistryMode, SubjectName};
 
 impl RegistryConfig {
     fn or(self, other: Self) -> Self {
@@ -16,7 +17,7 @@ impl RegistryConfig {
 
 impl Registry<'_> {
     /// What was set for exactly this scope.
-    pub(crate) fn own_config(self, scope: &SubjectName) -> Result<RegistryConfig, RegistryError> {
+    pub fn own_config(self, scope: &SubjectName) -> Result<RegistryConfig, RegistryError> {
         let own = self.json(&key!("config", scope));
         let own = own.or_else(|| scope.parent().is_none().then(RegistryConfig::default));
         own.ok_or_else(|| {
@@ -27,7 +28,7 @@ impl Registry<'_> {
     }
 
     /// The configuration that applies; it always has a level.
-    pub(crate) fn config(self, scope: &SubjectName) -> RegistryConfig {
+    pub fn config(self, scope: &SubjectName) -> RegistryConfig {
         let own: RegistryConfig = self.json(&key!("config", scope)).unwrap_or_default();
         own.or(self.inherited_config(scope))
     }
@@ -35,12 +36,12 @@ impl Registry<'_> {
     fn inherited_config(self, scope: &SubjectName) -> RegistryConfig {
         match scope.parent() {
             Some(parent) => self.config(&parent),
-            None => crate::schema::CompatibilityLevel::default().into(),
+            None => crate::CompatibilityLevel::default().into(),
         }
     }
 
     /// Changes the settings that `config` has, and keeps the others.
-    pub(crate) fn set_config(
+    pub fn set_config(
         self,
         scope: &SubjectName,
         config: RegistryConfig,
@@ -53,7 +54,7 @@ impl Registry<'_> {
     }
 
     /// Removes the scope's own configuration. Gives what applied before, and what applies now.
-    pub(crate) fn reset_config(
+    pub fn reset_config(
         self,
         scope: &SubjectName,
     ) -> Result<(Vec<Write>, [RegistryConfig; 2]), RegistryError> {
@@ -65,7 +66,7 @@ impl Registry<'_> {
         Ok((edit.finish(self)?, configs))
     }
 
-    pub(crate) fn own_mode(self, scope: &SubjectName) -> Result<RegistryMode, RegistryError> {
+    pub fn own_mode(self, scope: &SubjectName) -> Result<RegistryMode, RegistryError> {
         let own = self.json(&key!("mode", scope));
         let own = own.or_else(|| scope.parent().is_none().then(RegistryMode::default));
         own.ok_or_else(|| {
@@ -75,7 +76,7 @@ impl Registry<'_> {
     }
 
     /// The mode that applies.
-    pub(crate) fn mode(self, scope: &SubjectName) -> RegistryMode {
+    pub fn mode(self, scope: &SubjectName) -> RegistryMode {
         let own = self.json(&key!("mode", scope));
         let mode = own.or_else(|| Some(self.mode(&scope.parent()?)));
         mode.unwrap_or_default()
@@ -93,7 +94,7 @@ impl Registry<'_> {
     }
 
     /// Sets the mode. An import into a scope that has schemas needs `force`, because ids may collide.
-    pub(crate) fn set_mode(
+    pub fn set_mode(
         self,
         scope: &SubjectName,
         mode: RegistryMode,
@@ -121,7 +122,7 @@ impl Registry<'_> {
     }
 
     /// Removes the scope's own mode, and gives it.
-    pub(crate) fn reset_mode(
+    pub fn reset_mode(
         self,
         scope: &SubjectName,
     ) -> Result<(Vec<Write>, RegistryMode), RegistryError> {

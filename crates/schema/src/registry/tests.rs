@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::schema::{CompatibilityLevel, RegistryMode, SchemaReference, SchemaType, limits};
+use crate::{CompatibilityLevel, RegistryMode, SchemaReference, SchemaType, limits};
 
 #[derive(Default)]
 struct Store(BTreeMap<String, Arc<str>>);

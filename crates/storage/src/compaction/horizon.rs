@@ -2,22 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// The extent of compaction in one log: `purged <= compacted <= reach`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Horizon {
+pub struct Horizon {
     /// No record below is superseded by another one below.
-    pub(crate) compacted: Offset,
+    pub compacted: Offset,
     /// Tombstones below may have been removed, although they were the last records of their keys.
     pub(crate) purged: Offset,
     /// Only records below have been removed, or have superseded others.
-    pub(crate) reach: Offset,
+    pub reach: Offset,
 }
 
 impl Horizon {
     /// What holds for batches that were read while the horizon changed from `self` to `after`.
-    pub(crate) fn during(self, after: Self) -> Self {
+    pub fn during(self, after: Self) -> Self {
         Self {
             compacted: self.compacted.min(after.compacted),
             purged: self.purged.max(after.purged),
@@ -27,7 +27,7 @@ impl Horizon {
 
     /// The horizon after taking batches from `from` on from a replica with the horizon `source`. None if a deleted
     /// key could come back: one side may lack a tombstone whose older records the other side still has.
-    pub(crate) fn with(self, source: Self, from: Offset) -> Option<Self> {
+    pub fn with(self, source: Self, from: Offset) -> Option<Self> {
         let lacks_tombstones =
             |log: Self, other: Self| from < log.purged && other.compacted < log.purged;
         if lacks_tombstones(source, self) || lacks_tombstones(self, source) {

@@ -4,14 +4,14 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::RandomState;
 
-use crate::storage::segment::u32_at;
-use crate::types::Offset;
+use crate::segment::u32_at;
+use pilgrimage_core::types::Offset;
 
 /// Bits of a slot that hold its entry's position plus one. The others hold part of the hash.
 const POSITION_BITS: u32 = 26;
 const POSITION_MASK: u32 = (1 << POSITION_BITS) - 1;
 /// The greatest memory budget: 64 MiB.
-pub(crate) const INDEX_BYTES: usize = 1 << POSITION_BITS;
+pub const INDEX_BYTES: usize = 1 << POSITION_BITS;
 /// Bytes before an entry's key: the offset relative to the base (4) and the key's length (3).
 const ENTRY_HEADER: usize = 7;
 const MIN_SLOTS: usize = 16;

@@ -3,14 +3,15 @@
 //! A pass indexes as many uncompacted keys as fit in memory, then rewrites the segments that hold superseded
 //! records, oldest first. Passes repeat until the sealed, stable part of the log is compacted. Small segments are
 //! merged at the end.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod horizon;
 mod key_index;
 mod state;
 
-pub(crate) use horizon::Horizon;
-pub(crate) use key_index::INDEX_BYTES;
-pub(crate) use state::CompactionStats;
+pub use horizon::Horizon;
+pub use key_index::INDEX_BYTES;
+pub use state::CompactionStats;
 pub(super) use state::StateFile;
 
 use std::ops::Range;
@@ -24,8 +25,8 @@ use super::log::{LogOptions, PartitionLog};
 use super::reader::LogReader;
 use super::rewrite::{Compress, Everything, Recompressed, Rewrite, Selection, with_records};
 use super::segment::Segment;
-use crate::record::{Batch, Header, RecordRef};
-use crate::types::{Compression, Offset, Timestamp};
+use pilgrimage_core::record::{Batch, Header, RecordRef};
+use pilgrimage_core::types::{Compression, Offset, Timestamp};
 
 /// Bytes up to which a file is cheap to copy or to delete.
 const SMALL_BYTES: u64 = 1024 * 1024;
@@ -37,19 +38,19 @@ const REST_FACTOR: u64 = 100;
 
 /// What a run may remove.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CompactionRules {
+pub struct CompactionRules {
     /// Batches that were appended later are left alone.
-    pub(crate) appended_until: Timestamp,
-    pub(crate) tombstone_retention_ms: u64,
+    pub appended_until: Timestamp,
+    pub tombstone_retention_ms: u64,
     /// Tombstones below may be removed.
-    pub(crate) purge_below: Offset,
-    pub(crate) index_bytes: usize,
+    pub purge_below: Offset,
+    pub index_bytes: usize,
     /// Whether an operator requested the run, which then counts even if it finds nothing to do.
-    pub(crate) is_requested: bool,
+    pub is_requested: bool,
 }
 
 /// What a run needs from the owner of the log.
-pub(crate) trait LogOwner {
+pub trait LogOwner {
     fn now(&self) -> Timestamp;
 
     fn is_stopping(&self) -> bool;
@@ -59,7 +60,7 @@ pub(crate) trait LogOwner {
 }
 
 /// A compaction that can run beside the log's writer.
-pub(crate) struct Compaction {
+pub struct Compaction {
     reader: LogReader,
     options: LogOptions,
     generation: u64,
@@ -70,10 +71,8 @@ pub(crate) struct Compaction {
 impl PartitionLog {
     /// Prepares a compaction. First seals the active segment if it is due, which followers otherwise do only
     /// on an append.
-    pub(crate) fn compaction(
-        &mut self,
-        now: Option<Timestamp>,
-    ) -> Result<Compaction, StorageError> {
+    #[doc(hidden)]
+    pub fn compaction(&mut self, now: Option<Timestamp>) -> Result<Compaction, StorageError> {
         self.check_poison()?;
         let active = self.active.as_ref().zip(now);
         if active.is_some_and(|(active, now)| self.is_due(active, now)) {
@@ -107,7 +106,8 @@ impl PartitionLog {
     }
 
     /// Seals the active segment if it has records. Returns the log's end.
-    pub(crate) fn seal_now(&mut self) -> Result<Offset, StorageError> {
+    #[doc(hidden)]
+    pub fn seal_now(&mut self) -> Result<Offset, StorageError> {
         self.check_poison()?;
         self.roll().map(|()| self.log_end())
     }
@@ -141,7 +141,7 @@ impl Compaction {
     }
 
     /// Whether a background run is worth its I/O.
-    pub(crate) fn is_due(&self, appended_until: Timestamp, now: Timestamp) -> bool {
+    pub fn is_due(&self, appended_until: Timestamp, now: Timestamp) -> bool {
         let state = self.state();
         let (mut clean, mut dirty) = (0, 0);
         for sealed in self.segments(Offset::ZERO..self.stable) {
@@ -158,7 +158,7 @@ impl Compaction {
     }
 
     /// The offset below which the log was compacted at `time`, if there may be tombstones below it.
-    pub(crate) fn tombstones_compacted_by(&self, time: Timestamp) -> Option<Offset> {
+    pub fn tombstones_compacted_by(&self, time: Timestamp) -> Option<Offset> {
         let state = self.state();
         let (offset, _) = state.milestones.iter().rfind(|(_, at)| *at <= time)?;
         Some(self.stable.min(*offset)).filter(|offset| state.first_tombstone < *offset)
@@ -166,11 +166,7 @@ impl Compaction {
 
     /// Blocking, and long. Fails with [`ReadError::Closed`] if the log closes or its old records change meanwhile;
     /// completed passes are kept.
-    pub(crate) fn run(
-        &self,
-        rules: CompactionRules,
-        owner: &dyn LogOwner,
-    ) -> Result<(), ReadError> {
+    pub fn run(&self, rules: CompactionRules, owner: &dyn LogOwner) -> Result<(), ReadError> {
         if self.segments(Offset::ZERO..self.stable).is_empty() {
             return Ok(());
         }

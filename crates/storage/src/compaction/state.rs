@@ -1,4 +1,5 @@
 //! The durable state of a log's compaction. Layout: `docs/log_format.md`, "Compaction state".
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::io::{ErrorKind, IoSlice};
 use std::sync::{Arc, PoisonError};
@@ -7,12 +8,12 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 
 use super::Horizon;
-use crate::storage::disk::{OpenMode, create_dirs, read_readable};
-use crate::storage::error::{Attempt, StorageError};
-use crate::storage::log::{PartitionLog, remove_if_there};
-use crate::storage::reader::LogReader;
-use crate::storage::segment::{Place, u32_at};
-use crate::types::{Offset, Timestamp};
+use crate::disk::{OpenMode, create_dirs, read_readable};
+use crate::error::{Attempt, StorageError};
+use crate::log::{PartitionLog, remove_if_there};
+use crate::reader::LogReader;
+use crate::segment::{Place, u32_at};
+use pilgrimage_core::types::{Offset, Timestamp};
 
 const FILE: &str = "compaction";
 /// The first four bytes of the file: `PLK` and the format version.
@@ -26,15 +27,15 @@ const RESOLUTION: u64 = 8;
 
 /// What compaction has done to one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct CompactionStats {
-    pub(crate) saved_bytes: u64,
-    pub(crate) removed_records: u64,
+pub struct CompactionStats {
+    pub saved_bytes: u64,
+    pub removed_records: u64,
     /// When the last run ended.
-    pub(crate) last_run: Option<Timestamp>,
+    pub last_run: Option<Timestamp>,
     /// The duration of the last run that had work to do.
-    pub(crate) last_run_ms: u64,
+    pub last_run_ms: u64,
     /// Below this offset, each key has at most one record.
-    pub(crate) compacted_to: Offset,
+    pub compacted_to: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -137,7 +138,7 @@ fn identity(place: &Place) -> Vec<u8> {
 
 /// The state, shared by the log's writer, its readers and a running compaction.
 #[derive(Default)]
-pub(in crate::storage) struct StateFile {
+pub(crate) struct StateFile {
     state: ArcSwap<State>,
     /// Counts the writer's changes to old records, each of which ends a running compaction. Held during a store.
     generation: std::sync::Mutex<u64>,
@@ -145,7 +146,7 @@ pub(in crate::storage) struct StateFile {
 
 impl StateFile {
     /// Reads the file. Without a valid one, the log is compacted again from its start.
-    pub(in crate::storage) fn load(&self, place: &Place) -> Result<(), StorageError> {
+    pub(crate) fn load(&self, place: &Place) -> Result<(), StorageError> {
         let path = place.dir.join(FILE);
         let file = match place.disk.open(&path, OpenMode::Read) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -196,12 +197,14 @@ fn store(place: &Place, state: &State) -> Result<(), StorageError> {
 }
 
 impl LogReader {
-    pub(crate) fn horizon(&self) -> Horizon {
+    #[doc(hidden)]
+    pub fn horizon(&self) -> Horizon {
         self.shared.compaction.state.load().horizon
     }
 
     /// Totals over the life of this replica. Does no I/O.
-    pub(crate) fn compaction_stats(&self) -> CompactionStats {
+    #[doc(hidden)]
+    pub fn compaction_stats(&self) -> CompactionStats {
         let state = self.shared.compaction.get();
         CompactionStats {
             saved_bytes: state.saved_bytes,
@@ -228,7 +231,8 @@ impl PartitionLog {
 
     /// Prepares the log for batches from a leader with this horizon. Returns false if the log may have missed
     /// a tombstone, and must be copied again from its start (PROTOCOL K4).
-    pub(crate) fn admit_copy(&mut self, leader: Horizon) -> Result<bool, StorageError> {
+    #[doc(hidden)]
+    pub fn admit_copy(&mut self, leader: Horizon) -> Result<bool, StorageError> {
         let own = self.shared.compaction.state.load().horizon;
         if self.horizon_after_copy(own, leader) == Some(own) {
             return Ok(true);
@@ -244,10 +248,7 @@ impl PartitionLog {
 
     /// Prepares the log for a repair with batches from these offsets on, from replicas with these horizons.
     /// Returns false if a deleted key could come back (PROTOCOL K5).
-    pub(in crate::storage) fn admit_repair(
-        &self,
-        sources: &[(Offset, Horizon)],
-    ) -> Result<bool, StorageError> {
+    pub(crate) fn admit_repair(&self, sources: &[(Offset, Horizon)]) -> Result<bool, StorageError> {
         self.change_history(|state| {
             for (from, source) in sources {
                 state.replace_from(*from, state.horizon.with(*source, *from)?);
@@ -257,15 +258,12 @@ impl PartitionLog {
     }
 
     /// Prepares a truncation. Returns false if records from `to` on may have superseded earlier ones (PROTOCOL K6).
-    pub(in crate::storage) fn admit_truncation(&self, to: Offset) -> Result<bool, StorageError> {
+    pub(crate) fn admit_truncation(&self, to: Offset) -> Result<bool, StorageError> {
         self.change_history(|state| (state.horizon.reach <= to).then_some(()))
     }
 
     /// Drops what the state says of offsets from `end` on, which will hold other records.
-    pub(in crate::storage) fn forget_compaction_from(
-        &self,
-        end: Offset,
-    ) -> Result<(), StorageError> {
+    pub(crate) fn forget_compaction_from(&self, end: Offset) -> Result<(), StorageError> {
         let forgotten = self.change_history(|state| {
             let horizon = Horizon {
                 compacted: state.horizon.compacted.min(end),
@@ -279,7 +277,7 @@ impl PartitionLog {
     }
 
     /// Prepares an append as the leader. After an unclean election, the log may end before its horizon.
-    pub(in crate::storage) fn admit_append(&self) -> Result<(), StorageError> {
+    pub(crate) fn admit_append(&self) -> Result<(), StorageError> {
         match self.log_end() < self.shared.compaction.state.load().horizon.reach {
             true => self.forget_compaction_from(self.log_end()),
             false => Ok(()),

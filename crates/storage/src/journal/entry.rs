@@ -5,8 +5,8 @@ use std::io::BufRead;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::storage::segment::{array, u32_at, u64_at};
-use crate::types::{Offset, Partition, TopicId};
+use crate::segment::{array, u32_at, u64_at};
+use pilgrimage_core::types::{Offset, Partition, TopicId};
 
 /// The first four bytes of an entry: `PLJ` and the format version.
 const MAGIC: [u8; 4] = *b"PLJ\x01";

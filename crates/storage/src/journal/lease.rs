@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
 use super::entry::{self, Target};
-use crate::storage::disk::{DiskFile, OpenMode};
-use crate::storage::error::{Attempt, StorageError};
-use crate::storage::log::{PartitionLog, remove_if_there};
-use crate::storage::segment::FIRST;
-use crate::types::Timestamp;
+use crate::disk::{DiskFile, OpenMode};
+use crate::error::{Attempt, StorageError};
+use crate::log::{PartitionLog, remove_if_there};
+use crate::segment::FIRST;
+use pilgrimage_core::types::Timestamp;
 
 /// The extension of a marker file.
 const MARKER: &str = ".journaled";
@@ -30,7 +30,7 @@ pub(super) fn marker_path(dir: &Path, token: Uuid) -> PathBuf {
 }
 
 /// The token of a file, if it is a marker.
-pub(in crate::storage) fn marker_token(name: &str) -> Option<Uuid> {
+pub(crate) fn marker_token(name: &str) -> Option<Uuid> {
     name.strip_suffix(MARKER)?.parse().ok()
 }
 
@@ -72,7 +72,7 @@ impl Unflushed {
 }
 
 /// The state of a log that has joined the journal.
-pub(in crate::storage) struct Joined {
+pub(crate) struct Joined {
     target: Target,
     lease: Arc<Lease>,
     /// The last journal file that lists the segment as unflushed.
@@ -84,7 +84,8 @@ pub(in crate::storage) struct Joined {
 impl PartitionLog {
     /// Whether appending about `bytes` is a single small write into reserved space, behind durable records. Anything
     /// else may take long, and must not hold up the logs that share the flush.
-    pub(crate) fn suits_journal(&self, bytes: usize, now: Timestamp) -> bool {
+    #[doc(hidden)]
+    pub fn suits_journal(&self, bytes: usize, now: Timestamp) -> bool {
         let Some(active) = &self.active else {
             return false;
         };
@@ -97,7 +98,8 @@ impl PartitionLog {
             && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))
     }
 
-    pub(crate) fn has_joined_journal(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_joined_journal(&self) -> bool {
         self.joined.is_some()
     }
 
@@ -105,7 +107,8 @@ impl PartitionLog {
     ///
     /// # Errors
     /// When the marker cannot be made durable. The log is as it was.
-    pub(crate) fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
         let (Some(active), None) = (&self.active, &self.joined) else {
             return Ok(());
         };
@@ -137,14 +140,15 @@ impl PartitionLog {
     }
 
     /// Keeps a copy of the next append for [`Journal::commit`](super::Journal::commit), which must follow.
-    pub(crate) fn stage(&mut self) {
+    #[doc(hidden)]
+    pub fn stage(&mut self) {
         if let Some(joined) = &mut self.joined {
             joined.staged = Some(Vec::new());
         }
     }
 
     /// Copies batches that are about to be written, if they are to be journaled.
-    pub(in crate::storage) fn stage_write(&mut self, batches: &[IoSlice<'_>]) {
+    pub(crate) fn stage_write(&mut self, batches: &[IoSlice<'_>]) {
         if let Some(staged) = self.joined.as_mut().and_then(|it| it.staged.as_mut()) {
             staged.reserve(batches.iter().map(|batch| batch.len()).sum());
             batches.iter().for_each(|it| staged.extend_from_slice(it));
@@ -187,7 +191,7 @@ impl PartitionLog {
     }
 
     /// Flushes the active segment, in turn with the background flush.
-    pub(in crate::storage) fn fsync(
+    pub(crate) fn fsync(
         &self,
         path: &Path,
         sync: impl FnOnce() -> io::Result<()>,
@@ -200,7 +204,7 @@ impl PartitionLog {
     }
 
     /// Flushes the active segment and cancels the log's entries. A failure after the first change poisons the log.
-    pub(in crate::storage) fn leave_journal(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn leave_journal(&mut self) -> Result<(), StorageError> {
         let (Some(active), Some(_)) = (&self.active, &self.joined) else {
             return Ok(());
         };
@@ -217,7 +221,7 @@ impl PartitionLog {
     }
 
     /// Cancels the log's entries, durably. The active segment must be flushed.
-    pub(in crate::storage) fn cancel_entries(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn cancel_entries(&mut self) -> Result<(), StorageError> {
         let Some(joined) = self.joined.take() else {
             return Ok(());
         };
@@ -229,7 +233,7 @@ impl PartitionLog {
     }
 
     /// For a log that is being deleted: whatever its disk does, it does not keep a journal file from being discarded.
-    pub(in crate::storage) fn abandon_journal(&mut self) {
+    pub(crate) fn abandon_journal(&mut self) {
         // The flush matters only if a crash interrupts the deletion.
         let _ = self.leave_journal();
         let _ = self.cancel_entries();

@@ -25,7 +25,7 @@ use super::log::{PartitionLog, remove_if_there};
 use lease::Unflushed;
 pub(super) use lease::{Joined, marker_token};
 pub use overlay::JournalView;
-pub(crate) use replay::Replayed;
+pub use replay::Replayed;
 
 /// The journal's directory, beside `topics/`.
 const DIR: &str = "journal";
@@ -41,7 +41,7 @@ static PADDING: [u8; 128 * 1024] = [0; 128 * 1024];
 const PADDED_GROUP_BYTES: usize = PADDING.len() / 4;
 
 /// The single writer of a node's journal. Blocking.
-pub(crate) struct Journal {
+pub struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file_bytes: u64,
@@ -52,7 +52,7 @@ pub(crate) struct Journal {
 }
 
 /// One file of the journal, and the segments whose records depend on it.
-pub(crate) struct JournalFile {
+pub struct JournalFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -70,10 +70,7 @@ impl Journal {
     ///
     /// # Errors
     /// When the journal cannot be read. A log that cannot be written is no error: see [`Replayed::before_open`].
-    pub(crate) fn open(
-        disk: Arc<dyn Disk>,
-        topics: &Path,
-    ) -> Result<(Self, Replayed), StorageError> {
+    pub fn open(disk: Arc<dyn Disk>, topics: &Path) -> Result<(Self, Replayed), StorageError> {
         let dir = topics.with_file_name(DIR);
         let replayed = replay::run(disk.as_ref(), &dir, topics)?;
         let storage = dir.parent().and_then(|storage| disk.space(storage).ok());
@@ -92,7 +89,7 @@ impl Journal {
     }
 
     /// Whether the current file should be [retired](Self::retire) before the next commit.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.current.as_ref().is_some_and(|file| {
             self.file_bytes <= file.end || self.file_segments <= file.segments.len() as u64
         })
@@ -103,7 +100,7 @@ impl Journal {
     ///
     /// # Errors
     /// When the journal cannot be written or flushed. Every log is then left as it is, and can still be synced.
-    pub(crate) fn commit(&mut self, logs: &mut [&mut PartitionLog]) -> Result<(), StorageError> {
+    pub fn commit(&mut self, logs: &mut [&mut PartitionLog]) -> Result<(), StorageError> {
         let mut entries = Vec::with_capacity(logs.iter().map(|log| log.staged_len()).sum());
         let staged: Vec<bool> = logs
             .iter_mut()
@@ -125,7 +122,7 @@ impl Journal {
     }
 
     /// Ends the current file, if there is one. The next commit creates another.
-    pub(crate) fn retire(&mut self) -> Option<JournalFile> {
+    pub fn retire(&mut self) -> Option<JournalFile> {
         self.current.take()
     }
 
@@ -175,7 +172,7 @@ impl JournalFile {
     ///
     /// # Errors
     /// When a segment cannot be flushed. The file then stays, for the next start to replay.
-    pub(crate) fn discard(self) -> Result<(), StorageError> {
+    pub fn discard(self) -> Result<(), StorageError> {
         let mut flushed = Ok(());
         for segment in self.segments {
             flushed = flushed.and(segment.flush());

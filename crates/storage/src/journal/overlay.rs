@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::entry::Write;
 use super::replay::{self, Entries};
-use crate::storage::disk::{Disk, DiskFile, read_full};
-use crate::storage::error::{Attempt, StorageError};
-use crate::storage::inspect::{self, Seen, SegmentReport};
-use crate::storage::segment::parse_file_name;
+use crate::disk::{Disk, DiskFile, read_full};
+use crate::error::{Attempt, StorageError};
+use crate::inspect::{self, Seen, SegmentReport};
+use crate::segment::parse_file_name;
 
 /// Scans logs together with the records that, after a power loss, only their node's journal holds.
 #[derive(Debug, Default)]

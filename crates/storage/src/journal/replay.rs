@@ -12,10 +12,10 @@ use uuid::Uuid;
 use super::EXTENSION;
 use super::entry::{self, Target, Write};
 use super::lease::{marker_path, marker_token};
-use crate::storage::disk::{Disk, OpenMode, read_full};
-use crate::storage::error::{Attempt, StorageError};
-use crate::storage::log::remove_if_there;
-use crate::storage::segment::file_name;
+use crate::disk::{Disk, OpenMode, read_full};
+use crate::error::{Attempt, StorageError};
+use crate::log::remove_if_there;
+use crate::segment::file_name;
 
 /// Threads that replay. The time goes into flushes, which overlap well.
 const THREADS: usize = 32;
@@ -27,7 +27,7 @@ pub(super) type Entries = BTreeMap<Target, Vec<Write>>;
 
 /// The outcome of a replay, which decides whether a log may be opened.
 #[derive(Debug)]
-pub(crate) struct Replayed {
+pub struct Replayed {
     run: u64,
     /// The entries of logs that could not be written.
     pending: Entries,
@@ -35,7 +35,7 @@ pub(crate) struct Replayed {
 
 impl Replayed {
     /// The first half of all tokens that are generated until the journal is opened again.
-    pub(crate) fn run(&self) -> u64 {
+    pub fn run(&self) -> u64 {
         self.run
     }
 
@@ -43,7 +43,7 @@ impl Replayed {
     ///
     /// # Errors
     /// When some may be in the journal only. Opening the log would lose them.
-    pub(crate) fn before_open(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    pub fn before_open(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         for token in tokens(disk, dir)? {
             if token.as_u64_pair().0 == self.run {
                 // It failed in this process and was not closed. The next start replays its entries.

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::entry::{self, Target};
 use super::*;
-use crate::storage::tests::sim::{Crash, Faults, Rng, SimDisk};
-use crate::storage::tests::{EPOCH, TOPIC, batch, read_all, small_segments};
-use crate::storage::{FileCache, LogOptions, Recovery, inspect};
-use crate::types::{Compression, Offset, Partition, Timestamp};
+use crate::testing::sim::{Crash, Faults, Rng, SimDisk};
+use crate::tests::{EPOCH, TOPIC, batch, read_all, small_segments};
+use crate::{FileCache, LogOptions, Recovery, inspect};
 use Step::*;
+use pilgrimage_core::types::{Compression, Offset, Partition, Timestamp};
 
 const TOPICS: &str = "/data/topics";
 const LOGS: usize = 2;

@@ -9,11 +9,11 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::storage::{Disk, DiskDir, DiskFile, OpenMode};
+use crate::{Disk, DiskDir, DiskFile, OpenMode};
 
 /// Which pending operations survive a crash.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Crash {
+pub enum Crash {
     /// None.
     DropAll,
     /// All: the process died, the power stayed.
@@ -28,21 +28,21 @@ pub(crate) enum Crash {
 
 /// What goes wrong, counted from when it is set.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// Everything fails after so many changes.
-    pub(crate) halt_after: Option<u64>,
+    pub halt_after: Option<u64>,
     /// So many syncs succeed, the next one fails, and with it the kernel forgets what was dirty.
-    pub(crate) fail_sync_after: Option<u64>,
+    pub fail_sync_after: Option<u64>,
     /// So many writes succeed, the next one stops after so many bytes.
-    pub(crate) short_write_after: Option<(u64, usize)>,
+    pub short_write_after: Option<(u64, usize)>,
     /// So many reads succeed, the next one fails.
-    pub(crate) fail_read_after: Option<u64>,
+    pub fail_read_after: Option<u64>,
     /// These bytes of a file cannot be read.
-    pub(crate) unreadable: Option<(PathBuf, std::ops::Range<u64>)>,
+    pub unreadable: Option<(PathBuf, std::ops::Range<u64>)>,
     /// So many files and directories can be opened; then the process is out of file descriptors.
-    pub(crate) opens_left: Option<u64>,
+    pub opens_left: Option<u64>,
     /// Bytes that all files together may have.
-    pub(crate) quota: Option<u64>,
+    pub quota: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ struct State {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SimDisk {
+pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
@@ -95,11 +95,12 @@ struct SimFile {
     writable: bool,
 }
 
-pub(crate) struct Rng(pub(crate) u64);
+pub struct Rng(pub u64);
 
 impl Rng {
     /// SplitMix64.
-    pub(crate) fn next(&mut self) -> u64 {
+    #[allow(clippy::should_implement_trait)]
+    pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -107,7 +108,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
 
@@ -249,7 +250,7 @@ impl State {
 }
 
 impl SimDisk {
-    pub(crate) fn set_faults(&self, faults: Faults) {
+    pub fn set_faults(&self, faults: Faults) {
         let mut state = self.state.lock().unwrap();
         state.faults = faults;
         let changes = state.changes;
@@ -257,12 +258,12 @@ impl SimDisk {
     }
 
     /// Changes so far: the moments at which a crash can come.
-    pub(crate) fn changes(&self) -> u64 {
+    pub fn changes(&self) -> u64 {
         self.state.lock().unwrap().changes
     }
 
     /// The disk as it is found after a crash now.
-    pub(crate) fn crash(&self, mode: Crash) -> SimDisk {
+    pub fn crash(&self, mode: Crash) -> SimDisk {
         let mut rng = Rng(match mode {
             Crash::RandomSubset(seed) | Crash::Tear512(seed) => seed,
             _ => 0,
@@ -331,7 +332,7 @@ impl SimDisk {
     }
 
     /// A file's bytes as programs see them.
-    pub(crate) fn bytes(&self, path: &Path) -> Vec<u8> {
+    pub fn bytes(&self, path: &Path) -> Vec<u8> {
         let state = self.state.lock().unwrap();
         match state.names.get(path) {
             Some(Node::File(inode)) => state.inodes[*inode].current.clone(),
@@ -340,7 +341,7 @@ impl SimDisk {
     }
 
     /// Overwrites a file at rest, durably, as bit rot does.
-    pub(crate) fn replace_bytes(&self, path: &Path, bytes: Vec<u8>) {
+    pub fn replace_bytes(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.state.lock().unwrap();
         let Some(Node::File(inode)) = state.names.get(path).copied() else {
             panic!("no file {}", path.display())
@@ -353,7 +354,7 @@ impl SimDisk {
     }
 
     /// The paths of all files.
-    pub(crate) fn files(&self) -> Vec<PathBuf> {
+    pub fn files(&self) -> Vec<PathBuf> {
         let state = self.state.lock().unwrap();
         let files = state.names.iter().filter(|(_, node)| **node != Node::Dir);
         files.map(|(path, _)| path.clone()).collect()

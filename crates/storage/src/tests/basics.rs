@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::storage::{AppendError, ReadError, StdDisk};
+use crate::{AppendError, ReadError, StdDisk};
 
 fn open(dir: &Path, options: LogOptions) -> (PartitionLog, Recovery) {
     open_on(Arc::new(StdDisk), dir, options)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::sim::{Crash, SimDisk};
 use super::*;
-use crate::storage::{OpenError, ReadError, inspect};
+use crate::{OpenError, ReadError, inspect};
 
 const DIR: &str = "/log";
 
@@ -307,7 +307,7 @@ fn a_torn_tail_is_cut_and_kept_for_inspection() {
     assert_eq!(log.log_end(), Offset(1));
     let begun = bytes
         .windows(4)
-        .rposition(|window| window == crate::record::MAGIC)
+        .rposition(|window| window == pilgrimage_core::record::MAGIC)
         .unwrap();
     let cut = (data - 1 - begun) as u64;
     let [kept] = &recovery.quarantined[..] else {
@@ -330,7 +330,7 @@ fn a_torn_tail_is_cut_and_kept_for_inspection() {
 fn what_a_torn_batch_holds_is_not_taken_for_batches() {
     let from_last_magic = |bytes: &[u8]| {
         let mut windows = bytes.windows(4);
-        let begun = windows.rposition(|window| window == crate::record::MAGIC);
+        let begun = windows.rposition(|window| window == pilgrimage_core::record::MAGIC);
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
         bytes[begun.unwrap()..end].to_vec()
     };
@@ -390,7 +390,7 @@ fn a_batch_of_another_history_is_not_taken_for_this_one() {
         let at = bytes
             .windows(4)
             .enumerate()
-            .filter(|(_, w)| *w == crate::record::MAGIC);
+            .filter(|(_, w)| *w == pilgrimage_core::record::MAGIC);
         at.map(|(at, _)| at).collect::<Vec<_>>()[2..4].to_vec()
     };
     let (from, to) = (third(&bytes)[0], third(&bytes)[1]);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::sim::{Crash, Faults, SimDisk};
 use super::*;
-use crate::storage::{AppendError, ReadError, StorageError};
+use crate::{AppendError, ReadError, StorageError};
 
 const DIR: &str = "/log";
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::sim::SimDisk;
 use super::*;
-use crate::storage::{checkpoint, inspect, segment::SegmentHeader};
+use crate::{checkpoint, inspect, segment::SegmentHeader};
 
 fn hex(bytes: &[u8]) -> String {
     let lines = bytes.chunks(32).map(|line| {

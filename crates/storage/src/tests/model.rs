@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::{ReadError, StdDisk};
+use crate::{ReadError, StdDisk};
 
 #[derive(Debug, Clone)]
 enum Op {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::replica::follow;
 use super::sim::{Crash, Rng, SimDisk};
 use super::*;
-use crate::record::{Extension, Key, PartOf};
+use pilgrimage_core::record::{Extension, Key, PartOf};
 
 const DIR: &str = "/log";
 

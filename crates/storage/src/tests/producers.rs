@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::replica::{follow, replicated};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
-use crate::producer::Producers;
-use crate::record::{Extension, Header, Key, Mark};
-use crate::storage::Gap;
+use crate::Gap;
+use pilgrimage_core::producer::Producers;
+use pilgrimage_core::record::{Extension, Header, Key, Mark};
 
 const DIR: &str = "/log";
 

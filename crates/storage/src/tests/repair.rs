@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::replica::{follow, open, replicated, stored};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
-use crate::record::Header;
-use crate::storage::{Damage, Gap, ReadError, inspect, loss_is_known};
+use crate::{Damage, Gap, ReadError, inspect, loss_is_known};
+use pilgrimage_core::record::Header;
 
 const DIR: &str = "/log";
 const SEGMENT: u64 = 1_500;

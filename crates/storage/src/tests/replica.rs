@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::sim::{Crash, Faults, SimDisk};
 use super::*;
-use crate::record::Batch;
-use crate::storage::{AppendError, ReadError, ReplicaBatches, ReplicateError, inspect};
+use crate::{AppendError, ReadError, ReplicaBatches, ReplicateError, inspect};
+use pilgrimage_core::record::Batch;
 
 const DIR: &str = "/log";
 
@@ -179,9 +179,9 @@ fn f3_only_the_very_next_sound_batches_of_this_log_are_appended() {
     late.header.leader_epoch = LeaderEpoch(1);
     let mut bytes = BytesMut::from(&late.bytes()[..]);
     let header = late.header.clone();
-    crate::record::assign(
+    pilgrimage_core::record::assign(
         &mut bytes,
-        &crate::record::Assignment {
+        &pilgrimage_core::record::Assignment {
             topic_id: TOPIC,
             partition: PARTITION,
             leader_epoch: LeaderEpoch(1),

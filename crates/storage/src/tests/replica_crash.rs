@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::replica::{follow, stored};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
-use crate::record::Batch;
-use crate::storage::{index, segment::SegmentHeader};
+use crate::{index, segment::SegmentHeader};
+use pilgrimage_core::record::Batch;
 
 #[derive(Debug, Clone, Copy)]
 enum Step {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::replica::{follow, open, replicated, stored};
 use super::sim::SimDisk;
 use super::*;
-use crate::record::Batch;
+use pilgrimage_core::record::Batch;
 
 #[derive(Debug, Clone)]
 enum Op {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::*;
-use crate::storage::StdDisk;
+use crate::StdDisk;
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::sim::{Faults, SimDisk};
 use super::*;
-use crate::storage::{AppendError, ReadError};
+use crate::{AppendError, ReadError};
 
 fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     let mut paths = disk.files();

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::sim::{Crash, Faults, SimDisk};
 use super::*;
-use crate::record::Codec;
-use crate::storage::{AppendError, Deleted, ReadError, StdDisk, StorageError, destroy, inspect};
+use crate::{AppendError, Deleted, ReadError, StdDisk, StorageError, destroy, inspect};
+use pilgrimage_core::record::Codec;
 
 const DIR: &str = "/log";
 
@@ -203,7 +203,7 @@ fn a_log_that_is_destroyed_leaves_nothing_and_does_not_call_its_records_deleted(
         assert!(matches!(read, Err(ReadError::Closed)), "{read:?}");
     }
     assert_eq!(reader.log_start(), Offset(0));
-    crate::storage::destroy(&StdDisk, &path).unwrap();
+    crate::destroy(&StdDisk, &path).unwrap();
 }
 
 fn zstd(segment_bytes: u64) -> LogOptions {
@@ -474,11 +474,12 @@ fn the_first_append_says_what_kept_it_from_creating_the_log() {
 fn batches_keep_the_codec_they_came_with() {
     let disk = SimDisk::default();
     let (mut log, _) = open(&disk, zstd(1 << 20));
-    let mut builder = crate::record::BatchBuilder::default();
-    let record = crate::record::Record::text("again and again and again and again and again");
+    let mut builder = pilgrimage_core::record::BatchBuilder::default();
+    let record =
+        pilgrimage_core::record::Record::text("again and again and again and again and again");
     (0..20).for_each(|_| builder.push(&record, Timestamp(0)));
     let packed = builder
-        .build(Codec::Zstd, crate::record::Producer::default())
+        .build(Codec::Zstd, pilgrimage_core::record::Producer::default())
         .unwrap();
     log.append(
         vec![packed.bytes().as_ref().into(), batch(&["plain"])],

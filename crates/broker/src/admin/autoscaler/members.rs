@@ -1,26 +1,27 @@
 //! The cluster as the autoscaler sees it, and the changes that it makes to nodes.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::usage::{MeasureUsage, Usage};
-use crate::broker::Broker;
-use crate::broker::admin::ClusterError;
-use crate::coordinator;
-use crate::metadata::{Command, NodeStatus, TopicEntry};
-use crate::scaling::Sample;
-use crate::types::{BrokerId, COPIES, NodeId, Timestamp, majority_above_two};
+use crate::Broker;
+use crate::admin::ClusterError;
+use pilgrimage_core::scaling::Sample;
+use pilgrimage_core::types::{BrokerId, COPIES, NodeId, Timestamp, majority_above_two};
+use pilgrimage_metadata::{Command, NodeStatus, TopicEntry};
+use pilgrimage_node::coordinator;
 
 /// How long a node may take to report its load.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node with a process of its own. Brokers inside another node's process add no capacity.
 #[derive(Debug, Clone)]
-pub(crate) struct Member {
-    pub(crate) id: NodeId,
-    pub(crate) name: BrokerId,
-    pub(crate) status: NodeStatus,
-    pub(crate) draining: bool,
+pub struct Member {
+    pub id: NodeId,
+    pub name: BrokerId,
+    pub status: NodeStatus,
+    pub draining: bool,
 }
 
 /// The fewest nodes on which a topic has what its settings demand.
@@ -36,16 +37,19 @@ fn nodes_needed(topic: &TopicEntry) -> u32 {
 }
 
 impl Broker {
-    pub(crate) fn is_controller(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_controller(&self) -> bool {
         let store = self.node().store();
         store.is_leader() && store.is_sound() && !self.node().is_leaving()
     }
 
-    pub(crate) fn wall_clock(&self) -> Timestamp {
+    #[doc(hidden)]
+    pub fn wall_clock(&self) -> Timestamp {
         self.node().now()
     }
 
-    pub(crate) fn cluster_members(&self) -> Vec<Member> {
+    #[doc(hidden)]
+    pub fn cluster_members(&self) -> Vec<Member> {
         let view = self.node().view();
         let nodes = view.nodes().filter(|node| !node.http.is_empty());
         let members = nodes.map(|node| Member {
@@ -59,7 +63,8 @@ impl Broker {
 
     /// Whether a node can stop without reducing redundancy: it has no replica and no vote, and no partition is
     /// under-replicated.
-    pub(crate) fn is_dispensable(&self, id: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_dispensable(&self, id: NodeId) -> bool {
         let (raft, view) = (self.node().store().status(), self.node().view());
         let mut records = view.partitions().map(|(_, _, record)| record);
         !raft.is_changing
@@ -69,7 +74,8 @@ impl Broker {
             })
     }
 
-    pub(crate) async fn set_draining(&self, id: NodeId, drain: bool) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn set_draining(&self, id: NodeId, drain: bool) -> Result<(), ClusterError> {
         let command = match drain {
             true => Command::DrainNode { id },
             false => Command::UndrainNode { id },
@@ -78,7 +84,8 @@ impl Broker {
     }
 
     /// Requests every live node's load. `leaving` counts as draining, even if its drain has not begun.
-    pub(crate) async fn sample_load(&self, leaving: Option<NodeId>) -> Sample {
+    #[doc(hidden)]
+    pub async fn sample_load(&self, leaving: Option<NodeId>) -> Sample {
         let members = self.cluster_members();
         let live = members.iter().filter(|node| node.status.is_live());
         let reports =

@@ -1,26 +1,26 @@
 //! The autoscaler's policy and status, and what its loop in `autoscale` needs from the cluster.
-#![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports))]
 
 mod members;
 mod partitions;
-pub(in crate::broker) mod readings;
+pub(crate) mod readings;
 mod state;
-pub(in crate::broker) mod usage;
+pub(crate) mod usage;
 
-pub(crate) use members::Member;
-pub(crate) use readings::Reading;
-pub(crate) use state::{Leaving, Phase, State, Step};
+pub use members::Member;
+pub use readings::Reading;
+pub use state::{Leaving, Phase, State, Step};
 
 use super::{ClusterError, Finding, Severity};
-use crate::api::v1::{
-    Autoscaler, AutoscalerFailure, AutoscalerHistory, AutoscalerPolicy, AutoscalerStep,
+use crate::Broker;
+use pilgrimage_api::v1::{
+    Autoscaler, AutoscalerFailure, AutoscalerFailureFields, AutoscalerFields, AutoscalerHistory,
+    AutoscalerHistoryFields, AutoscalerPolicy, AutoscalerStep, AutoscalerStepFields,
 };
-use crate::broker::Broker;
-use crate::types::Code;
+use pilgrimage_core::types::Code;
 
 /// What a node keeps in memory for the autoscaler.
 #[derive(Default)]
-pub(in crate::broker) struct Measurements {
+pub(crate) struct Measurements {
     meter: usage::Meter,
     readings: readings::Readings,
 }
@@ -57,7 +57,7 @@ impl Broker {
     /// Load and size of the cluster over about the last hour.
     pub fn autoscaler_history(&self) -> AutoscalerHistory {
         let points = self.parts.autoscaler.readings.history().into();
-        AutoscalerHistory { points }
+        AutoscalerHistory::from(AutoscalerHistoryFields { points })
     }
 
     fn current_reading(&self, state: &State) -> Option<Reading> {
@@ -66,7 +66,8 @@ impl Broker {
     }
 
     /// The nodes that stay, and the one that `step` removes.
-    pub(crate) fn node_count(&self, step: Option<&Step>) -> u32 {
+    #[doc(hidden)]
+    pub fn node_count(&self, step: Option<&Step>) -> u32 {
         let leaving = step.and_then(|step| step.phase.leaving());
         let leaving = leaving.map(|node| node.id);
         let members = self.cluster_members().into_iter();
@@ -74,7 +75,8 @@ impl Broker {
         counted.count() as u32
     }
 
-    pub(crate) fn describe_autoscaler(&self, state: State) -> Autoscaler {
+    #[doc(hidden)]
+    pub fn describe_autoscaler(&self, state: State) -> Autoscaler {
         let reading = self.current_reading(&state);
         let nodes = self.node_count(state.step.as_ref());
         let (desired, reason) = match (&state.step, &reading) {
@@ -83,26 +85,30 @@ impl Broker {
             (None, None) if state.policy.enabled => (nodes, "no measurement yet".into()),
             (None, None) => (nodes, "the autoscaler is disabled".into()),
         };
-        Autoscaler {
+        Autoscaler::from(AutoscalerFields {
             policy: state.policy,
             load: reading.as_ref().map(|reading| reading.point.load),
             provider: reading.map(|reading| reading.provider),
             nodes,
             desired,
             reason,
-            step: state.step.map(|step| AutoscalerStep {
-                phase: step.phase.name().to_owned(),
-                node: step.phase.leaving().map(|node| node.name.to_string()),
-                to: step.to,
-                since: step.since.rfc3339(),
+            step: state.step.map(|step| {
+                AutoscalerStep::from(AutoscalerStepFields {
+                    phase: step.phase.name().to_owned(),
+                    node: step.phase.leaving().map(|node| node.name.to_string()),
+                    to: step.to,
+                    since: step.since.rfc3339(),
+                })
             }),
-            failure: state.failure.map(|failure| AutoscalerFailure {
-                message: failure.message,
-                attempts: failure.attempts,
-                retry_at: failure.retry_at.rfc3339(),
+            failure: state.failure.map(|failure| {
+                AutoscalerFailure::from(AutoscalerFailureFields {
+                    message: failure.message,
+                    attempts: failure.attempts,
+                    retry_at: failure.retry_at.rfc3339(),
+                })
             }),
             decisions: state.decisions,
-        }
+        })
     }
 
     /// What the cluster's health says about the autoscaler.

@@ -1,10 +1,10 @@
 //! The number of partitions up to which the autoscaler may grow a topic.
 
-use crate::broker::Broker;
-use crate::broker::admin::ClusterError;
-use crate::metadata::Catalog;
-use crate::scaling::Growable;
-use crate::types::{Code, TopicId, TopicName, limits};
+use crate::Broker;
+use crate::admin::ClusterError;
+use pilgrimage_core::scaling::Growable;
+use pilgrimage_core::types::{Code, TopicId, TopicName, limits};
+use pilgrimage_metadata::Catalog;
 
 fn key(topic: TopicId) -> String {
     Catalog::topic_key(topic, "max_partitions")
@@ -59,10 +59,8 @@ impl Broker {
     }
 
     /// Those of `topics` that have a maximum.
-    pub(crate) fn growable<'a>(
-        &self,
-        topics: impl Iterator<Item = &'a TopicName>,
-    ) -> Vec<Growable> {
+    #[doc(hidden)]
+    pub fn growable<'a>(&self, topics: impl Iterator<Item = &'a TopicName>) -> Vec<Growable> {
         let view = self.node().view();
         let growable = topics.filter_map(|name| {
             let topic = view

@@ -2,6 +2,7 @@
 //!
 //! They change too often for the Raft log. With a copy on each node, any of them serves the status, and the history
 //! survives a change of controller.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use arc_swap::ArcSwapOption;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::v1::AutoscalerPoint;
-use crate::broker::Broker;
-use crate::node::rpc::ask;
-use crate::types::NodeId;
+use crate::Broker;
+use pilgrimage_api::v1::AutoscalerPoint;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_node::node::rpc::ask;
 
 const MAX_POINTS: usize = 720;
 /// The least time between two points of the same size: a little under the usual five seconds between samples.
@@ -25,17 +26,17 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One measurement and the controller's conclusion.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Reading {
-    pub(crate) point: AutoscalerPoint,
-    pub(crate) provider: String,
-    pub(crate) reason: String,
+pub struct Reading {
+    pub point: AutoscalerPoint,
+    pub provider: String,
+    pub reason: String,
     /// Whether a load is above its target and the autoscaler cannot lower it.
-    pub(crate) is_stuck: bool,
+    pub is_stuck: bool,
 }
 
 /// Request: keep this reading. The response is true if the node has no earlier ones.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct ShareReading {
+pub(crate) struct ShareReading {
     reading: Reading,
     /// Replaces the node's history.
     history: Option<VecDeque<AutoscalerPoint>>,
@@ -92,12 +93,13 @@ impl Readings {
 
 impl Broker {
     /// Serves [`ShareReading`].
-    pub(in crate::broker) async fn keep_reading(&self, shared: ShareReading) -> bool {
+    pub(crate) async fn keep_reading(&self, shared: ShareReading) -> bool {
         self.parts.autoscaler.readings.keep(shared)
     }
 
     /// Gives a reading to every live node, this one included.
-    pub(crate) async fn share_reading(&self, reading: Reading) {
+    #[doc(hidden)]
+    pub async fn share_reading(&self, reading: Reading) {
         let shared = ShareReading {
             reading,
             history: None,

@@ -1,15 +1,16 @@
 //! What the autoscaler stores in the catalog: the policy, the step in progress and the latest decisions.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::v1::{AutoscalerDecision, AutoscalerPolicy};
-use crate::broker::Broker;
-use crate::broker::admin::ClusterError;
-use crate::metadata::Catalog;
-use crate::node::CatalogError;
-use crate::scaling::Policy;
-use crate::telemetry;
-use crate::types::{BrokerId, NodeId, Timestamp, limits, parse_span};
+use crate::Broker;
+use crate::admin::ClusterError;
+use pilgrimage_api::v1::{AutoscalerDecision, AutoscalerDecisionFields, AutoscalerPolicy};
+use pilgrimage_core::scaling::Policy;
+use pilgrimage_core::telemetry;
+use pilgrimage_core::types::{BrokerId, NodeId, Timestamp, limits, parse_span};
+use pilgrimage_metadata::Catalog;
+use pilgrimage_node::node::CatalogError;
 
 const KEY: &str = "autoscaler/state";
 const MAX_DECISIONS: usize = 20;
@@ -19,29 +20,29 @@ const MAX_BACKOFF: i64 = 300_000;
 
 /// The replicated state. It is one entry, so a step begins only under the policy that called for it.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct State {
-    pub(crate) policy: AutoscalerPolicy,
-    pub(crate) step: Option<Step>,
-    pub(crate) failure: Option<Failure>,
+pub struct State {
+    pub policy: AutoscalerPolicy,
+    pub step: Option<Step>,
+    pub failure: Option<Failure>,
     /// Newest first.
-    pub(crate) decisions: Vec<AutoscalerDecision>,
+    pub decisions: Vec<AutoscalerDecision>,
 }
 
 /// A change of size that has begun. Every phase is idempotent, so the next controller repeats the current one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Step {
-    pub(crate) phase: Phase,
+pub struct Step {
+    pub phase: Phase,
     /// Nodes after this step.
-    pub(crate) to: u32,
+    pub to: u32,
     /// Nodes after all steps; nodes leave one at a time.
-    pub(crate) desired: u32,
-    pub(crate) reason: String,
-    pub(crate) since: Timestamp,
+    pub desired: u32,
+    pub reason: String,
+    pub since: Timestamp,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Phase {
+pub enum Phase {
     /// The provider starts nodes, and they join.
     Starting,
     /// The node gives up its replicas and its vote.
@@ -54,13 +55,13 @@ pub(crate) enum Phase {
 
 /// The node that a step removes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Leaving {
-    pub(crate) id: NodeId,
-    pub(crate) name: BrokerId,
+pub struct Leaving {
+    pub id: NodeId,
+    pub name: BrokerId,
 }
 
 impl Phase {
-    pub(crate) fn leaving(&self) -> Option<&Leaving> {
+    pub fn leaving(&self) -> Option<&Leaving> {
         match self {
             Self::Starting => None,
             Self::Draining(node) | Self::Stopping(node) | Self::Cancelling(node) => Some(node),
@@ -78,8 +79,8 @@ impl Phase {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Failure {
-    pub(crate) message: String,
+pub struct Failure {
+    pub message: String,
     pub(crate) attempts: u32,
     pub(crate) retry_at: Timestamp,
 }
@@ -91,31 +92,31 @@ impl State {
     }
 
     /// The policy, if it is enabled.
-    pub(crate) fn active_policy(&self) -> Option<Policy> {
+    pub fn active_policy(&self) -> Option<Policy> {
         validate(&self.policy).ok().filter(|_| self.policy.enabled)
     }
 
     /// Whether a failure still delays the next attempt. A deadline too far ahead came from a wrong clock.
-    pub(crate) fn is_backing_off(&self, now: Timestamp) -> bool {
+    pub fn is_backing_off(&self, now: Timestamp) -> bool {
         let left = |failure: &Failure| failure.retry_at.0.saturating_sub(now.0);
         let left = self.failure.as_ref().map(left);
         left.is_some_and(|left| (1..=MAX_BACKOFF).contains(&left))
     }
 
-    pub(crate) fn log(&mut self, at: Timestamp, action: &str, (from, to): (u32, u32), why: &str) {
-        let decision = AutoscalerDecision {
+    pub fn log(&mut self, at: Timestamp, action: &str, (from, to): (u32, u32), why: &str) {
+        let decision = AutoscalerDecision::from(AutoscalerDecisionFields {
             at: at.rfc3339(),
             action: action.to_owned(),
             from,
             to,
             reason: why.to_owned(),
-        };
+        });
         self.decisions.insert(0, decision);
         self.decisions.truncate(MAX_DECISIONS);
     }
 
     /// Records a failed attempt at a size of `nodes`, and backs off.
-    pub(crate) fn fail(&mut self, at: Timestamp, nodes: u32, message: &str) {
+    pub fn fail(&mut self, at: Timestamp, nodes: u32, message: &str) {
         let before = self.failure.take();
         let failed = before.as_ref().map_or(0, |failure| failure.attempts);
         if before.is_none_or(|before| before.message != message) {
@@ -163,12 +164,14 @@ impl From<CatalogError> for ClusterError {
 
 impl Broker {
     /// The state as this node has applied it; none if no policy was ever set.
-    pub(crate) fn autoscaler_state(&self) -> Option<State> {
+    #[doc(hidden)]
+    pub fn autoscaler_state(&self) -> Option<State> {
         State::read(&self.node().store().catalog())
     }
 
     /// Applies `edit` to the latest state and stores the result. `edit` also gets the time, and may run again.
-    pub(crate) async fn edit_autoscaler(
+    #[doc(hidden)]
+    pub async fn edit_autoscaler(
         &self,
         edit: impl Fn(&mut State, Timestamp),
     ) -> Result<(), ClusterError> {

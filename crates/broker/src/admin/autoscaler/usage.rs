@@ -9,12 +9,12 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::broker::Broker;
-use crate::broker::admin::load::cpu_seconds;
-use crate::node::rpc::{PartitionKey, ask};
-use crate::node::{Node, kept_free};
-use crate::scaling::{NodeLoad, PartitionLoad};
-use crate::types::Offset;
+use crate::Broker;
+use crate::admin::load::cpu_seconds;
+use pilgrimage_core::scaling::{NodeLoad, PartitionLoad};
+use pilgrimage_core::types::Offset;
+use pilgrimage_node::node::rpc::{PartitionKey, ask};
+use pilgrimage_node::node::{Node, kept_free};
 
 /// Rates are means over at least this long, once the node has been measured for that long.
 const MIN_WINDOW: Duration = Duration::from_secs(2);
@@ -25,13 +25,13 @@ const MAX_PARTITIONS: usize = 256;
 
 /// Request: the node's load. The first one only starts the measurement.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::broker) struct MeasureUsage {}
+pub(crate) struct MeasureUsage {}
 
 ask!(MeasureUsage, "/autoscaler/usage", Control, Option<Usage>);
 
 /// A node's load, and the busiest partitions that it leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Usage {
+pub(crate) struct Usage {
     pub(super) load: NodeLoad,
     pub(super) busiest: Vec<PartitionLoad>,
 }
@@ -110,7 +110,7 @@ fn busiest(node: &Node, before: &Counters, now: &Counters, bytes_in: f64) -> Vec
 
 impl Broker {
     /// Serves [`MeasureUsage`].
-    pub(in crate::broker) async fn measure_usage(&self) -> Option<Usage> {
+    pub(crate) async fn measure_usage(&self) -> Option<Usage> {
         let node = self.node();
         let now = Arc::new(read_counters(node));
         let before = self.parts.autoscaler.meter.rotate(&now)?;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::text::{some, verb};
 use super::{Finding, Judge, critical, notice, warning};
-use crate::replica::{DamageState, DamagedRange};
-use crate::types::{NodeId, TopicName};
+use pilgrimage_core::types::{NodeId, TopicName};
+use pilgrimage_node::replica::{DamageState, DamagedRange};
 
 /// Records that something is said of: where they are, and of which topic.
 type Named = BTreeSet<(TopicName, String)>;

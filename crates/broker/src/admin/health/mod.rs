@@ -12,8 +12,8 @@ use std::sync::Arc;
 use self::text::{alternatives, list, one_topic, partitions, plural, some, span, verb};
 use super::report::NodeReport;
 use super::{ClusterStatus, NodeDescription};
-use crate::metadata::{NodeStatus, Successor};
-use crate::types::{NodeId, PartitionRecord, TopicName, TopicPartition};
+use pilgrimage_core::types::{NodeId, PartitionRecord, TopicName, TopicPartition};
+use pilgrimage_metadata::{NodeStatus, Successor};
 
 /// How bad it is. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

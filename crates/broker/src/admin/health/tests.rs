@@ -4,12 +4,12 @@ use Severity::{Critical, Notice, Warning};
 use uuid::Uuid;
 
 use super::*;
-use crate::broker::admin::load::Load;
-use crate::broker::admin::report::{MetadataReport, NodeReport};
-use crate::broker::admin::{Copying, PartitionCounts, ReplicaMove};
-use crate::metadata::NodeEntry;
-use crate::replica::{DamageState, DamagedRange};
-use crate::types::{Incarnation, LeaderEpoch, Offset, Partition, Replica, Timestamp};
+use crate::admin::load::Load;
+use crate::admin::report::{MetadataReport, NodeReport};
+use crate::admin::{Copying, PartitionCounts, ReplicaMove};
+use pilgrimage_core::types::{Incarnation, LeaderEpoch, Offset, Partition, Replica, Timestamp};
+use pilgrimage_metadata::NodeEntry;
+use pilgrimage_node::replica::{DamageState, DamagedRange};
 
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::types::{TopicName, TopicPartition};
+use pilgrimage_core::types::{TopicName, TopicPartition};
 
 /// Things named one by one in a sentence; the others are counted.
 const NAMED: usize = 4;

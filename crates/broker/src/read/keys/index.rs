@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::record::{Batch, StoredRecord};
-use crate::storage::ReadError;
-use crate::types::Offset;
+use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::types::Offset;
+use pilgrimage_storage::ReadError;
 
 /// Decompressed bytes per block, and so what a lookup reads; more if one batch is larger.
 const BLOCK_BYTES: usize = 256 * 1024;
@@ -22,7 +22,7 @@ const BLOCK_OVERHEAD: usize = 128;
 /// Offsets that a lookup indexes first. It doubles them until it finds its key.
 const FIRST_STEP: u64 = 4096;
 
-/// Reads batches as [`LogReader::read`](crate::storage::LogReader::read) does.
+/// Reads batches as [`LogReader::read`](pilgrimage_storage::LogReader::read) does.
 pub(super) type ReadLog<'a> = &'a dyn Fn(Offset, usize) -> Result<Bytes, ReadError>;
 
 /// The keys of a range of offsets.
@@ -230,8 +230,8 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::record::{Assignment, BatchBuilder, Codec, Producer, Record, assign};
-    use crate::types::{LeaderEpoch, Partition, Timestamp, TopicId};
+    use pilgrimage_core::record::{Assignment, BatchBuilder, Codec, Producer, Record, assign};
+    use pilgrimage_core::types::{LeaderEpoch, Partition, Timestamp, TopicId};
 
     const BATCH_RECORDS: u64 = 100;
 

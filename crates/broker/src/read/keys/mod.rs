@@ -12,13 +12,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use self::index::Index;
-use crate::broker::{Broker, FetchError};
-use crate::node::Topic;
-use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
-use crate::partition::PartitionHandle;
-use crate::record::{Batch, BatchBuilder, Codec, Producer, StoredRecord, partition_for_key};
-use crate::storage::{LogReader, ReadError};
-use crate::types::{Code, LeaderEpoch, Offset, Partition, TopicName};
+use crate::{Broker, FetchError};
+use pilgrimage_core::record::{
+    Batch, BatchBuilder, Codec, Producer, StoredRecord, partition_for_key,
+};
+use pilgrimage_core::types::{Code, LeaderEpoch, Offset, Partition, TopicName};
+use pilgrimage_node::node::Topic;
+use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_storage::{LogReader, ReadError};
 
 /// Memory of all key indexes of a node.
 const INDEX_BYTES: usize = 128 * 1024 * 1024;
@@ -58,7 +60,7 @@ impl LookupError {
 /// Finds the last record with the key that follows. The response is its offset, followed by a batch of that
 /// one record.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::broker) struct FindKey {
+pub(crate) struct FindKey {
     partition: PartitionKey,
 }
 
@@ -79,7 +81,7 @@ struct Indexed {
 type SharedIndex = Arc<tokio::sync::Mutex<Indexed>>;
 
 /// The key indexes of the partitions that this node leads.
-pub(in crate::broker) struct KeyIndexes {
+pub(crate) struct KeyIndexes {
     indexes: Cache<PartitionKey, SharedIndex>,
     budget: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
@@ -189,7 +191,7 @@ impl Broker {
     }
 
     /// Whether the record at this partition and offset is still the last one with its key.
-    pub(in crate::broker) async fn is_latest(
+    pub(crate) async fn is_latest(
         &self,
         topic: &Arc<Topic>,
         key: &[u8],
@@ -306,7 +308,7 @@ impl Broker {
     }
 
     /// Serves [`FindKey`].
-    pub(in crate::broker) async fn serve_find_key(
+    pub(crate) async fn serve_find_key(
         &self,
         request: FindKey,
         key: Bytes,

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::*;
-use crate::tasks::Verdict;
+use pilgrimage_core::tasks::Verdict;
 
 #[tokio::test]
 async fn a_consumer_of_an_embedded_broker_works_at_once_but_in_the_order_of_keys() {

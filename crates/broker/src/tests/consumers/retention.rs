@@ -1,7 +1,7 @@
 //! Retention and queues.
 
 use super::*;
-use crate::types::TopicPatch;
+use pilgrimage_core::types::TopicPatch;
 
 /// Topics whose records are too old at once.
 async fn short_lived(broker: &Broker, names: [&str; 2]) {

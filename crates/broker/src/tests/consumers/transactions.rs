@@ -1,12 +1,12 @@
 //! What is sent again happens once, whatever has happened to the topics and to other keys since.
 
 use super::*;
-use crate::broker::queues::Acknowledge;
-use crate::broker::transactions::requests::{Decide, Decided, Judge};
-use crate::broker::transactions::two_phase::Prepare;
-use crate::coordinator::TransactionAppend;
-use crate::group::MemberId;
-use crate::queue::{Token, Undecided};
+use crate::queues::Acknowledge;
+use crate::transactions::requests::{Decide, Decided, Judge};
+use crate::transactions::two_phase::Prepare;
+use pilgrimage_core::group::MemberId;
+use pilgrimage_core::queue::{Token, Undecided};
+use pilgrimage_node::coordinator::TransactionAppend;
 
 fn sending(key: &str, records: Vec<(&str, Record)>) -> TransactionRequest {
     let records = records

@@ -9,7 +9,7 @@ use crate::types::*;
 
 /// What the controller wants to happen.
 #[derive(Debug, Clone)]
-pub(crate) enum Act {
+pub enum Act {
     /// With the heir of each partition, if one was found.
     Fence(NodeId, Vec<Option<NodeId>>),
     Unfence(NodeId),
@@ -37,7 +37,7 @@ pub(crate) enum Act {
 }
 
 /// Who decides: in place of the rules themselves, what has them built in.
-pub(crate) trait Constitution: std::fmt::Debug {
+pub trait Constitution: std::fmt::Debug {
     /// Does it, if it is allowed; what is not changes nothing. Answers a wish for another in-sync
     /// set, and whether a move was planned.
     fn act(&mut self, act: &Act) -> Acted;
@@ -50,18 +50,18 @@ pub(crate) type Founding = dyn Fn(&State) -> Box<dyn Constitution>;
 
 /// What came of an act.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Acted {
-    pub(crate) answer: Option<AlterAnswer>,
-    pub(crate) planned: bool,
+pub struct Acted {
+    pub answer: Option<AlterAnswer>,
+    pub planned: bool,
 }
 
 /// One state of the metadata.
 #[derive(Debug, Clone)]
-pub(crate) struct State {
-    pub(crate) records: Vec<PartitionRecord>,
-    pub(crate) nodes: Vec<Standing>,
-    pub(crate) min: u32,
-    pub(crate) durability: Durability,
+pub struct State {
+    pub records: Vec<PartitionRecord>,
+    pub nodes: Vec<Standing>,
+    pub min: u32,
+    pub durability: Durability,
 }
 
 impl State {
@@ -87,7 +87,7 @@ impl State {
     }
 }
 
-pub(crate) fn index(node: NodeId) -> usize {
+pub fn index(node: NodeId) -> usize {
     node.0 as usize - 1
 }
 

@@ -10,8 +10,13 @@
 //!
 //! Mutants prove that the simulation can fail: each takes one rule away, from outside, so that
 //! production code knows nothing of them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+#![cfg_attr(
+    not(test),
+    allow(dead_code, reason = "only this crate's tests use mutants")
+)]
 
-pub(crate) mod controller;
+pub mod controller;
 mod history;
 mod node;
 mod world;
@@ -92,7 +97,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<Seen, String> {
 }
 
 /// As many runs as are asked for, or the one seed, under what has the rules built in.
-pub(crate) fn survives_under(real: &Founding) {
+pub fn survives_under(real: &Founding) {
     all_survive(&|seed| World::new(seed, None, Some(real)).run(), &[]);
 }
 

@@ -1,9 +1,8 @@
-//! The promises of replication, one by one; then all at once, by simulation.
+//! The promises of replication, one by one. The simulation in `testing` checks all at once.
 
 mod following;
 mod leading;
 mod records;
-pub(crate) mod sim;
 
 use super::*;
 use crate::types::*;

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{rounds, tell};
-use crate::metadata::{
+use crate::{
     ApplyError, BarrierError, Command, Loss, MembershipError, OpenError, RaftRpc, RaftTransport,
     Registration, Store, StoreOptions, Unreachable, View,
 };
-use crate::types::{Incarnation, NodeId, Timestamp, TopicId, TopicName, TopicSettings};
+use pilgrimage_core::types::{Incarnation, NodeId, Timestamp, TopicId, TopicName, TopicSettings};
 
 mod divergence;
 

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::metadata::raft::snapshot::Meta;
-use crate::metadata::raft::{Entry, LogId, Membership, Types, Vote};
+use crate::raft::snapshot::Meta;
+use crate::raft::{Entry, LogId, Membership, Types, Vote};
 
 /// Checks both directions: reading alone would accept a renamed field that has a default.
 #[track_caller]

@@ -11,13 +11,13 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, RaftLogReader};
 use uuid::Uuid;
 
-use crate::metadata::Command;
-use crate::metadata::raft::log::Opened;
-use crate::metadata::raft::record::Record;
-use crate::metadata::raft::recovery::{self, Contents, OpenError};
-use crate::metadata::raft::{Entry, LogId, Proposal, RaftLog, Types, Vote};
-use crate::storage::tests::sim::{Crash, Faults, SimDisk};
-use crate::types::NodeId;
+use crate::Command;
+use crate::raft::log::Opened;
+use crate::raft::record::Record;
+use crate::raft::recovery::{self, Contents, OpenError};
+use crate::raft::{Entry, LogId, Proposal, RaftLog, Types, Vote};
+use pilgrimage_core::types::NodeId;
+use pilgrimage_storage::testing::sim::{Crash, Faults, SimDisk};
 
 const DIR: &str = "/raft";
 const NODE: u64 = 7;
@@ -301,7 +301,7 @@ async fn m3_no_flipped_bit_gives_a_wrong_entry_or_takes_a_vote_back() {
             flipped[at] ^= 1 << (at % 8);
             let image = disk.crash(Crash::KeepAll);
             image.replace_bytes(&path, flipped);
-            let image: Arc<dyn crate::storage::Disk> = Arc::new(image);
+            let image: Arc<dyn pilgrimage_storage::Disk> = Arc::new(image);
             match recovery::open(&image, Path::new(DIR), NODE, SIZE) {
                 Ok(recovered) => {
                     assert!(same(&recovered.contents, &expected), "{path:?} byte {at}");
@@ -346,7 +346,7 @@ async fn m3_a_log_that_has_lost_its_end_is_refused() {
         ),
     ] {
         let image = disk.crash(Crash::KeepAll);
-        crate::storage::Disk::remove(&image, &gone).unwrap();
+        pilgrimage_storage::Disk::remove(&image, &gone).unwrap();
         let error = open(&image).err().unwrap().to_string();
         assert!(error.contains(refusal), "{gone:?}: {error}");
     }

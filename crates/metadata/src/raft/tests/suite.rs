@@ -7,10 +7,10 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use crate::metadata::database;
-use crate::metadata::owner::Owner;
-use crate::metadata::raft::{Machine, NoTransport, RaftLog, SEGMENT, Snapshots, Types};
-use crate::storage::StdDisk;
+use crate::database;
+use crate::owner::Owner;
+use crate::raft::{Machine, NoTransport, RaftLog, SEGMENT, Snapshots, Types};
+use pilgrimage_storage::StdDisk;
 
 struct Builder;
 

@@ -282,7 +282,7 @@ fn a_copy_is_lost_only_if_its_node_was_away_when_it_was_replaced_and_has_not_bee
 
 #[test]
 fn a_partition_is_not_lost_while_its_policy_is_going_to_choose_a_leader_s6_e3() {
-    use crate::types::UncleanElection::{Aggressive, Balanced, Manual};
+    use pilgrimage_core::types::UncleanElection::{Aggressive, Balanced, Manual};
     for (unclean_election, expected) in [(Manual, true), (Balanced, true), (Aggressive, false)] {
         let mut cluster = Cluster::of(2);
         let settings = TopicSettings {

@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 
 use super::client::{AskError, Peering};
 use super::{Append, Appends, Ask, PartitionKey};
-use crate::record::has_sequence;
-use crate::types::{Acks, NodeId};
+use pilgrimage_core::record::has_sequence;
+use pilgrimage_core::types::{Acks, NodeId};
 
 /// Messages for one partition that are under way at once.
 const UNDER_WAY: usize = 2;
@@ -164,7 +164,7 @@ impl Peering {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Offset, Partition, TopicId};
+    use pilgrimage_core::types::{Offset, Partition, TopicId};
 
     #[test]
     fn what_waits_goes_together_without_those_who_have_gone_and_leaves_nothing_behind() {

@@ -1,4 +1,5 @@
 //! Sends requests to other nodes.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use tokio::sync::watch;
 
 use super::Ask;
 use super::append_batcher::Gathered;
-use crate::cluster::{Peer, PeerError, Peers, body_of, decode};
-use crate::metadata::View;
-use crate::tasks::Tasks;
-use crate::types::{NodeId, Outcome};
+use pilgrimage_cluster::{Peer, PeerError, Peers, body_of, decode};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::types::{NodeId, Outcome};
+use pilgrimage_metadata::View;
 
 /// Why another node did not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum AskError {
+pub enum AskError {
     /// It cannot be reached, and was not asked.
     #[error("not reached: {0}")]
     NotSent(String),
@@ -43,10 +44,10 @@ impl From<PeerError> for AskError {
 
 /// The other nodes, where the metadata says that they are.
 #[derive(Debug, Clone)]
-pub(crate) struct Peering {
+pub struct Peering {
     pub(crate) peers: Peers,
     /// What the metadata says of them. Not the store itself, which has its messages carried by these.
-    pub(crate) view: watch::Receiver<Arc<View>>,
+    pub view: watch::Receiver<Arc<View>>,
     /// Where nodes were last heard to be; they may have moved since they registered.
     pub(crate) heard: Arc<ArcSwap<BTreeMap<NodeId, String>>>,
     pub(super) gathered: Arc<Gathered>,
@@ -57,7 +58,7 @@ pub(crate) struct Peering {
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Peering {
-    pub(crate) fn new(peers: Peers, view: watch::Receiver<Arc<View>>, tasks: Tasks) -> Self {
+    pub fn new(peers: Peers, view: watch::Receiver<Arc<View>>, tasks: Tasks) -> Self {
         Self {
             peers,
             view,
@@ -78,13 +79,13 @@ impl Peering {
     }
 
     /// The node, if it is known where it is.
-    pub(crate) fn peer(&self, node: NodeId) -> Option<Peer> {
+    pub fn peer(&self, node: NodeId) -> Option<Peer> {
         let address = self.address(node)?;
         Some(self.peers.peer(node, &address))
     }
 
     /// Asks, with these bytes behind the question; gives the answer and the bytes behind that.
-    pub(crate) async fn ask<A: Ask>(
+    pub async fn ask<A: Ask>(
         &self,
         node: NodeId,
         ask: &A,
@@ -110,7 +111,7 @@ impl Peering {
 }
 
 /// Asks a node that is known by its address.
-pub(crate) async fn ask_at<A: Ask>(
+pub async fn ask_at<A: Ask>(
     peer: &Peer,
     ask: &A,
     bytes: &[Bytes],

@@ -1,4 +1,5 @@
 //! Length-prefixed messages in a streaming body.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -8,15 +9,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use crate::cluster::{Body, BodyError, WireError, decode, encode_to};
-use crate::copy::append;
+use pilgrimage_cluster::{Body, BodyError, WireError, decode, encode_to};
+use pilgrimage_core::copy::append;
 
 /// Bytes of one message in a stream.
 const FRAME_BYTES: usize = 96 * 1024 * 1024;
 
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StreamError {
+pub enum StreamError {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Broken(String),
@@ -29,7 +30,7 @@ pub(crate) enum StreamError {
 }
 
 /// One message, with its length in front.
-pub(crate) fn frame<C: Serialize>(control: &C, bytes: &[u8]) -> Result<Bytes, WireError> {
+pub fn frame<C: Serialize>(control: &C, bytes: &[u8]) -> Result<Bytes, WireError> {
     let mut framed = BytesMut::with_capacity(512 + bytes.len());
     framed.put_u32(0);
     encode_to(&mut framed, control)?;
@@ -42,7 +43,7 @@ pub(crate) fn frame<C: Serialize>(control: &C, bytes: &[u8]) -> Result<Bytes, Wi
 }
 
 /// A body of what is sent into the channel; it ends with the last sender.
-pub(crate) fn body(messages: mpsc::Receiver<Bytes>) -> Body {
+pub fn body(messages: mpsc::Receiver<Bytes>) -> Body {
     let stream = futures_util::stream::unfold(messages, |mut messages| async {
         let message = messages.recv().await?;
         Some((Ok::<_, BodyError>(Frame::data(message)), messages))
@@ -51,7 +52,7 @@ pub(crate) fn body(messages: mpsc::Receiver<Bytes>) -> Body {
 }
 
 /// A body with these bytes in front.
-pub(crate) fn behind<B>(front: Bytes, body: B) -> Body
+pub fn behind<B>(front: Bytes, body: B) -> Body
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -62,7 +63,7 @@ where
 }
 
 /// Takes a body apart again.
-pub(crate) struct Messages<B> {
+pub struct Messages<B> {
     body: B,
     buffered: BytesMut,
 }
@@ -72,7 +73,7 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    pub(crate) fn new(body: B) -> Self {
+    pub fn new(body: B) -> Self {
         Self {
             body,
             buffered: BytesMut::new(),
@@ -80,9 +81,7 @@ where
     }
 
     /// The next message; none at the end.
-    pub(crate) async fn next<C: DeserializeOwned>(
-        &mut self,
-    ) -> Result<Option<(C, Bytes)>, StreamError> {
+    pub async fn next<C: DeserializeOwned>(&mut self) -> Result<Option<(C, Bytes)>, StreamError> {
         loop {
             if let Some(message) = self.complete()? {
                 return Ok(Some(decode(message)?));
@@ -100,7 +99,7 @@ where
     }
 
     /// What follows the messages that were taken.
-    pub(crate) fn rest(self) -> Body
+    pub fn rest(self) -> Body
     where
         B: Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

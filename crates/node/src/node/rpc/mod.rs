@@ -1,6 +1,7 @@
 //! RPC between nodes. Each message is a type, defined beside its handler.
 //!
 //! A message is a JSON part, followed by raw batches if it carries records.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod append_batcher;
 mod client;
@@ -8,22 +9,30 @@ mod frames;
 mod raft;
 mod server;
 
-pub(crate) use client::{AskError, Peering, ask_at};
-pub(crate) use frames::{Messages, behind, body, frame};
-pub(crate) use raft::RAFT;
+pub use client::AskError;
+pub use client::Peering;
+pub use client::ask_at;
+pub use frames::Messages;
+pub use frames::behind;
+pub use frames::body;
+pub use frames::frame;
+pub use raft::RAFT;
 pub(super) use raft::Wires;
-pub(crate) use server::{bare, on, plain, refuse};
+pub use server::bare;
+pub use server::on;
+pub use server::plain;
+pub use server::refuse;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Lane;
 use crate::partition::{AppendError, Appended, PartitionHandle};
-use crate::types::{Acks, LeaderEpoch, NodeId, Offset, Partition, TopicId};
+use pilgrimage_cluster::Lane;
+use pilgrimage_core::types::{Acks, LeaderEpoch, NodeId, Offset, Partition, TopicId};
 
 /// A question, its place and its answer.
-pub(crate) trait Ask: Serialize + DeserializeOwned + Send + Sync + 'static {
+pub trait Ask: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Path on the plane between nodes.
     const PATH: &'static str;
     /// Records travel apart from what is small and urgent.
@@ -44,30 +53,32 @@ pub(crate) trait Ask: Serialize + DeserializeOwned + Send + Sync + 'static {
     }
 }
 
+#[doc(hidden)]
+#[macro_export]
 macro_rules! ask {
     ($request:ty, $path:literal, $lane:ident, $answer:ty) => {
-        ask!($request, $path, $lane, $answer, true);
+        $crate::ask!($request, $path, $lane, $answer, true);
     };
     ($request:ty, $path:literal, $lane:ident, $answer:ty, $repeatable:literal) => {
         impl $crate::node::rpc::Ask for $request {
             const PATH: &'static str = $path;
-            const LANE: $crate::cluster::Lane = $crate::cluster::Lane::$lane;
+            const LANE: ::pilgrimage_cluster::Lane = ::pilgrimage_cluster::Lane::$lane;
             const REPEATABLE: bool = $repeatable;
             type Answer = $answer;
         }
     };
 }
-pub(crate) use ask;
+pub use ask;
 
 /// One partition, by the identity of its topic: a topic made anew under the same name is another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct PartitionKey {
-    pub(crate) topic: TopicId,
-    pub(crate) partition: Partition,
+pub struct PartitionKey {
+    pub topic: TopicId,
+    pub partition: Partition,
 }
 
 impl PartitionKey {
-    pub(crate) fn of(handle: &PartitionHandle) -> Self {
+    pub fn of(handle: &PartitionHandle) -> Self {
         Self {
             topic: handle.reader().topic_id(),
             partition: handle.name().partition,
@@ -77,20 +88,20 @@ impl PartitionKey {
 
 /// The node that was asked does not lead the partition, as far as it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct NotLeader {
+pub struct NotLeader {
     /// Who does.
-    pub(crate) leader: Option<NodeId>,
+    pub leader: Option<NodeId>,
     /// In which reign.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
 }
 
 /// Append the batches that follow; `lengths` are theirs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Append {
-    pub(crate) key: PartitionKey,
-    pub(crate) acks: Acks,
-    pub(crate) expected: Option<Offset>,
-    pub(crate) lengths: Vec<u32>,
+pub struct Append {
+    pub key: PartitionKey,
+    pub acks: Acks,
+    pub expected: Option<Offset>,
+    pub lengths: Vec<u32>,
 }
 
 impl Ask for Append {
@@ -112,9 +123,9 @@ impl Ask for Append {
 /// Appends of several requests with `acks=all`, each with the lengths of its batches; all the batches follow. Each
 /// is appended or refused by itself.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Appends {
-    pub(crate) key: PartitionKey,
-    pub(crate) lengths: Vec<Vec<u32>>,
+pub struct Appends {
+    pub key: PartitionKey,
+    pub lengths: Vec<Vec<u32>>,
 }
 
 ask!(
@@ -126,4 +137,4 @@ ask!(
 );
 
 /// Bytes of one answer with records.
-pub(crate) const FETCH_BYTES: usize = 16 * 1024 * 1024;
+pub const FETCH_BYTES: usize = 16 * 1024 * 1024;

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::client::Peering;
-use crate::cluster::{Lane, PeerError, full};
-use crate::metadata::{RaftRpc, RaftTransport, Unreachable};
 use crate::partition;
-use crate::types::{NodeId, Outcome};
+use pilgrimage_cluster::{Lane, PeerError, full};
+use pilgrimage_core::types::{NodeId, Outcome};
+use pilgrimage_metadata::{RaftRpc, RaftTransport, Unreachable};
 
 /// A raft message, as it is (PROTOCOL 2.3): the last part of the path says which.
-pub(crate) const RAFT: &str = "/raft/";
+pub const RAFT: &str = "/raft/";
 /// How long a raft message may take; raft itself gives up earlier on most.
 const RAFT_PATIENCE: Duration = Duration::from_secs(10);
 /// How long a piece of a snapshot may take on a slow network: as long as raft allows.

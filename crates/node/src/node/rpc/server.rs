@@ -1,17 +1,15 @@
 //! Decodes a peer's request and encodes the response.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use hyper::{Response, StatusCode};
 
 use super::Ask;
-use crate::cluster::{Body, body_of, decode, full};
+use pilgrimage_cluster::{Body, body_of, decode, full};
 
 /// Takes a question apart and puts its answer together.
-pub(crate) async fn on<A, F>(
-    bytes: Bytes,
-    answer: impl FnOnce(A, Bytes) -> F,
-) -> Result<Body, String>
+pub async fn on<A, F>(bytes: Bytes, answer: impl FnOnce(A, Bytes) -> F) -> Result<Body, String>
 where
     A: Ask,
     F: Future<Output = (A::Answer, Bytes)>,
@@ -22,7 +20,7 @@ where
 }
 
 /// As [`on`], for messages that carry no batches in either direction.
-pub(crate) async fn plain<A, F>(bytes: Bytes, handler: impl FnOnce(A) -> F) -> Result<Body, String>
+pub async fn plain<A, F>(bytes: Bytes, handler: impl FnOnce(A) -> F) -> Result<Body, String>
 where
     A: Ask,
     F: Future<Output = A::Answer>,
@@ -30,11 +28,11 @@ where
     on(bytes, |request, _| handler(request).map(bare)).await
 }
 
-pub(crate) fn bare<T>(answer: T) -> (T, Bytes) {
+pub fn bare<T>(answer: T) -> (T, Bytes) {
     (answer, Bytes::new())
 }
 
-pub(crate) fn refuse(status: StatusCode, reason: &str) -> Response<Body> {
+pub fn refuse(status: StatusCode, reason: &str) -> Response<Body> {
     let mut response = Response::new(full(reason.to_owned()));
     *response.status_mut() = status;
     response

@@ -3,7 +3,7 @@
 use super::*;
 use crate::partition::follow::Heard;
 use crate::partition::{Ready, Upstream};
-use crate::types::NodeId;
+use pilgrimage_core::types::NodeId;
 
 impl Task {
     /// Takes one message in: at once what needs no log, for later what does.

@@ -30,11 +30,13 @@ use crate::partition::lead::{Lead, Proposal};
 use crate::partition::once::Early;
 use crate::partition::sought::Sought;
 use crate::partition::{AppendError, MaintainError, chain};
-use crate::replication::{EpochCache, FetchAnswer, Follower, Leader, LogPosition, Timing};
-use crate::storage::{HighWatermark, PartitionLog, StorageError};
-use crate::tasks::Tasks;
-use crate::telemetry::Stats;
-use crate::types::{Acks, Clock, Durability, Offset, TopicPartition, limits};
+use pilgrimage_core::replication::{
+    EpochCache, FetchAnswer, Follower, Leader, LogPosition, Timing,
+};
+use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::types::{Acks, Clock, Durability, Offset, TopicPartition, limits};
+use pilgrimage_storage::{HighWatermark, PartitionLog, StorageError};
 
 /// What a partition shares with its neighbours on the node.
 #[derive(Clone)]
@@ -285,7 +287,8 @@ impl Task {
                 match next {
                     Some(Next::Run(job)) => Some(*job),
                     Some(Next::Stop(refused)) => {
-                        metrics::counter!(crate::telemetry::INVARIANT_VIOLATIONS).increment(1);
+                        metrics::counter!(pilgrimage_core::telemetry::INVARIANT_VIOLATIONS)
+                            .increment(1);
                         self.offline(&refused.to_string());
                         None
                     }

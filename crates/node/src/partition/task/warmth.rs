@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::partition::handle::Shared;
-use crate::types::Offset;
+use pilgrimage_core::types::Offset;
 
 /// Remembers from which offset on records were written so recently that they are still cached.
 pub(super) struct Warmth {

@@ -1,7 +1,7 @@
 //! What a follower tells of its disk.
 
 use super::*;
-use crate::types::Timestamp;
+use pilgrimage_core::types::Timestamp;
 
 #[tokio::test]
 async fn f4_a_leader_learns_what_a_follower_has_synced_in_the_background() {

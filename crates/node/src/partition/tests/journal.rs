@@ -1,9 +1,9 @@
 //! Partitions that share a flush: what they acknowledge survives a power loss, also when the journal fails.
 
 use super::*;
-use crate::storage::tests::TOPIC;
-use crate::storage::tests::sim::Crash;
-use crate::storage::{FileCache, Journal, PartitionLog};
+use pilgrimage_storage::testing::TOPIC;
+use pilgrimage_storage::testing::sim::Crash;
+use pilgrimage_storage::{FileCache, Journal, PartitionLog};
 
 const TOPICS: &str = "/data/topics";
 
@@ -27,7 +27,7 @@ fn ends_after_power_loss(disk: &SimDisk, partition: u32) -> (u64, u64) {
     Journal::open(Arc::new(after.clone()), Path::new(TOPICS)).unwrap();
     let end = |disk| {
         let log = open(disk, partition);
-        crate::storage::tests::read_all(&log.reader()).len() as u64
+        pilgrimage_storage::testing::read_all(&log.reader()).len() as u64
     };
     (end(&without), end(&after))
 }

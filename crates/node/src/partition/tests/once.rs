@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::BytesMut;
 
 use super::*;
-use crate::producer::EXPIRE_KEYS_MS;
-use crate::record::{BatchBuilder, Codec, Extension, Key, PartOf, Producer, Record};
-use crate::types::Timestamp;
+use pilgrimage_core::producer::EXPIRE_KEYS_MS;
+use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Key, PartOf, Producer, Record};
+use pilgrimage_core::types::Timestamp;
 
 /// A batch of an idempotent producer.
 fn numbered(sequence: u32, value: &str) -> AppendRequest {

@@ -1,7 +1,7 @@
 //! Schemas and data that would exhaust the stack, memory or time without the limits.
 
 use super::*;
-use crate::schema::limits::{DATA_DEPTH, MESSAGES, SCHEMA_DEPTH};
+use crate::limits::{DATA_DEPTH, MESSAGES, SCHEMA_DEPTH};
 
 /// Defines `T0` as `first`, and each further type from the name of the one before. Returns a record that
 /// defines them all in an optional field, and has the last one as `top`.

@@ -1,7 +1,7 @@
 //! Which schemas parse, their references and their stored text.
 
 use super::*;
-use crate::schema::Import;
+use crate::Import;
 
 fn parse_with(document: &Value, imports: &[Value]) -> Result<Schema, String> {
     let texts: Vec<_> = imports.iter().map(Value::to_string).collect();

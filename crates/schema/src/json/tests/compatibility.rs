@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{DRAFT_4, DRAFT_2020, parse, parse_with};
-use crate::schema::limits;
+use crate::limits;
 
 fn problems(reader: &Value, writer: &Value) -> Vec<String> {
     parse(reader).problems_reading(&parse(writer), false)

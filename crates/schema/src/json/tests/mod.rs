@@ -7,7 +7,7 @@ mod validation;
 use serde_json::{Value, json};
 
 use super::{Schema, decode};
-use crate::schema::Import;
+use crate::Import;
 
 const DRAFT_4: &str = "http://json-schema.org/draft-04/schema#";
 const DRAFT_2020: &str = "https://json-schema.org/draft/2020-12/schema";

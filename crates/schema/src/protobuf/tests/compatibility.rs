@@ -1,7 +1,7 @@
 //! Which changes a reader can follow.
 
 use super::{parse_with, proto2, proto3};
-use crate::schema::{limits::MESSAGES, protobuf::Schema};
+use crate::{limits::MESSAGES, protobuf::Schema};
 
 /// The rules that are broken, from the ends of the messages.
 fn rules(writer: &Schema, reader: &Schema) -> String {

@@ -5,7 +5,7 @@ mod parsing;
 mod records;
 
 use super::Schema;
-use crate::schema::Import;
+use crate::Import;
 
 fn parse_with(text: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
     let imports: Vec<_> = imports

@@ -4,7 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use prost_reflect::prost::Message as _;
 
 use super::{parse_with, proto2, proto3};
-use crate::schema::protobuf::{Schema, descriptor::File};
+use crate::protobuf::{Schema, descriptor::File};
 
 const PROTO3: &str = r#"syntax = "proto3";
 package shop.v1;
@@ -229,9 +229,7 @@ fn imports_come_from_references() {
 #[test]
 fn a_well_known_file_can_be_registered_and_referred_to() {
     for name in ["google/protobuf/descriptor.proto", "confluent/meta.proto"] {
-        let file = crate::schema::protobuf::builtin::file(name)
-            .unwrap()
-            .unwrap();
+        let file = crate::protobuf::builtin::file(name).unwrap().unwrap();
         let registered = parse_with(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]).unwrap();
         let text = format!("import '{name}'; message M {{}}");
         assert!(parse_with(&text, &[(name, &registered.text(false))]).is_ok());

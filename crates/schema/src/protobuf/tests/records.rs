@@ -3,7 +3,7 @@
 use prost_reflect::{DescriptorPool, DynamicMessage, prost::Message as _};
 
 use super::{proto2, proto3};
-use crate::schema::{
+use crate::{
     limits::DATA_DEPTH,
     protobuf::{Schema, wire},
 };

@@ -11,13 +11,13 @@ use futures_util::future::BoxFuture;
 use super::replica::{open, replicated, stored};
 use super::sim::{Crash, Faults, Rng, SimDisk};
 use super::*;
-use crate::producer::{Draft, Verdict};
-use crate::record::cipher::{DataKey, KeyError};
-use crate::record::{Extension, Header, Key, Mark};
-use crate::storage::{
+use crate::{
     CompactionRules, INDEX_BYTES, KeySource, LogOwner, ReadError, Recompressed, StorageError,
     inspect,
 };
+use pilgrimage_core::producer::{Draft, Verdict};
+use pilgrimage_core::record::cipher::{DataKey, KeyError};
+use pilgrimage_core::record::{Extension, Header, Key, Mark};
 
 const DIR: &str = "/log";
 

@@ -1,9 +1,9 @@
 //! Replicas that rewrite at different times, and copy from and repair one another.
 
 use super::*;
-use crate::record::Batch;
-use crate::storage::Horizon;
-use crate::storage::segment::SegmentHeader;
+use crate::Horizon;
+use crate::segment::SegmentHeader;
+use pilgrimage_core::record::Batch;
 
 /// Makes up to `fetches` fetches. Returns whether the follower had to discard its log.
 pub(super) fn catch_up(leader: &PartitionLog, log: &mut PartitionLog, fetches: u64) -> bool {

@@ -5,9 +5,9 @@ use std::path::Path;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::metadata::HandleError;
-use crate::metadata::owner::Message;
-use crate::metadata::state::State;
+use crate::HandleError;
+use crate::owner::Message;
+use crate::state::State;
 
 /// A cluster of three with 15 topics, led by the first member.
 async fn cluster(checksum_every: u64) -> Cluster {

@@ -1,4 +1,6 @@
-//! Topics: created, changed and deleted through the metadata, described by anybody.
+//! Describing and trimming topics.
+
+mod changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,19 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use uuid::Uuid;
 
-use super::{Broker, ProduceError};
-use crate::controller;
-use crate::metadata::{ApplyError, Command, Rejected};
-use crate::node::rpc::{Ask, NotLeader, PartitionKey, ask};
-use crate::node::{Topic, TopicError};
-use crate::partition::{MaintainError, PartitionHandle, ReplicaProgress, State};
-use crate::storage::LogStats;
-use crate::types::{
-    CleanupPatch, CleanupSettings, InvalidSettings, LeaderEpoch, NodeId, Offset, Partition,
-    PartitionRecord, Timestamp, TopicId, TopicName, TopicPatch, TopicSettings,
+use super::Broker;
+use pilgrimage_core::types::{
+    CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
+    TopicConfig, TopicId, TopicName, TopicSettings,
 };
+use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::{MaintainError, PartitionHandle, ReplicaProgress, State};
+use pilgrimage_storage::LogStats;
 
 /// A topic, its settings and its size.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,194 +174,6 @@ async fn led_here(topic: &Topic) -> Vec<PartitionStatus> {
 }
 
 impl Broker {
-    /// The topic, created if need be and allowed. Never one that the broker keeps its own state in, whoever
-    /// asks: a record that is not its own would be the end of that state.
-    pub(super) async fn topic_for_produce(
-        &self,
-        name: &TopicName,
-    ) -> Result<Arc<Topic>, ProduceError> {
-        if name.is_internal() {
-            return Err(TopicError::Reserved(name.clone()).into());
-        }
-        if let Some(topic) = self.node().find_topic(name) {
-            return Ok(topic);
-        }
-        if !self.node().options().auto_create_topics {
-            return Ok(self.node().existing_topic(name).await?);
-        }
-        match Box::pin(self.put_topic(name, &TopicPatch::default())).await {
-            // Somebody else was faster, with settings of their own.
-            Ok(_) | Err(TopicError::Exists(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
-        Ok(self.node().existing_topic(name).await?)
-    }
-
-    /// Settings of a topic that is made now and says nothing else.
-    fn defaults(&self) -> TopicSettings {
-        let options = self.node().options();
-        let mut defaults = options.defaults.clone();
-        if options.spread {
-            let view = self.node().view();
-            controller::spread(&mut defaults, &view, options.keeps_min_insync);
-        }
-        defaults
-    }
-
-    /// Makes a topic with the broker's defaults and `patch` laid over them. A topic that exists
-    /// with the same settings is left as it is; the first value says whether it was made now.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn put_topic(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-    ) -> Result<(bool, TopicDescription), TopicError> {
-        self.put_topic_with_cleanup(name, patch, &CleanupPatch::default())
-            .await
-    }
-
-    /// As [`put_topic`](Self::put_topic), with cleanup settings. The topic never exists without them.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn put_topic_with_cleanup(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-        cleanup: &CleanupPatch,
-    ) -> Result<(bool, TopicDescription), TopicError> {
-        if name.is_internal() {
-            return Err(TopicError::Reserved(name.clone()));
-        }
-        self.put_any_topic(name, patch, cleanup).await
-    }
-
-    /// The part of `cleanup` to propose: nothing if the topic has no cleanup settings and gets none.
-    async fn cleanup_to_propose(
-        &self,
-        name: &TopicName,
-        cleanup: &CleanupPatch,
-    ) -> Result<CleanupPatch, TopicError> {
-        if *cleanup == CleanupPatch::default() {
-            return Ok(*cleanup);
-        }
-        let is_default = CleanupSettings::default().with(cleanup)? == CleanupSettings::default();
-        let refusal = match name.is_internal() {
-            true => Err("cannot be set on an internal topic".to_owned()),
-            false => (self.node().refuse_older_nodes().await)
-                .map_err(|why| format!("cannot be set: {why}")),
-        };
-        match refusal {
-            Ok(()) => Ok(*cleanup),
-            Err(_) if is_default => Ok(CleanupPatch::default()),
-            Err(why) => {
-                let setting = "cleanup".into();
-                Err(InvalidSettings { setting, why }.into())
-            }
-        }
-    }
-
-    /// As [`put_topic`](Self::put_topic), for internal topics too.
-    pub(super) async fn put_any_topic(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-        cleanup: &CleanupPatch,
-    ) -> Result<(bool, TopicDescription), TopicError> {
-        let patch = &CleanupSettings::default().with(cleanup)?.restrict(patch)?;
-        let cleanup = self.cleanup_to_propose(name, cleanup).await?;
-        let create = Command::CreateTopic {
-            name: name.clone(),
-            id: TopicId(Uuid::now_v7()),
-            settings: self.defaults().of_new_topic(patch)?,
-            at: self.node().now(),
-        };
-        let created = match self.node().change_with(create, cleanup).await {
-            Ok(_) => true,
-            Err(ApplyError::Rejected(Rejected::TopicExists {
-                same_settings: true,
-            })) => false,
-            Err(error) => return Err(TopicError::from_apply(name, &error)),
-        };
-        Ok((created, self.topic(name).await?))
-    }
-
-    /// Changes a topic's settings.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn alter_topic(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-    ) -> Result<TopicDescription, TopicError> {
-        self.alter_topic_with_cleanup(name, patch, &CleanupPatch::default())
-            .await
-    }
-
-    /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn alter_topic_with_cleanup(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-        cleanup: &CleanupPatch,
-    ) -> Result<TopicDescription, TopicError> {
-        let cleanup = self.cleanup_to_propose(name, cleanup).await?;
-        let alter = Command::AlterTopic {
-            name: name.clone(),
-            patch: patch.clone(),
-            at: self.node().now(),
-        };
-        match self.node().change_with(alter, cleanup).await {
-            Ok(_) => {
-                if cleanup.cleanup.is_some() {
-                    // Writes check keys by the local topic table. A node that lags accepts records without
-                    // a key for a moment longer, which compaction keeps.
-                    let _ = self.node().catch_up_all().await;
-                }
-                self.topic(name).await
-            }
-            Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => Err(error.into()),
-            Err(ApplyError::Rejected(Rejected::FewerPartitions { current, asked })) => {
-                let why = format!("can grow, never shrink: there are {current}, not {asked}");
-                let setting = "partitions".into();
-                Err(InvalidSettings { setting, why }.into())
-            }
-            Err(error) => Err(TopicError::from_apply(name, &error)),
-        }
-    }
-
-    /// Deletes a topic and all its records. Other nodes delete their copies a moment later.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn delete_topic(&self, name: &TopicName) -> Result<(), TopicError> {
-        let topic = self.node().existing_topic(name).await?;
-        let delete = Command::DeleteTopic {
-            name: name.clone(),
-            id: topic.entry.id,
-            at: self.node().now(),
-        };
-        if let Err(error) = self.node().change(delete).await {
-            return Err(TopicError::from_apply(name, &error));
-        }
-        // The disk has the room again when this returns; if it refuses, it is tried until it does.
-        let (id, node) = (topic.entry.id, self.node().id());
-        drop(topic);
-        let mut views = self.node().store().view();
-        let gone = views.wait_for(|view| {
-            let mut deleted = view.deleted();
-            !deleted.any(|deleted| deleted.id == id && deleted.holders.contains(&node))
-        });
-        let _ = tokio::time::timeout(REMOVE, gone).await;
-        Ok(())
-    }
-
     /// A topic, its settings and its size.
     ///
     /// # Errors
@@ -379,6 +190,11 @@ impl Broker {
         self.node().view().cleanup_of(topic.id)
     }
 
+    /// All settings of a topic that was described.
+    pub fn topic_config(&self, topic: &TopicDescription) -> TopicConfig {
+        (topic.settings.clone(), self.cleanup_settings(topic)).into()
+    }
+
     /// Up to `limit` topics by name, those after `after` whose names begin with `prefix`, and
     /// whether there are more.
     pub async fn topics(
@@ -392,7 +208,8 @@ impl Broker {
     }
 
     /// As [`topics`](Self::topics), for any condition on the name.
-    pub(crate) async fn topics_where(
+    #[doc(hidden)]
+    pub async fn topics_where(
         &self,
         after: Option<&TopicName>,
         is_listed: impl Fn(&TopicName) -> bool,
@@ -582,8 +399,6 @@ impl Broker {
     }
 }
 
-/// How long a deletion waits for this node's files to go.
-const REMOVE: Duration = Duration::from_secs(5);
 /// How long it is waited for a new leader to know that it is one, and what is committed.
 pub(super) const SETTLING: Duration = Duration::from_millis(500);
 /// How long it is waited between two questions to leaders.

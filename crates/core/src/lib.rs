@@ -1,0 +1,18 @@
+//! The types that all crates share, the record format, and the pure state machines.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+pub mod auth;
+pub mod copy;
+pub mod group;
+pub mod placement;
+pub mod producer;
+pub mod queue;
+pub mod record;
+pub mod replication;
+pub mod scaling;
+pub mod tasks;
+pub mod telemetry;
+pub mod text_file;
+pub mod types;
