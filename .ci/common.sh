@@ -1,10 +1,11 @@
 # shellcheck shell=bash
 # Sourced by .ci/test and .ci/soak, from the root of the checkout.
 
-CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage/target}")
+cache=$(realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage")
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
-# Incremental compilation makes a first build slower, and in CI every build is a first one.
-export CARGO_INCREMENTAL=0
+# Both make a build slower, and the cache several times as large.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 # With huge pages for their allocator, rustc, Clippy and rustdoc run faster.
 export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
 
@@ -16,37 +17,23 @@ step() {
   printf '== %d s\n' $((SECONDS - began))
 }
 
-# Checkouts share the cache, but Cargo tells their sources apart by modification time only, and test
-# binaries contain the path of their checkout. So one checkout uses the cache at a time, and after
-# another one it touches its sources. (`cargo clean --workspace` would also remove the dependency `log`,
-# which has the name of a benchmark.)
-claim_cache() {
-  mkdir -p "$CARGO_TARGET_DIR"
-  exec 9>"$CARGO_TARGET_DIR/checkout.lock"
+# Continues in a copy of the checkout. Cargo recognises unchanged sources by their path and modification time,
+# which differ in every clone; in the copy they change only with a file's content. One run uses it at a time.
+enter_copy() {
+  mkdir -p "$cache/checkout"
+  exec 9>"$cache/checkout.lock"
   flock --nonblock 9 || {
-    echo "Waiting for another run that uses $CARGO_TARGET_DIR"
+    echo "Waiting for another run that uses $cache/checkout"
     flock 9
   }
-  # Cargo does not notice a change of the wrapper either.
-  local stamp=$CARGO_TARGET_DIR/checkout owner
-  owner=$(sha256sum "$PWD/.ci/rustc")
-  if [[ ! -e $stamp || $(<"$stamp") != "$owner" ]]; then
-    find src cli tests examples benches -name '*.rs' -exec touch {} +
-    # Its path is part of the artefacts' names: a fixed one keeps the cache from growing with each checkout.
-    cp .ci/rustc "$CARGO_TARGET_DIR/rustc"
-    echo "$owner" >"$stamp"
-  fi
-}
-
-# Builds the tests and the examples. Later Cargo commands get the same wrapper, so they rebuild nothing.
-build_tests() {
-  export RUSTC_WORKSPACE_WRAPPER=$CARGO_TARGET_DIR/rustc
-  step cargo test --workspace --locked --no-run
+  rsync --recursive --links --perms --checksum --delete --delete-excluded \
+    --exclude=/.git --exclude-from=.gitignore ./ "$cache/checkout/"
+  cd "$cache/checkout" || exit
 }
 
 # Prints the name and the reason of each test marked `#[ignore = "reason"]`. Nextest does not show reasons.
 ignored_tests() {
-  grep -rhE -A3 --include='*.rs' '^ *#\[ignore = ' src cli tests |
+  grep -rhE -A3 --include='*.rs' '^ *#\[ignore = ' src crates cli tests |
     awk -F '"' '
       /#\[ignore = / { reason = $2 }
       reason && match($0, /fn [a-z0-9_]+/) { print substr($0, RSTART + 3, RLENGTH - 3), reason; reason = "" }
