@@ -4,6 +4,8 @@
 
 #[path = "tidy/broker.rs"]
 mod broker;
+#[path = "tidy/crates.rs"]
+mod crates;
 #[path = "tidy/protocol.rs"]
 mod protocol;
 #[path = "tidy/rules.rs"]
@@ -14,6 +16,8 @@ mod source;
 use rules::*;
 use source::Source;
 
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 /// A file that breaks a rule: its path, its text, and how often.
 type Sample = (&'static str, &'static str, usize);
 
@@ -23,46 +27,100 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
         "layers",
         layers,
         &[
-            ("src/storage/log.rs", "use crate::broker::Broker;", 1),
-            ("src/storage/log.rs", "use crate::metadata::View;", 1),
             (
-                "src/storage/log.rs",
-                "use crate::{types::Offset, record, metadata::{View, Store}};",
+                "crates/core/src/record/mod.rs",
+                "use crate::auth::Policy;",
                 1,
             ),
             (
-                "src/storage/log.rs",
-                "fn f() -> crate::http::X { crate::partition::y() }",
+                "crates/core/src/queue/mod.rs",
+                "use crate::{types::Offset, record, group::{Poll, Start}};",
+                1,
+            ),
+            (
+                "crates/core/src/types/id.rs",
+                "fn f() -> crate::auth::X { crate::record::y() }",
                 2,
             ),
-            ("src/storage/log.rs", "use super::super::types::Offset;", 1),
-            ("src/storage/mod.rs", "use super::broker::Broker;", 1),
             (
-                "src/record/mod.rs",
-                "#[cfg(test)] mod tests { use crate::storage::Disk; }",
+                "crates/core/src/record/mod.rs",
+                "#[cfg(test)] mod tests { use crate::queue::Queue; }",
                 1,
             ),
+            (
+                "crates/core/src/telemetry.rs",
+                "use super::tasks::Tasks;",
+                1,
+            ),
+            (
+                "crates/node/src/partition/mod.rs",
+                "use super::node::Node;",
+                1,
+            ),
+            (
+                "crates/node/src/replica/testing.rs",
+                "use crate::controller::X;",
+                1,
+            ),
+            (
+                "crates/node/src/membership/mod.rs",
+                "use crate::controller::X;",
+                1,
+            ),
+            ("crates/node/src/elsewhere.rs", "", 1),
             ("src/config.rs", "use crate::server::run;", 1),
-            ("src/telemetry.rs", "use super::tasks::Tasks;", 1),
-            ("src/replica/mod.rs", "use crate::broker::Broker;", 1),
-            ("src/membership/mod.rs", "use crate::controller::X;", 1),
-            ("src/elsewhere.rs", "", 1),
-            ("src/http/mod.rs", "use crate::Broker;", 1),
+            ("src/push/mod.rs", "use pilgrimage_http::Options;", 1),
+            ("src/push/mod.rs", "use crate::Broker;", 1),
+        ],
+    ),
+    (
+        "relative_paths",
+        relative_paths,
+        &[(
+            "crates/storage/src/journal/replay.rs",
+            "use super::super::Disk;",
+            1,
+        )],
+    ),
+    (
+        "test_support",
+        test_support,
+        &[
+            ("src/x.rs", "use pilgrimage_storage::testing::sim;", 1),
+            ("crates/x/src/y.rs", "use crate::{Disk, testing};", 1),
+            ("crates/x/src/lib.rs", "pub mod testing;", 1),
         ],
     ),
     (
         "purity",
         purity,
         &[
-            ("src/record/mod.rs", "use tokio::sync::mpsc;", 1),
+            ("crates/core/src/record/mod.rs", "use tokio::sync::mpsc;", 1),
             (
-                "src/auth/mod.rs",
+                "crates/core/src/auth/mod.rs",
                 "fn f() { std::fs::read(p); Instant::now(); }",
                 2,
             ),
-            ("src/metadata/state/mod.rs", "let id = Uuid::new_v4();", 1),
-            ("src/record/header.rs", "async fn f() { g().await }", 2),
-            ("src/record/header.rs", "use crate::telemetry;", 1),
+            (
+                "crates/metadata/src/state/mod.rs",
+                "let id = Uuid::new_v4();",
+                1,
+            ),
+            (
+                "crates/core/src/record/header.rs",
+                "async fn f() { g().await }",
+                2,
+            ),
+            (
+                "crates/core/src/record/header.rs",
+                "use crate::telemetry;",
+                1,
+            ),
+            (
+                "src/push/pacing.rs",
+                "use pilgrimage_core::tasks::Tasks;",
+                1,
+            ),
         ],
     ),
     (
@@ -97,7 +155,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
         routing,
         &[
             (
-                "src/http/topics.rs",
+                "crates/http/src/topics.rs",
                 "fn f(r: Router) { r.route(\"/\", get(h)); }",
                 1,
             ),
@@ -124,6 +182,8 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
                 1,
             ),
             ("src/x.rs", "fn f() { std::thread::sleep(t); }", 1),
+            ("crates/x/src/y.rs", "fn f() { std::thread::sleep(t); }", 1),
+            ("crates/x/src/testing.rs", "sleep(t).await;", 1),
         ],
     ),
     (
@@ -134,7 +194,10 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
     (
         "loose_tasks",
         loose_tasks,
-        &[("src/x.rs", "tokio::spawn(f);", 1)],
+        &[
+            ("src/x.rs", "tokio::spawn(f);", 1),
+            ("crates/x/src/y.rs", "tokio::spawn(f);", 1),
+        ],
     ),
 ];
 
@@ -185,19 +248,23 @@ fn every_rule_finds_what_breaks_it() {
 #[test]
 fn no_rule_is_broken_by_what_is_allowed() {
     let text = "//! A good file. \"todo\" is a word, and so is a sleeper.\n\
-        use crate::record::Batch;\n\
-        use crate::{types::Offset, tasks::Tasks};\n\
-        use crate::storage::Disk;\n\
+        use pilgrimage_core::record::Batch;\n\
+        use crate::{node::Node, partition::Role};\n\
+        use crate::replica::Replicas;\n\
+        #[doc(hidden)]\npub mod testing;\n\
         // tokio::spawn and Mutex stand in a comment.\n\
         pub struct Log { lifetime: &'static str, utility: u8, crate_v1: u8 }\n\
         fn f() { g(\"thread::sleep(crate::broker)\"); self::h(); sleeper(); }\n\
-        #[cfg(test)]\nmod tests { use super::*; fn m() { let _ = Mutex::new(tokio::spawn(f())); } }\n";
+        #[cfg(test)]\nmod tests { use super::testing::*; fn m() { let _ = Mutex::new(tokio::spawn(f())); } }\n";
     let text = text.replace("\"todo\"", "\"to do\"");
-    let source = Source::new("src/storage/log.rs", &text);
+    let source = Source::new("crates/node/src/replica/mod.rs", &text);
     for (name, rule, _) in RULES {
         assert_eq!(rule(&source), Vec::<String>::new(), "{name}");
     }
-    let meant = Source::new("src/server.rs", "//! Server.\nuse crate::config::Config;\n");
+    let meant = Source::new(
+        "src/server.rs",
+        "//! Server.\nuse crate::config::Config;\nuse pilgrimage_http::Options;\n",
+    );
     assert_eq!(layers(&meant), Vec::<String>::new());
     let router = Source::new(
         ROUTER,
@@ -209,15 +276,18 @@ fn no_rule_is_broken_by_what_is_allowed() {
 #[test]
 fn the_lists_name_files_that_exist() {
     let sources = source::all();
-    let known = |path: &str| sources.iter().any(|source| source.path == path);
+    let known = |path: &str| sources.iter().any(|source| source.path.starts_with(path));
     let counted = LONG
         .iter()
         .chain(LOCKS)
         .chain(LOOSE_TASKS)
+        .chain(POLLS)
         .map(|(path, _)| *path);
     let excepted = IMPURE_BUT.iter().map(|(path, _, _)| *path);
     let lost: Vec<&str> = counted
         .chain(excepted)
+        .chain(PURE.iter().copied())
+        .chain([ROUTER])
         .filter(|path| !known(path))
         .collect();
     assert_eq!(lost, [""; 0], "listed, but not there");

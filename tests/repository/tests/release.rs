@@ -10,6 +10,8 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 const CHANGELOG: &str = "# Changelog\n\n## [Unreleased]\n\n### Added\n\n- Written by hand.\n\n## [0.1.0] - 2026-01-01\n\n- First.\n";
 
 /// A git repository of two packages, like this one, with its own remote.
@@ -84,7 +86,7 @@ impl Repository {
     }
 
     fn release(&self, options: &[&str]) -> Output {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/release");
+        let script = Path::new(ROOT).join(".ci/release");
         isolated(
             Command::new("bash")
                 .current_dir(self.path())
@@ -324,6 +326,24 @@ fn a_release_writes_the_version_everywhere_and_a_second_one_finds_nothing() {
 }
 
 #[test]
+fn a_release_keeps_the_exact_pins_between_our_crates() {
+    let repository = Repository::released();
+    let manifest = repository.read("Cargo.toml");
+    let pinned = manifest.replace("version = \"0.1.0\" }", "version = \"=0.1.0\" }");
+    assert_ne!(pinned, manifest);
+    repository.write("Cargo.toml", &pinned);
+    repository.git(&["commit", "--quiet", "--all", "--message", "fix: pin"]);
+    assert_eq!(
+        repository.decision(&[]),
+        "release v0.1.1 (patch since v0.1.0)"
+    );
+    assert_eq!(
+        repository.read("Cargo.toml"),
+        pinned.replace("0.1.0", "0.1.1")
+    );
+}
+
+#[test]
 fn a_dry_run_changes_nothing() {
     let repository = Repository::released();
     repository.commit("feat!: a");
@@ -456,7 +476,7 @@ fn the_workflow_learns_the_tag() {
     let repository = Repository::released();
     let outputs = tempfile::NamedTempFile::new().unwrap();
     let run = || {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/release");
+        let script = Path::new(ROOT).join(".ci/release");
         let done = Command::new("bash")
             .current_dir(repository.path())
             .arg(script)
@@ -485,7 +505,7 @@ fn the_workflow_learns_the_tag() {
 
 #[test]
 fn this_workspace_has_the_shape_that_a_release_rewrites() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let here = Path::new(ROOT);
     let repository = Repository::released();
     for file in ["Cargo.toml", "Cargo.lock", "CHANGELOG.md"] {
         repository.write(file, &fs::read_to_string(here.join(file)).unwrap());
@@ -523,16 +543,17 @@ fn this_workspace_has_the_shape_that_a_release_rewrites() {
             format!("+{line}"),
         ]
     };
-    let dependency = "pilgrimage = { path = \".\", version = \"1.0.0\" }";
-    let expected = [
-        "version = \"1.0.0\"",
-        "version = \"1.0.0\"",
-        "version = \"1.0.0\"",
-        "version = \"1.0.0\"",
-        dependency,
-    ]
-    .map(pair);
-    assert_eq!(sorted(changed), sorted(expected.concat()));
+    let manifest = repository.read("Cargo.toml");
+    let mut expected: Vec<&str> = manifest
+        .lines()
+        .filter(|line| line.starts_with("pilgrimage") && line.contains("version = \"=1.0.0\""))
+        .collect();
+    let libraries = 1 + fs::read_dir(here.join("crates")).unwrap().count();
+    assert_eq!(expected.len(), libraries, "each is pinned: {expected:#?}");
+    // The workspace's version, and in the lock file the libraries, the CLI, the model and this package.
+    expected.extend(vec!["version = \"1.0.0\""; 1 + libraries + 3]);
+    let expected = expected.into_iter().flat_map(pair).collect();
+    assert_eq!(sorted(changed), sorted(expected));
 }
 
 fn sorted(mut lines: Vec<String>) -> Vec<String> {

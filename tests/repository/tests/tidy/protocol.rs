@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::source;
 
-const PAGE: &str = include_str!("../../src/docs/protocol.md");
+const PAGE: &str = include_str!("../../../../src/docs/protocol.md");
 
 /// Whether `word` has the form of a rule id (`H2`, `G-1`) or a section number (`2.13`).
 fn is_id(word: &str) -> bool {
@@ -44,7 +44,7 @@ fn every_cited_protocol_rule_is_defined() {
     let citations: Vec<(&str, &str)> = sources
         .iter()
         // The samples below cite a rule that does not exist.
-        .filter(|source| source.path != "tests/tidy/protocol.rs")
+        .filter(|source| source.path != "tests/repository/tests/tidy/protocol.rs")
         .flat_map(|source| {
             let ids = cited(&source.text).into_iter();
             ids.map(|id| (source.path.as_str(), id))

@@ -1,12 +1,13 @@
-//! The rows inside `src/broker/`. Its parts share the type `Broker`, so imports alone do not show
+//! The rows inside `crates/broker/src/`. Its parts share the type `Broker`, so imports alone do not show
 //! who depends on whom: calls of its methods count too.
 
 use std::collections::BTreeMap;
 
-use super::source::{self, Source, branches, find_word, first_word, line};
+use super::source::{self, Source, find_word, first_word, line, names_after};
 
 /// The row of every part. A part uses only lower rows; those of the top row may use each other.
 const ROWS: &[(&str, u8)] = &[
+    ("budget", 0),
     ("error", 0),
     ("coordinators", 1),
     ("schemas", 1),
@@ -40,20 +41,8 @@ fn row(part: &str) -> Option<u8> {
 
 /// The part that a file belongs to; none for tests and for the facade itself.
 fn part(source: &Source) -> Option<&str> {
-    let part = first_word(source.path.strip_prefix("src/broker/")?);
-    (part != "mod" && !source.product.is_empty()).then_some(part)
-}
-
-/// The first names behind each `prefix`, and where they are.
-fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = (usize, &'a str)> {
-    find_word(code, prefix).flat_map(move |at| {
-        let rest = code[at + prefix.len()..].trim_start();
-        let names = match rest.strip_prefix('{') {
-            Some(group) => branches(group),
-            None => vec![first_word(rest)],
-        };
-        names.into_iter().map(move |name| (at, name))
-    })
+    let part = first_word(source.path.strip_prefix("crates/broker/src/")?);
+    (part != "lib" && !source.product.is_empty()).then_some(part)
 }
 
 fn functions(code: &str) -> impl Iterator<Item = &str> {
@@ -75,9 +64,16 @@ fn calls(code: &str) -> impl Iterator<Item = (usize, &str)> {
 fn violations(sources: &[Source]) -> Vec<String> {
     let files = || sources.iter().filter_map(|file| Some((part(file)?, file)));
     let mut items: BTreeMap<&str, &str> = ROWS.iter().map(|(part, _)| (*part, *part)).collect();
-    for facade in sources.iter().filter(|s| s.path == "src/broker/mod.rs") {
+    for facade in sources
+        .iter()
+        .filter(|s| s.path == "crates/broker/src/lib.rs")
+    {
         for export in facade.product.split("pub use ").skip(1) {
             let part = first_word(export);
+            // Another crate's module may have the name of a part.
+            if row(part).is_none() {
+                continue;
+            }
             let names = names_after(&export[..export.find(';').unwrap() + 1], "::");
             items.extend(names.map(|(_, name)| (name, part)));
         }
@@ -97,9 +93,8 @@ fn violations(sources: &[Source]) -> Vec<String> {
             continue;
         };
         let code = &file.product;
-        let is_top = file.path.trim_end_matches("/mod.rs").matches('/').count() == 2;
-        let imports = names_after(code, "crate::broker::")
-            .chain(names_after(code, "super::").filter(|_| is_top))
+        let imports = names_after(code, "crate::")
+            .chain(names_after(code, "super::").filter(|_| file.is_top_module()))
             .filter_map(|(at, name)| Some((at, name, *items.get(name)?)));
         // `self` may be another type, with a method of the same name.
         let of_part = files().filter(|(part, _)| *part == from);
@@ -125,7 +120,10 @@ fn the_parts_of_the_broker_use_only_lower_rows() {
 #[test]
 fn imports_re_exports_and_calls_that_point_up_or_sideways_are_found() {
     let sources = [
-        ("mod", "pub use groups::{Place, Poll};"),
+        (
+            "lib",
+            "pub use groups::{Place, Poll}; pub use pilgrimage_core::read::Y;",
+        ),
         (
             "groups/poll",
             "impl Broker {\n fn poll() { self.fetch() }\n}",
@@ -134,20 +132,18 @@ fn imports_re_exports_and_calls_that_point_up_or_sideways_are_found() {
             "read/mod",
             "use super::{Poll, topics};\nimpl Broker {\n fn fetch() {}\n}",
         ),
-        (
-            "write/a",
-            "use crate::broker::read::X;\nfn f() { broker\n.poll() }",
-        ),
+        ("write/a", "use crate::read::X;\nfn f() { broker\n.poll() }"),
         ("other", "fn f() {}"),
     ];
-    let sources = sources.map(|(path, text)| Source::new(&format!("src/broker/{path}.rs"), text));
+    let sources =
+        sources.map(|(path, text)| Source::new(&format!("crates/broker/src/{path}.rs"), text));
     assert_eq!(
         violations(&sources),
         [
-            "src/broker/read/mod.rs:1: read may not use Poll of groups",
-            "src/broker/write/a.rs:1: write may not use read of read",
-            "src/broker/write/a.rs:2: write may not use poll of groups",
-            "src/broker/other.rs: other has no row",
+            "crates/broker/src/read/mod.rs:1: read may not use Poll of groups",
+            "crates/broker/src/write/a.rs:1: write may not use read of read",
+            "crates/broker/src/write/a.rs:2: write may not use poll of groups",
+            "crates/broker/src/other.rs: other has no row",
         ]
     );
 }

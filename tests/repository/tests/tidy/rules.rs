@@ -1,87 +1,77 @@
 //! The rules and their lists.
 
-use super::source::{Source, branches, find_word, first_word, line};
+use super::source::{Source, find_word, first_word, line, names_after};
 
-/// The layer of every module. Imports point to a lower layer, never up and never sideways.
-const LAYERS: &[(&str, u8)] = &[
-    ("types", 0),
-    ("copy", 0),
-    ("docs", 0),
-    ("record", 1),
-    ("tasks", 1),
-    ("telemetry", 1),
-    ("text_file", 1),
-    ("tls", 1),
-    ("auth", 2),
-    ("replication", 2),
-    ("group", 2),
-    ("queue", 2),
-    ("schema", 2),
-    ("placement", 2),
-    ("scaling", 2),
-    ("producer", 2),
-    ("api", 3),
-    ("storage", 3),
-    ("metadata", 3),
-    ("cluster", 3),
-    ("partition", 4),
-    ("coordinator", 4),
-    ("client", 4),
-    ("node", 5),
-    ("replica", 6),
-    ("controller", 7),
-    ("membership", 7),
-    ("broker", 8),
-    ("http", 9),
-    ("push", 9),
-    ("autoscale", 9),
-    ("config", 10),
-    ("server", 10),
-];
+/// The modules of one crate, lowest layer first.
+type Layers = &'static [&'static [&'static str]];
 
-/// Imports between siblings that are meant: from, to, why.
-const SIBLINGS: &[(&str, &str, &str)] = &[
+/// The crates that have layers inside, by their source folder. Imports point to a lower layer, never
+/// up and never sideways. Between crates, Cargo enforces the order.
+const LAYERS: &[(&str, Layers)] = &[
     (
-        "metadata",
-        "storage",
-        "the Raft log is written through the same seam to the disk, so that tests can cut its power",
+        "crates/core/src/",
+        &[
+            &["types", "copy"],
+            &["record", "tasks", "telemetry", "text_file"],
+            &[
+                "auth",
+                "group",
+                "placement",
+                "producer",
+                "queue",
+                "replication",
+                "scaling",
+            ],
+        ],
     ),
     (
-        "coordinator",
-        "partition",
-        "a coordinator is the one producer and the one reader of its partition",
+        "crates/node/src/",
+        &[
+            &["partition"],
+            // `ask!` belongs to `node`, but an exported macro lives at the crate's root.
+            &["coordinator", "ask"],
+            &["node"],
+            &["replica"],
+            &["controller", "membership"],
+        ],
     ),
     (
-        "server",
-        "config",
-        "the composition root is what the configuration is for",
+        "src/",
+        &[
+            &["docs"],
+            &[HTTP, "push", "autoscale"],
+            &["config"],
+            &["server"],
+        ],
     ),
 ];
+/// A dependency of the root crate that only some of its modules may use.
+const HTTP: &str = "pilgrimage_http";
 
 /// Files and folders that do no I/O, read no clock, draw no random number and never wait.
-const PURE: &[&str] = &[
-    "src/types/",
-    "src/record/",
-    "src/auth/",
-    "src/replication/",
-    "src/group/",
-    "src/queue/",
-    "src/schema/",
-    "src/placement/",
-    "src/scaling/",
-    "src/producer/",
-    "src/broker/subscriptions/address.rs",
-    "src/broker/subscriptions/payload.rs",
-    "src/broker/subscriptions/signature.rs",
+pub(super) const PURE: &[&str] = &[
+    "crates/core/src/types/",
+    "crates/core/src/record/",
+    "crates/core/src/auth/",
+    "crates/core/src/replication/",
+    "crates/core/src/group/",
+    "crates/core/src/queue/",
+    "crates/schema/src/",
+    "crates/core/src/placement/",
+    "crates/core/src/scaling/",
+    "crates/core/src/producer/",
+    "crates/broker/src/subscriptions/address.rs",
+    "crates/broker/src/subscriptions/payload.rs",
+    "crates/broker/src/subscriptions/signature.rs",
     "src/push/backoff.rs",
     "src/push/batching.rs",
     "src/push/pacing.rs",
-    "src/metadata/catalog.rs",
-    "src/metadata/chunked.rs",
-    "src/metadata/command.rs",
-    "src/metadata/state/",
-    "src/metadata/view.rs",
-    "src/metadata/wal.rs",
+    "crates/metadata/src/catalog.rs",
+    "crates/metadata/src/chunked.rs",
+    "crates/metadata/src/command.rs",
+    "crates/metadata/src/state/",
+    "crates/metadata/src/view.rs",
+    "crates/metadata/src/wal.rs",
 ];
 
 /// What pure code may not name.
@@ -112,17 +102,21 @@ const IMPURE: &[&str] = &[
     "RwLock",
     "sqlx",
     "reqwest",
+    "crate::tasks",
+    "crate::telemetry",
+    "pilgrimage_core::tasks",
+    "pilgrimage_core::telemetry",
 ];
 
 /// What single pure files may name all the same: file, word, why.
 pub(super) const IMPURE_BUT: &[(&str, &str, &str)] = &[
     (
-        "src/types/clock.rs",
+        "crates/core/src/types/clock.rs",
         "SystemTime",
         "the seam behind which the clock lies",
     ),
     (
-        "src/record/seal.rs",
+        "crates/core/src/record/seal.rs",
         "Generate",
         "nonces are random, or they are no nonces",
     ),
@@ -137,44 +131,44 @@ pub(super) const LONG: &[(&str, usize)] = &[];
 /// not listed has none.
 pub(super) const LOCKS: &[(&str, usize)] = &[
     // The open parts of transactions: the writer adds them, whoever asks the coordinators takes them out.
-    ("src/storage/parts.rs", 2),
+    ("crates/storage/src/parts.rs", 2),
     // The list of running tasks.
-    ("src/tasks.rs", 1),
+    ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.
-    ("src/metadata/raft/log.rs", 2),
+    ("crates/metadata/src/raft/log.rs", 2),
     // A snapshot that is being written: of those that are made here and those that come, one at a time.
-    ("src/metadata/raft/snapshot.rs", 1),
+    ("crates/metadata/src/raft/snapshot.rs", 1),
     // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
-    ("src/node/rpc/append_batcher.rs", 1),
+    ("crates/node/src/node/rpc/append_batcher.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
-    ("src/broker/queues/waiters.rs", 1),
+    ("crates/broker/src/queues/waiters.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
-    ("src/broker/queues/read_cache.rs", 1),
+    ("crates/broker/src/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
-    ("src/broker/read/keys/mod.rs", 1),
+    ("crates/broker/src/read/keys/mod.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
-    ("src/broker/auth/user_broker.rs", 1),
+    ("crates/broker/src/auth/user_broker.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
-    ("src/storage/segment.rs", 2),
+    ("crates/storage/src/segment.rs", 2),
     // The compaction state: a run stores it beside the writer, which changes it when old records change.
-    ("src/storage/compaction/state.rs", 1),
+    ("crates/storage/src/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
-    ("src/storage/journal/lease.rs", 2),
+    ("crates/storage/src/journal/lease.rs", 2),
 ];
 /// As above, for tasks that `tasks.rs` does not know.
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     // Ends after everything that Tasks joins: those still write through it. `close` waits for it.
     // And the one that watches Raft and ends with it.
-    ("src/metadata/store.rs", 2),
+    ("crates/metadata/src/store.rs", 2),
     // A change of the voters in two steps, which must not stop between them because whoever asked
     // for it has gone away. It ends with Raft.
-    ("src/metadata/members.rs", 1),
+    ("crates/metadata/src/members.rs", 1),
     // The thread that writes the Raft log: it ends with the store, which waits for it.
-    ("src/metadata/raft/log.rs", 1),
+    ("crates/metadata/src/raft/log.rs", 1),
     // The journal's writer and its background flush: closing the replicas waits for both.
-    ("src/partition/group_commit.rs", 2),
+    ("crates/node/src/partition/group_commit.rs", 2),
     // Scoped threads of a replay, before any task runs.
-    ("src/storage/journal/replay.rs", 1),
+    ("crates/storage/src/journal/replay.rs", 1),
 ];
 
 /// Test files with loops that ask for a condition again and again until it holds, and how many:
@@ -187,7 +181,7 @@ pub(super) const POLLS: &[(&str, usize)] = &[
     // How long bytes are under way.
     ("tests/it/cluster/delay.rs", 1),
     // What becomes of a cluster whose members see each other through cut wires; how long a narrow one takes.
-    ("src/metadata/raft/tests/cluster.rs", 2),
+    ("crates/metadata/src/raft/tests/cluster.rs", 2),
 ];
 
 /// Texts that no file may contain, whatever the case.
@@ -220,7 +214,7 @@ const ROUTING: &[&str] = &[
     "Router::new",
     "OpenApiRouter",
 ];
-pub(super) const ROUTER: &str = "src/http/router.rs";
+pub(super) const ROUTER: &str = "crates/http/src/router.rs";
 
 pub(super) type Rule = fn(&Source) -> Vec<String>;
 
@@ -228,71 +222,58 @@ fn complaint(source: &Source, at: usize, text: impl std::fmt::Display) -> String
     format!("{}:{}: {text}", source.path, line(&source.code, at))
 }
 
-fn layer(module: &str) -> Option<u8> {
-    let found = LAYERS.iter().find(|(name, _)| *name == module);
-    found.map(|(_, layer)| *layer)
-}
-
-/// The modules that a file names, and where.
-fn imports(source: &Source) -> Vec<(usize, &str)> {
-    let mut found = Vec::new();
-    for at in find_word(&source.code, "crate::") {
-        // `$crate::` in a macro is the same crate.
-        let rest = &source.code[at + "crate::".len()..];
-        match rest.trim_start().strip_prefix('{') {
-            Some(group) => found.extend(branches(group).into_iter().map(|name| (at, name))),
-            None => found.push((at, first_word(rest))),
-        }
-    }
-    // In a file directly below the root, `super` is the root.
-    let top = source.path.matches('/').count() == 1 || source.path.ends_with("/mod.rs");
-    if top && source.path.matches('/').count() <= 2 {
-        for at in find_word(&source.product, "super::") {
-            let name = first_word(&source.product[at + "super::".len()..]);
-            if layer(name).is_some() {
-                found.push((at, name));
-            }
-        }
-    }
-    found
-}
-
 pub(super) fn layers(source: &Source) -> Vec<String> {
-    let Some(from) = source.module().filter(|module| *module != "lib") else {
+    let Some((from, layers)) = LAYERS.iter().find_map(|(folder, layers)| {
+        let module = first_word(source.path.strip_prefix(folder)?);
+        (module != "lib").then_some((module, layers))
+    }) else {
         return Vec::new();
     };
+    let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let Some(own) = layer(from) else {
-        return vec![format!(
-            "{}: {from} has no layer in tests/tidy.rs",
-            source.path
-        )];
+        return vec![format!("{}: {from} is not in LAYERS", source.path)];
     };
+    let siblings = names_after(&source.product, "super::")
+        .filter(|(_, name)| source.is_top_module() && layer(name).is_some());
+    let imports = names_after(&source.code, "crate::")
+        .chain(siblings)
+        .chain(find_word(&source.code, HTTP).map(|at| (at, HTTP)));
     let mut found = Vec::new();
-    for at in find_word(&source.code, "super::super::") {
-        found.push(complaint(
-            source,
-            at,
-            "name it from the crate, not from super::super",
-        ));
-    }
-    for (at, to) in imports(source) {
-        let meant = SIBLINGS.iter().any(|(a, b, _)| (*a, *b) == (from, to));
-        match layer(to) {
-            // What the root re-exports, and macros that live there.
-            None => found.push(complaint(
-                source,
-                at,
-                format!("{to} has no layer in tests/tidy.rs"),
-            )),
-            Some(layer) if to == from || layer < own || meant => {}
-            Some(layer) => found.push(complaint(
-                source,
-                at,
-                format!("{from} (layer {own}) may not import {to} (layer {layer})"),
-            )),
-        }
+    for (at, to) in imports {
+        let text = match layer(to) {
+            // What the crate's root re-exports, and macros that live there.
+            None => format!("{to} is not in LAYERS; import it from where it is defined"),
+            Some(layer) if to == from || layer < own => continue,
+            Some(layer) => format!("{from} (layer {own}) may not import {to} (layer {layer})"),
+        };
+        found.push(complaint(source, at, text));
     }
     found
+}
+
+pub(super) fn relative_paths(source: &Source) -> Vec<String> {
+    find_word(&source.code, "super::super::")
+        .filter(|_| source.is_library())
+        .map(|at| complaint(source, at, "name it from the crate, not from super::super"))
+        .collect()
+}
+
+/// Product code names a `testing` module only to declare it, hidden. The compiler would allow more.
+pub(super) fn test_support(source: &Source) -> Vec<String> {
+    let declares = |before: &str| {
+        let words = before.split_whitespace().rev().take(3);
+        words.eq(["mod", "pub", "#[doc(hidden)]"])
+    };
+    find_word(&source.product, "testing")
+        .filter(|at| !declares(&source.product[..*at]))
+        .map(|at| {
+            format!(
+                "{}:{}: only tests may use `testing`, which is a `#[doc(hidden)] pub mod`",
+                source.path,
+                line(&source.product, at)
+            )
+        })
+        .collect()
 }
 
 pub(super) fn purity(source: &Source) -> Vec<String> {
@@ -300,7 +281,7 @@ pub(super) fn purity(source: &Source) -> Vec<String> {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for word in IMPURE.iter().chain(&["crate::tasks", "crate::telemetry"]) {
+    for word in IMPURE {
         if IMPURE_BUT
             .iter()
             .any(|(path, but, _)| (*path, *but) == (source.path.as_str(), *word))
@@ -349,7 +330,7 @@ pub(super) fn opening(source: &Source) -> Vec<String> {
 
 pub(super) fn words(source: &Source) -> Vec<String> {
     // These two spell the words out.
-    if source.path.starts_with("tests/tidy") {
+    if source.path.starts_with("tests/repository/tests/tidy") {
         return Vec::new();
     }
     let text = source.text.to_lowercase();
@@ -415,7 +396,7 @@ fn parts(name: &str) -> Vec<String> {
 }
 
 pub(super) fn routing(source: &Source) -> Vec<String> {
-    if source.path == ROUTER || !source.path.starts_with("src/") {
+    if source.path == ROUTER || !source.is_library() {
         return Vec::new();
     }
     let mut found = Vec::new();
@@ -434,7 +415,7 @@ pub(super) fn routing(source: &Source) -> Vec<String> {
 pub(super) fn sleeps(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     // A command may wait for another process; a node has other requests to serve.
-    if source.path.starts_with("src/") {
+    if source.is_library() {
         for at in find_word(&source.product, "thread::sleep") {
             found.push(complaint(source, at, "a node's thread must not sleep"));
         }
@@ -457,7 +438,7 @@ pub(super) fn sleeps(source: &Source) -> Vec<String> {
 /// Holds a list of the library's files with counts: none may have more than is listed, and a file that has
 /// fewer takes the list down with it.
 fn ratchet(source: &Source, words: &[&str], list: &[(&str, usize)], why: &str) -> Vec<String> {
-    if !source.path.starts_with("src/") {
+    if !source.is_library() {
         return Vec::new();
     }
     let used = |code: &str| {
@@ -481,7 +462,7 @@ fn ratchet(source: &Source, words: &[&str], list: &[(&str, usize)], why: &str) -
         return Vec::new();
     }
     vec![format!(
-        "{}: {count} of {words:?}, {listed} in tests/tidy.rs: {why}",
+        "{}: {count} of {words:?}, {listed} in tidy/rules.rs: {why}",
         source.path
     )]
 }
@@ -496,7 +477,7 @@ pub(super) fn locks(source: &Source) -> Vec<String> {
 }
 
 pub(super) fn loose_tasks(source: &Source) -> Vec<String> {
-    if source.path == "src/tasks.rs" {
+    if source.path == "crates/core/src/tasks.rs" {
         return Vec::new();
     }
     let words = ["tokio::spawn", "thread::spawn", "thread::Builder"];

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 /// Licences under which code may become part of a binary that is itself MIT-licensed.
 const LICENCES: &[&str] = &[
     "0BSD",
@@ -77,7 +79,11 @@ const AT_LEAST: &[(&str, [u64; 3], &str)] = &[
 /// Crates that the lock file holds in more than one version, how many, and who keeps the older one.
 /// A ratchet: an entry may go or shrink, and a new one needs a reason that a reviewer accepts.
 const DUPLICATES: &[(&str, usize, &str)] = &[
-    ("base64", 2, "0.22: sqlx-core, metrics-exporter-prometheus"),
+    (
+        "base64",
+        2,
+        "0.22: sqlx-core, reqwest, prost-reflect, metrics-exporter-prometheus",
+    ),
     ("bit-vec", 2, "0.8: fancy-regex (jsonschema)"),
     ("block-buffer", 2, "0.10: sha2 0.10"),
     ("cpufeatures", 2, "0.2: sha2 0.10"),
@@ -111,7 +117,7 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
     ),
     ("tower-http", 2, "0.6: reqwest"),
     ("unicode-width", 2, "0.1: miette (protox)"),
-    ("windows-link", 3, "on Windows alone"),
+    ("windows-link", 2, "on Windows alone"),
     ("windows-sys", 3, "on Windows alone"),
     ("zstd", 2, "0.13: chitchat"),
     ("zstd-safe", 2, "7: chitchat's zstd"),
@@ -149,7 +155,7 @@ fn locked(lock: &str) -> Vec<Locked> {
 }
 
 fn own_lock() -> Vec<Locked> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.lock");
+    let path = Path::new(ROOT).join("Cargo.lock");
     locked(&std::fs::read_to_string(path).unwrap())
 }
 
@@ -266,12 +272,17 @@ fn duplicates(packages: &[Locked]) -> BTreeMap<&str, usize> {
 fn every_crate_comes_from_crates_io_and_none_is_banned_or_known_to_be_defective() {
     let packages = own_lock();
     assert_eq!(breaches(&packages), Vec::<String>::new());
-    let own: Vec<&str> = packages
-        .iter()
-        .filter(|p| p.source.is_none())
-        .map(|p| p.name.as_str())
+    // A package without a source is a path dependency, and only our own may be one.
+    let local = packages.iter().filter(|p| p.source.is_none());
+    let local: BTreeSet<String> = local.map(|p| p.name.clone()).collect();
+    let crates = std::fs::read_dir(Path::new(ROOT).join("crates")).unwrap();
+    let own: BTreeSet<String> = crates
+        .map(|entry| entry.unwrap().file_name())
+        .chain(["cli", "model", "repository"].map(Into::into))
+        .map(|name| format!("pilgrimage-{}", name.display()))
+        .chain(["pilgrimage".to_owned()])
         .collect();
-    assert_eq!(own, ["pilgrimage", "pilgrimage-cli", "pilgrimage-model"]);
+    assert_eq!(local, own);
 }
 
 #[test]
@@ -301,7 +312,7 @@ fn a_crate_is_there_twice_only_for_a_written_reason() {
 fn every_licence_can_be_combined_with_ours() {
     // The platform that is released; other platforms' crates are not downloaded by a build.
     let output = Command::new(env!("CARGO"))
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .current_dir(ROOT)
         .args([
             "metadata",
             "--locked",

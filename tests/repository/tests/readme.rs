@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
@@ -42,7 +42,7 @@ fn sources(dir: &Path, into: &mut Vec<PathBuf>) {
 #[test]
 fn every_promise_names_tests_that_exist() {
     let mut files = Vec::new();
-    for dir in ["src", "tests", "cli/src"] {
+    for dir in ["src", "crates", "tests", "cli/src"] {
         sources(&Path::new(ROOT).join(dir), &mut files);
     }
     let code: String = files
@@ -76,6 +76,14 @@ fn documents() -> Vec<String> {
         .map(|entry| format!("src/docs/{}", entry.unwrap().file_name().display()))
         .filter(|path| path.ends_with(".md"))
         .chain(others.map(String::from))
+        .collect()
+}
+
+/// The names of the folders in `crates/`.
+fn crates() -> Vec<String> {
+    let folders = fs::read_dir(Path::new(ROOT).join("crates")).unwrap();
+    folders
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect()
 }
 
@@ -125,7 +133,8 @@ fn every_relative_link_and_anchor_resolves() {
 
 #[test]
 fn every_quoted_path_exists() {
-    let folders = ".ci .github benches cli examples migrations openapi packaging src static tests";
+    let folders =
+        ".ci .github benches cli crates examples migrations openapi packaging src static tests";
     for document in documents() {
         let text = read(&document);
         let absent: Vec<&str> = quoted(&text)
@@ -181,14 +190,17 @@ fn every_setting_is_documented_and_no_other() {
     node.extend(fields("src/config/node_config.rs", "NodeOptions"));
     node.remove("base");
     assert_eq!(documented_settings("## Node settings"), node);
-    let mut topic = fields("src/types/settings.rs", "TopicSettings");
-    topic.extend(fields("src/types/cleanup.rs", "CleanupSettings"));
+    let mut topic = fields("crates/core/src/types/settings.rs", "TopicSettings");
+    topic.extend(fields(
+        "crates/core/src/types/cleanup.rs",
+        "CleanupSettings",
+    ));
     assert_eq!(documented_settings("## Topic settings"), topic);
 }
 
 #[test]
 fn every_metric_is_documented_and_no_other() {
-    let telemetry = read("src/telemetry.rs");
+    let telemetry = read("crates/core/src/telemetry.rs");
     let exported: BTreeSet<&str> = telemetry
         .split(": &str =")
         .skip(1)
@@ -196,9 +208,17 @@ fn every_metric_is_documented_and_no_other() {
         .collect();
     assert!(10 < exported.len());
     let manual: String = documents().into_iter().map(read).collect();
+    let crates = crates();
+    let is_crate = |word: &str| {
+        crates
+            .iter()
+            .any(|name| word == format!("pilgrimage_{name}"))
+    };
     let unknown: Vec<&str> = manual
         .split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
-        .filter(|word| word.starts_with("pilgrimage_") && !exported.contains(word))
+        .filter(|word| {
+            word.starts_with("pilgrimage_") && !exported.contains(word) && !is_crate(word)
+        })
         .collect();
     assert_eq!(unknown, Vec::<&str>::new());
     let page = read("src/docs/metrics.md");
@@ -228,6 +248,17 @@ fn option<'a>(command: &[&'a str], name: &str) -> Option<&'a str> {
     Some(pair[1])
 }
 
+#[test]
+fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
+    let readme = read("README.md");
+    let mut commands = commands(&readme).into_iter().skip(1);
+    assert_eq!(
+        commands.next().unwrap(),
+        ["cargo", "run", "--release", "--", "start"]
+    );
+    assert_eq!(commands.next().unwrap(), [".ci/run"]);
+}
+
 /// The name `pilgrimage` on crates.io belongs to another project.
 #[test]
 fn the_readme_installs_from_git_and_never_from_crates_io() {
@@ -255,8 +286,11 @@ fn the_readme_installs_from_git_and_never_from_crates_io() {
 /// The project has no public URL.
 #[test]
 fn no_manifest_names_a_repository() {
-    for manifest in ["Cargo.toml", "cli/Cargo.toml", "tests/model/Cargo.toml"] {
-        let text = read(manifest);
+    let crates = crates().into_iter().map(|name| format!("crates/{name}"));
+    let others = [".", "cli", "tests/model", "tests/repository"].map(String::from);
+    for folder in crates.chain(others) {
+        let manifest = format!("{folder}/Cargo.toml");
+        let text = read(&manifest);
         let line = text.lines().find(|line| line.starts_with("repository"));
         assert_eq!(line, None, "{manifest}");
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::{Repository, isolated, text};
 
-const WORKFLOW: &str = include_str!("../../.github/workflows/release.yml");
+const WORKFLOW: &str = include_str!("../../../../.github/workflows/release.yml");
 
 /// The shell script of the named step.
 fn script(step: &str) -> String {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use super::ROOT;
+
 /// A Rust file, in the forms that rules look at.
 pub(super) struct Source {
     /// From the root of the repository, with `/`.
@@ -31,48 +33,47 @@ impl Source {
         }
     }
 
-    /// The folder or file directly below `src/` to which the file belongs.
-    pub(super) fn module(&self) -> Option<&str> {
-        let inside = self.path.strip_prefix("src/")?;
-        let first = inside.split('/').next()?;
-        Some(first.strip_suffix(".rs").unwrap_or(first))
+    /// Whether the file belongs to the root crate or to one in `crates/`.
+    pub(super) fn is_library(&self) -> bool {
+        self.path.starts_with("src/") || self.path.starts_with("crates/")
+    }
+
+    /// Whether the file is a module of its crate's root, so that `super` means `crate` in it.
+    pub(super) fn is_top_module(&self) -> bool {
+        let inside = self.path.split_once("src/").map(|(_, inside)| inside);
+        inside.is_some_and(|inside| !inside.trim_end_matches("/mod.rs").contains('/'))
     }
 }
 
 /// Every Rust file of the project, by path.
 pub(super) fn all() -> Vec<Source> {
     let mut found = Vec::new();
-    for folder in ["src", "cli/src", "tests", "examples", "benches"] {
-        collect(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
-            &mut found,
-        );
+    for path in [
+        "src", "crates", "cli/src", "tests", "examples", "benches", "build.rs",
+    ] {
+        collect(&Path::new(ROOT).join(path), &mut found);
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));
     found
 }
 
-fn collect(folder: &Path, found: &mut Vec<Source>) {
-    let Ok(entries) = std::fs::read_dir(folder) else {
-        return;
-    };
-    for entry in entries {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            collect(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = std::fs::read_to_string(&path).unwrap();
-            let inside = path.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap();
-            found.push(Source::new(
-                &inside.to_str().unwrap().replace('\\', "/"),
-                &text,
-            ));
+fn collect(path: &Path, found: &mut Vec<Source>) {
+    // Cargo tags its build directory, which a package outside the workspace has beside its sources.
+    if path.is_dir() && !path.join("CACHEDIR.TAG").exists() {
+        for entry in std::fs::read_dir(path).unwrap() {
+            collect(&entry.unwrap().path(), found);
         }
+    } else if path.extension().is_some_and(|extension| extension == "rs") && path.exists() {
+        let text = std::fs::read_to_string(path).unwrap();
+        let inside = path.strip_prefix(ROOT).unwrap().to_str().unwrap();
+        found.push(Source::new(&inside.replace('\\', "/"), &text));
     }
 }
 
+/// Tests, and the `testing` modules, which are always compiled because other crates' tests use them.
 fn is_test(path: &str) -> bool {
-    path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
+    let mut parts = path.trim_end_matches(".rs").split('/');
+    parts.any(|part| ["tests", "testing"].contains(&part))
 }
 
 /// `text` with comments and the contents of literals turned into spaces.
@@ -247,8 +248,23 @@ pub(super) fn first_word(code: &str) -> &str {
     &code[..length]
 }
 
+/// The first names behind each `prefix`, and where they are.
+pub(super) fn names_after<'a>(
+    code: &'a str,
+    prefix: &'a str,
+) -> impl Iterator<Item = (usize, &'a str)> {
+    find_word(code, prefix).flat_map(move |at| {
+        let rest = code[at + prefix.len()..].trim_start();
+        let names = match rest.strip_prefix('{') {
+            Some(group) => branches(group),
+            None => vec![first_word(rest)],
+        };
+        names.into_iter().map(move |name| (at, name))
+    })
+}
+
 /// The first names of the branches of a `{a::b, c::{d, e}}` group whose brace is already open.
-pub(super) fn branches(code: &str) -> Vec<&str> {
+fn branches(code: &str) -> Vec<&str> {
     let (mut depth, mut from, mut found) = (0, 0, Vec::new());
     for (at, c) in code.char_indices() {
         match c {
@@ -284,7 +300,13 @@ fn what_only_tests_compile_is_no_product() {
     let source = Source::new("src/x.rs", text);
     let kept: String = source.product.split_whitespace().collect();
     assert_eq!(kept, "a();d();f();");
-    for path in ["tests/a.rs", "src/x/tests.rs", "src/x/tests/y.rs"] {
+    for path in [
+        "tests/a.rs",
+        "src/x/tests.rs",
+        "src/x/tests/y.rs",
+        "crates/x/src/testing.rs",
+        "crates/x/src/testing/y.rs",
+    ] {
         assert_eq!(Source::new(path, text).product, "");
     }
 }
