@@ -42,14 +42,13 @@ ignored_tests() {
 
 # usage: run_tests [NEXTEST_OPTION...]
 # Runs every test that this user can run, and names the others. Root runs those that are ignored with
-# "needs root", and .ci/soak those whose reason starts with "soak:". "soak: needs root" takes both.
+# "needs root", and .ci/soak those whose reason starts with "soak:".
 run_tests() {
   local filter='all()' name reason
   printf '\n== cargo nextest run\n'
   while read -r name reason; do
     case $reason in
       'needs root') ((EUID == 0)) && continue ;;
-      'soak: needs root') ((EUID == 0)) && [[ -v PILGRIMAGE_SOAK ]] && continue ;;
       soak:*) [[ -v PILGRIMAGE_SOAK ]] && continue ;;
     esac
     echo "SKIP $name ($reason)"

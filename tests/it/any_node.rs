@@ -142,7 +142,6 @@ async fn a_topic_gets_fewer_copies_and_more_again_and_keeps_its_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes a quarter of a minute"]
 async fn retention_goes_on_and_waits_for_queues_whichever_nodes_coordinate_them() {
     const PARTITIONS: u32 = 3;
     const RECORDS: usize = 12;

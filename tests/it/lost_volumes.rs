@@ -195,7 +195,6 @@ async fn nodes_that_all_bootstrap_at_once_found_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes a quarter of a minute"]
 async fn an_intact_quorum_names_the_stranger_keeps_running_and_does_not_follow_it() {
     let mut trio = Trio::filled().await;
     (0..3).for_each(|node| trio.kill(node));

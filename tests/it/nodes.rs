@@ -249,7 +249,6 @@ async fn an_older_copy_of_a_nodes_storage_is_refused_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes a quarter of a minute"]
 async fn an_unclean_election_takes_the_copy_that_has_most() {
     let mut cluster = Nodes::start().await;
     for name in ["four", "five"] {

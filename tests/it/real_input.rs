@@ -157,7 +157,6 @@ async fn a_real_file_comes_back_byte_for_byte_through_produce_and_consume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes a quarter of a minute"]
 async fn a_real_file_comes_back_byte_for_byte_through_a_curl_upload_of_ndjson() {
     let node = Node::start().await;
     let text = real_lines();

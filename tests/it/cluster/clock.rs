@@ -81,7 +81,6 @@ async fn wall_clocks_that_jump_by_years_lose_nothing_and_delete_nothing_early() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn machines_that_stood_still_for_hours_lose_nothing() {
     let offset = |round: usize| format!("+{}h", round + 1);
     jumps("all clocks of a node jump forward", true, offset).await;

@@ -30,7 +30,7 @@ async fn pipeline(cluster: &Cluster) -> Pipeline {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
     let name = "cluster::consumers::a_pipeline_over_cut_networks_makes_one_record_of_each";
     apart(name, network::TOOLS, || async {
@@ -55,7 +55,6 @@ fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
     let dir = tempfile::tempdir().unwrap();
     let seats = clock::seats(dir.path(), false);
@@ -75,7 +74,7 @@ async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
 const READER: &str = "40000";
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn a_reader_of_events_that_vanishes_without_a_word_takes_no_record_with_it() {
     let name = "cluster::consumers::a_reader_of_events_that_vanishes_without_a_word_takes_no_record_with_it";
     apart(name, &["curl", "iptables-legacy", "unshare"], || async {

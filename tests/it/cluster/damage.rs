@@ -130,7 +130,6 @@ async fn bits_that_change_on_disks_at_work_are_put_right_by_the_other_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn bits_that_changed_after_a_kill_are_put_right_at_the_next_start() {
     let mut run = Run::start("kill -9 of all, then bits that change", careful().await).await;
     let id = run.cluster.clients()[0].topic(&run.topic).await.unwrap().id;
@@ -177,7 +176,6 @@ async fn fill(client: &Client, topic: &TopicName, records: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_named() {
     let mut cluster = careful().await;
     let client = cluster.clients()[0].clone();
@@ -278,7 +276,6 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes a quarter of a minute"]
 async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follow() {
     let mut cluster = Cluster::start().await;
     let topic: TopicName = "ends".parse().unwrap();

@@ -58,7 +58,6 @@ async fn relay(listener: TcpListener, node: String, delay: Delay) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn links_that_take_long_slow_the_nodes_down_and_lose_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());

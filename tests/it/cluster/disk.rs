@@ -67,7 +67,7 @@ fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more() {
     let name = "cluster::disk::a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more";
     apart(name, &["mount", "unshare"], || async {
@@ -217,7 +217,7 @@ fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
     let name = "cluster::disk::a_slow_disk_slows_down_what_is_on_it_and_loses_nothing";
     apart(name, &["strace", "unshare"], || async {
@@ -242,7 +242,7 @@ fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn leaderships_leave_a_disk_that_takes_seconds() {
     let name = "cluster::disk::leaderships_leave_a_disk_that_takes_seconds";
     apart(name, &["strace", "unshare"], || async {

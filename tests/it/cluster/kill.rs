@@ -6,7 +6,6 @@ use super::nodes::{Cluster, NODES};
 use super::run::{Run, rounds};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn a_leader_that_is_killed_is_replaced_and_nothing_it_acknowledged_is_lost() {
     let mut run = Run::start("kill -9 of a leader", Cluster::start().await).await;
     for round in 0..rounds(3) {

@@ -153,7 +153,7 @@ fn cut_networks_lose_nothing_and_let_the_majority_go_on() {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn a_network_that_comes_and_goes_loses_nothing() {
     let name = "cluster::network::a_network_that_comes_and_goes_loses_nothing";
     apart(name, TOOLS, || async {
@@ -180,7 +180,7 @@ fn a_network_that_comes_and_goes_loses_nothing() {
 }
 
 #[test]
-#[ignore = "soak: needs root"]
+#[ignore = "needs root"]
 fn bad_networks_slow_the_nodes_down_and_lose_nothing() {
     let name = "cluster::network::bad_networks_slow_the_nodes_down_and_lose_nothing";
     apart(name, TOOLS, || async {

@@ -13,7 +13,6 @@ use super::run::{Run, rounds};
 const PAUSES: &[u64] = &[300, 2_500, 800, 100, 1_500, 6_000, 400, 20_000];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn a_node_that_stops_and_goes_on_keeps_and_says_nothing_wrong() {
     let what = "SIGSTOP of leaders, controllers, followers";
     let mut run = Run::start(what, Cluster::start().await).await;

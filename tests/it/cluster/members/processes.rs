@@ -117,7 +117,6 @@ impl Speaker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: takes half a minute"]
 async fn what_the_command_line_has_printed_is_finished_and_the_rest_comes_again() {
     let mut run = Run::start("printers").await;
     let speaker = run.speaker.clone();
