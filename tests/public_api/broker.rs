@@ -1,31 +1,52 @@
-//! Released names: the broker and its basic types.
+//! Released names: the crate root and the broker.
 
 mod root {
     use pilgrimage::{
-        Broker, api, auth, broker, client, cluster, config, coordinator, docs, group, http,
-        metadata, partition, placement, producer, queue, record, replication, server, storage,
-        tasks, telemetry, types,
+        Broker, api, auth, autoscale, broker, client, cluster, config, coordinator, docs, group,
+        http, metadata, partition, placement, producer, queue, record, replication, server,
+        storage, tasks, telemetry, types,
     };
+
+    same! {
+        Broker = pilgrimage::broker::Broker;
+    }
 }
 
 mod broker {
     use pilgrimage::broker::{
-        Acks, Acquire, Asked, Broker, BrokerError, Brokers, ClusterError, ClusterOptions,
-        ClusterStatus, ConsumeError, Consumer, Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER,
-        DELIVER_AT, DamageState, DamagedRange, Elsewhere, Fatal, FetchError, Fetched, Finding,
-        FinishedMessages, FinishedOffsets, From, GroupDescription, GroupError, GroupRecord,
-        HeldPartition, Lags, ListedGroup, ListedQueue, Load, Message, MetadataReport,
-        NodeDescription, NodeReport, OffsetReset, Once, OpenError, Options, Page, PartitionCounts,
-        PartitionOffset, PartitionProgress, PartitionStatus, Passed, PassedAnswer, PassedRequest,
-        Place, Placed, Poll, Polled, Portion, Process, Produce, ProduceError, Produced,
-        QueueDescription, QueuePartition, RecordList, Recovered, ReplicaMove, ResetOffsets,
-        RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions, Status, Subscription,
-        TopicDescription, TopicError, Transacted, TransactionRequest, UnknownPartition, Verdict,
-        Worker,
+        Acks, Acquire, Asked, AuthError, AuthOptions, Broker, BrokerError, Brokers, ClusterError,
+        ClusterOptions, ClusterStatus, ConsumeError, Consumer, Copying, DEAD_LETTER_HEADERS,
+        DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange, DecodedRecord, Elsewhere,
+        EncryptionError, ExtraOptions, Fatal, FetchError, Fetched, Finding, FinishedMessages,
+        FinishedOffsets, From, GroupDescription, GroupError, GroupRecord, HeldPartition, Lags,
+        ListedGroup, ListedQueue, Load, LookupError, MasterKeys, Message, MetadataReport,
+        NodeDescription, NodeReport, OffsetReset, OidcOptions, Once, OpenError, Options, Page,
+        PartitionCounts, PartitionOffset, PartitionProgress, PartitionStatus, Passed, PassedAnswer,
+        PassedRequest, Place, Placed, Poll, Polled, Portion, Process, Produce, ProduceError,
+        Produced, QueueDescription, QueuePartition, RecordList, Recovered, ReplicaMove,
+        ResetOffsets, RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions, Status,
+        Subscription, TopicDescription, TopicError, TopicSchemaError, Transacted,
+        TransactionRequest, UnknownPartition, UserBroker, Verdict, Worker,
     };
 
-    type ConsumerError = pilgrimage::broker::ConsumerError<u32>;
+    type AccessError = pilgrimage::broker::AccessError<std::fmt::Error>;
+    type ConsumerError = pilgrimage::broker::ConsumerError<std::fmt::Error>;
     type Listed = pilgrimage::broker::Listed<u32>;
+
+    same! {
+        Acks = pilgrimage::types::Acks;
+        AuthError = pilgrimage::auth::AuthError;
+        EncryptionError = pilgrimage::metadata::EncryptionError;
+        MasterKeys = pilgrimage::metadata::MasterKeys;
+        OidcOptions = pilgrimage::auth::OidcOptions;
+        Verdict = pilgrimage::tasks::Verdict;
+    }
+
+    constants! {
+        &str: DELIVER_AFTER DELIVER_AT;
+        [&str; 7]: DEAD_LETTER_HEADERS;
+        std::time::Duration: SESSION;
+    }
 
     fields! {
         Acquire: max lock wait make;
@@ -85,50 +106,75 @@ mod broker {
         UnknownPartition: topic partition partitions;
     }
 
+    some_fields! {
+        AuthOptions: admin_password reset_admin_password session_ttl oidc;
+        DecodedRecord: record schema_id key_schema_id;
+        ExtraOptions: bootstrap_expect master_keys push_allow;
+    }
+
     variants! {
-        Acks: All Leader None;
-        BrokerError: AlreadyRunning NotRunning Open TooMany Elsewhere Closing;
-        ClusterError: NodeNotFound TopicNotFound Partition BetterCopy Refused Partly Apply;
-        ConsumeError: Fetch Position Closing;
-        ConsumerError: Poll Work;
-        DamageState: Damaged Lost Repaired Differs CutOff;
+        BrokerError: AlreadyRunning NotRunning Open(_) TooMany Elsewhere(_) Closing;
+        ClusterError: NodeNotFound(_) TopicNotFound(_) Partition(_)
+            BetterCopy{chosen least better most} Refused(_, _) Partly(_, _) Apply(_);
+        ConsumeError: Fetch(_) Position{group topic reason code} Closing;
+        ConsumerError: Poll(_) Work(_);
+        DamageState: Damaged Lost Repaired Differs(_) CutOff;
         Fatal: Metadata Storage Replaced Older;
-        FetchError: TopicNotFound TopicUnknown Partition OutOfRange Trimmed Truncated Corrupt
-            Storage Route Closing;
-        From: Earliest Latest Offset Timestamp;
-        GroupError: Denied Stale NotOwner Moved Name Topic Fetch Produce NotItsTopic
-            TransactionTooLarge NotAllThereYet Route;
-        Once: No Key Sequence;
-        OpenError: Name Settings NotADirectory Unusable Orphaned InUse Metadata Secret PeerListen
-            Gossip Join Log;
-        ProduceError: Topic Partition Record Batch TooLarge ExpectedSpansPartitions InvalidKey
-            InvalidProducer SequenceSpansPartitions KeySpansBatches Grown DiskFull Append Partial
-            Route;
-        RouteError: Partition NoLeader DataLost Unreachable EndUnknown ConnectionLost;
+        FetchError: TopicNotFound(_) TopicUnknown(_) Partition(_) OutOfRange{partition asked end}
+            Trimmed{partition asked start} Truncated{partition kept}
+            Corrupt{partition offset goes_on} Storage{partition reason} Route(_) Closing;
+        From: Earliest Latest Offset(_) Timestamp(_);
+        GroupError: Denied(_) Stale(_) NotOwner(_) Moved(_) Name(_) Topic(_) Fetch(_) Produce(_)
+            NotItsTopic{queue topic} TransactionTooLarge NotAllThereYet(_) Route(_);
+        Once: No Key(_) Sequence(_);
+        OpenError: Name(_) Settings(_) NotADirectory(_) Unusable{path reason} Orphaned(_) InUse(_)
+            Metadata{path reason} Secret(_) PeerListen{address reason} Gossip{reason} Join{reason}
+            Log{partition reason};
+        ProduceError: Topic(_) Partition(_) Record{index source} Batch{index source}
+            TooLarge{partition} ExpectedSpansPartitions InvalidKey InvalidProducer
+            SequenceSpansPartitions KeySpansBatches Grown(_) DiskFull{free} Append(_) Partial(_)
+            Route(_);
+        RouteError: Partition(_) NoLeader{partition} DataLost{partition}
+            Unreachable{partition node reason} EndUnknown{partition}
+            ConnectionLost{partition node reason};
         Severity: Critical Warning Notice;
-        TopicError: NotFound Partition Exists InvalidName Reserved Settings LimitReached BeyondEnd
-            Maintain Metadata Apply Route Closing;
-        Verdict: Accept Release Reject;
+        TopicError: NotFound(_) Partition(_) Exists(_) InvalidName(_) Reserved(_) Settings(_)
+            LimitReached(_) BeyondEnd{partition before end} Maintain(_) Metadata(_) Apply(_)
+            Route(_) Closing;
+    }
+
+    some_variants! {
+        AccessError: Auth(_) Broker(_);
+        LookupError: NotCompacted(_) Fetch(_);
     }
 
     methods! {
-        Acks: as_str;
-        Broker: acknowledge acquire alter_topic any_partition bounds can_write cancel_reassign
-            check_position close cluster commit confirmed_bounds consume consume_as consumer damaged
-            dead_letters delete_group delete_queue delete_topic describe_group describe_queue
-            drain_node durability elect elsewhere failed groups has_majority has_node held_by id
-            keep_alive lags leader_elsewhere leads_all leave_group name_of new_producer node_named
-            open options partition_count partitions pass_on passed_requests peer_address poll
-            process produce produce_batches produce_once progress put_queue put_topic queues
-            queues_here reassign receive_message record_list recover_topic redrive remove_node
-            replace_node reset_group reset_group_as_seen reset_queue resolve source stats status
-            stop_node subscribe takes_records topic topics transact trim worker;
+        Broker: acknowledge acls acquire alter_topic alter_topic_with_cleanup any_partition api_keys
+            authenticate autoscaler autoscaler_history bounds can_write cancel_reassign
+            check_position check_schema cleanup_settings close cluster commit compact_topic
+            compaction_status confirmed_bounds consume consume_as consumer create_acl create_api_key
+            damaged dead_letters decode_record delete_acl delete_api_key delete_group delete_queue
+            delete_schema_version delete_subject delete_topic delete_topic_schema delete_user
+            describe_group describe_queue drain_node durability elect elsewhere enable_auth
+            encryption failed find_schema groups has_majority has_node held_by id import_schema
+            is_ready keep_alive lags latest_value leader_elsewhere leads_all leave_group login
+            max_partitions name_of new_producer node_named open open_with options partition_count
+            partitions pass_on passed_requests peer_address poll process produce produce_batches
+            produce_encoded produce_once progress put_queue put_topic put_topic_with_cleanup
+            put_user queues queues_here reassign receive_message record_list recover_topic redrive
+            register_schema registry_config registry_mode remove_node replace_node requires_auth
+            reset_group reset_group_as_seen reset_queue reset_registry_config reset_registry_mode
+            resolve rewrap_data_keys rotate_data_keys schema_by_id schema_version schema_versions
+            set_autoscaler set_max_partitions set_registry_config set_registry_mode set_topic_schema
+            source stats status stop_node subjects subscribe takes_records topic topic_encryption
+            topic_schema topics transact transact_encoded trim user users worker;
         Brokers: MOST close get ids new own own_stopped start stop;
         ClusterError: code;
         ConsumeError: code;
         Consumer: discard finished leave poll request skipped;
         FetchError: code goes_on leaves_end_open;
         GroupError: code;
+        LookupError: code;
         PartitionOffset: lag;
         PartitionProgress: copied lag;
         PartitionStatus: lag;
@@ -142,7 +188,65 @@ mod broker {
         Status: problems_for_all;
         Subscription: next;
         TopicError: code;
+        TopicSchemaError: code;
+        UserBroker: acknowledge acquire authorize authorize_subject change_password commit
+            delete_topic identity latest_value logout may name poll produce_once receive_message;
         Worker: request;
+    }
+
+    impls! {
+        DecodedRecord, Finding, FinishedMessages, FinishedOffsets, HeldPartition, ListedGroup,
+            ListedQueue, Message, OffsetReset, PartitionOffset, Place, QueueDescription,
+            QueuePartition, ReplicaMove, Skipped, Status, TopicDescription, Transacted: Auto, Value;
+        Fatal: Auto, Value, Error, Copy;
+        RouteError, UnknownPartition: Auto, Value, Error, Serde;
+        Copying, Placed, Recovered: Auto, Value, Copy;
+        Severity: Auto, Value, Copy, Ord;
+        PartitionCounts, Scrub: Auto, Value, Copy, Default;
+        DamageState, From: Auto, Value, Copy, Serde;
+        Asked, Once, Produce, Produced, ResetOffsets: Auto, Value, Default;
+        MetadataReport, Page: Auto, Value, Default, Serde;
+        DamagedRange: Auto, Value, Display, Serde;
+        PartitionProgress, PartitionStatus, PassedAnswer, PassedRequest, StartOptions:
+            Auto, Value, Serde;
+        AccessError, ConsumerError: Auto, Error;
+        ClusterError, ConsumeError, GroupError, LookupError, ProduceError, TopicError,
+            TopicSchemaError: Auto, Error, Clone;
+        FetchError: Auto, Error, Clone, Serde;
+        Elsewhere, Listed: Auto, Debug;
+        Acquire, Fetched, Options, Poll, Polled, Portion: Auto, Debug, Clone;
+        Process: Auto, Debug, Clone, Copy, PartialEq;
+        Load: Auto, Debug, Clone, Copy, PartialEq, Default, Serde;
+        ClusterStatus, GroupDescription, NodeDescription: Auto, Debug, Clone, PartialEq;
+        NodeReport: Auto, Debug, Clone, PartialEq, Serde;
+        AuthOptions, ClusterOptions, ExtraOptions, TransactionRequest: Auto, Debug, Clone, Default;
+        BrokerError, OpenError: Shared, Error;
+        Consumer, RecordList, Subscription, UserBroker, Worker: Shared, Debug;
+        Broker, Brokers, Source: Shared, Debug, Clone;
+        Passed: Send, Unpin, Debug;
+        AccessError: std::convert::From<AuthError>;
+        BrokerError: std::convert::From<ClusterError>, std::convert::From<OpenError>;
+        ClusterError: std::convert::From<UnknownPartition>,
+            std::convert::From<pilgrimage::metadata::ApplyError>;
+        ConsumeError: std::convert::From<FetchError>;
+        ConsumerError: std::convert::From<GroupError>;
+        FetchError: std::convert::From<RouteError>, std::convert::From<UnknownPartition>;
+        GroupError: std::convert::From<FetchError>, std::convert::From<ProduceError>,
+            std::convert::From<RouteError>, std::convert::From<TopicError>,
+            std::convert::From<pilgrimage::types::InvalidName>;
+        LookupError: std::convert::From<FetchError>;
+        OpenError: std::convert::From<pilgrimage::cluster::SecretError>,
+            std::convert::From<pilgrimage::types::InvalidName>,
+            std::convert::From<pilgrimage::types::InvalidSettings>;
+        ProduceError: std::convert::From<RouteError>, std::convert::From<TopicError>,
+            std::convert::From<UnknownPartition>,
+            std::convert::From<pilgrimage::partition::AppendError>;
+        RouteError: std::convert::From<UnknownPartition>;
+        TopicError: std::convert::From<RouteError>, std::convert::From<UnknownPartition>,
+            std::convert::From<pilgrimage::partition::MaintainError>,
+            std::convert::From<pilgrimage::types::InvalidName>,
+            std::convert::From<pilgrimage::types::InvalidSettings>;
+        TopicSchemaError: std::convert::From<TopicError>;
     }
 
     fn generic_methods() {
@@ -157,213 +261,21 @@ mod broker {
         );
         _ = Broker::new(any(), any(), any(), "");
         _ = Broker::poll_into(any(), any(), any(), |_| ());
-        _ = Broker::publish_with_ack(any(), any(), any::<pilgrimage::record::Record>());
-        _ = Broker::send_message(any(), any(), any::<pilgrimage::record::Record>());
+        _ = Broker::publish_with_ack(any(), any(), "");
+        _ = Broker::send_message(any(), any(), "");
         _ = Consumer::each(any(), any(), any(), |_| async { Ok::<(), ()>(()) });
         _ = Consumer::page(any(), any(), |_| async { Ok::<(), ()>(()) });
         _ = Options::new(any(), "");
         _ = Portion::each(any(), |_| any());
+        _ = UserBroker::create_topic(any(), any(), 1);
+        _ = UserBroker::fetch(
+            any(),
+            any(),
+            any(),
+            any::<pilgrimage::types::FetchPosition>(),
+            any(),
+        );
+        _ = UserBroker::send_message(any(), any(), "");
         _ = Worker::each(any(), any(), any(), |_| async { any() });
     }
-}
-
-mod record {
-    use pilgrimage::record::{
-        Assignment, Batch, BatchBuilder, BatchError, Codec, DELIVER_AFTER, DELIVER_AT, Extension,
-        Fingerprint, Format, HEADER_LEN, Header, HeaderError, InvalidRecord, Key, MAGIC,
-        MAX_TIMESTAMP, Mark, PartOf, Producer, Record, RecordRef, Records, Sent, StoredRecord,
-        assign, flags, hash_key, is_marked, murmur2, partition_for_key, seal, split_batches,
-    };
-
-    fields! {
-        Assignment: topic_id partition leader_epoch base_offset durable_at_append append_time
-            use_append_time prev_crc;
-        Extension: sent key part;
-        Header: batch_len header_crc prev_crc topic_id partition leader_epoch base_offset
-            durable_at_append append_time log_flags body_crc codec record_count last_offset_delta
-            unpacked_len base_timestamp max_timestamp producer_id producer_epoch base_sequence
-            key_id extension_len;
-        Key: hash fingerprint arrived;
-        Mark: producer fingerprint key part_of arrived count;
-        PartOf: coordinator transaction;
-        Producer: id epoch base_sequence;
-        Record: key value format headers timestamp;
-        Sent: fingerprint arrived;
-        StoredRecord: offset timestamp record;
-    }
-
-    some_fields! {
-        Batch: header;
-        RecordRef: offset timestamp key value format;
-    }
-
-    variants! {
-        BatchError: Header Truncated TooLarge Checksum Unpack Malformed Record;
-        Codec: None Zstd;
-        Format: Binary Text Json;
-        HeaderError: Short Magic Checksum Field;
-        InvalidRecord: TooLarge KeyTooLarge Timestamp HeaderName TooManyHeaders Due DueTooLate
-            NotText TooDeep HalfSurrogate NotJson;
-    }
-
-    methods! {
-        Batch: bytes check compressed may_merge merged part_of rechained take unpack verify
-            with_key;
-        BatchBuilder: batch_len build is_empty len marked push with_capacity;
-        Fingerprint: add add_bytes finish;
-        Header: end_offset is_marked parse parse_assigned write;
-        Key: is_of_same_request;
-        Mark: of;
-        Record: check size;
-        RecordRef: header_count headers size to_stored;
-    }
-
-    fn generic_methods() {
-        use crate::any;
-        _ = Record::binary("");
-        _ = Record::json(&());
-        _ = Record::text(String::new());
-        _ = Record::with_header(any(), String::new(), "");
-        _ = Record::with_key(any(), "");
-    }
-}
-
-mod record_flags {
-    use pilgrimage::record::flags::{APPEND_TIME, KNOWN_LOG};
-}
-
-mod record_seal {
-    use pilgrimage::record::seal::{SealError, SealingKey};
-
-    variants! {
-        SealError: NotSealed Rejected;
-    }
-
-    methods! {
-        SealingKey: from_bytes generate open seal;
-    }
-}
-
-mod tasks {
-    use pilgrimage::tasks::{Tasks, Unfinished, Verdict};
-
-    fields! {
-        Unfinished: panicked late;
-    }
-
-    methods! {
-        Tasks: new running shutdown stop stopping;
-    }
-
-    fn generic_methods() {
-        use crate::any;
-        Tasks::spawn(any(), any(), async {});
-    }
-}
-
-mod telemetry {
-    use pilgrimage::telemetry::{
-        AWAY_NODES, BROKER_STARTS, BROKER_STOPS, BYTES_IN, BYTES_OUT, COMPRESSION_SAVED_BYTES,
-        CONNECTIONS, CONTROLLER, COORDINATOR_AUDITS, COORDINATORS_ASTRAY, CORRUPT_READS,
-        DAMAGED_RANGES, DISK_FREE, DISK_TOTAL, DUPLICATES, FSYNC_SECONDS, FSYNCS, GROUP_LAG,
-        INVARIANT_VIOLATIONS, NODES_FENCED, OFFLINE_PARTITIONS, PEER_REFUSED, QUEUE_DIED,
-        QUEUE_MESSAGES, RECORDS_IN, RECORDS_OUT, RECOVERY_TRUNCATED_BYTES, REPAIRED_RANGES,
-        REPLICATED_BYTES, REQUEST_SECONDS, REQUESTS, RETENTION_DELETED_BYTES, RETENTION_PAUSED,
-        SCRUBBED_BYTES, Stats, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC, UNDER_REPLICATED,
-    };
-
-    fields! {
-        Stats: records_in bytes_in records_out bytes_out fsyncs_begun fsyncs late_fsyncs fsync_nanos
-            duplicates recovery_truncated_bytes corrupt_reads unmended_reads compression_saved_bytes
-            retention_deleted_bytes replicated_bytes scrubbed_bytes damaged_ranges repaired_ranges;
-    }
-
-    methods! {
-        Stats: counters fsynced;
-    }
-}
-
-mod types {
-    use pilgrimage::types::{
-        Acks, BrokerId, COPIES, Code, Compression, Durability, FetchPosition, GroupName,
-        Incarnation, InvalidName, InvalidSettings, LeaderEpoch, NodeId, Offset, Outcome, Partition,
-        PartitionEpoch, PartitionRecord, ReadReplica, Replica, RoundTrip, Shape, SystemClock,
-        Timestamp, TimestampType, TopicId, TopicName, TopicPartition, TopicPatch, TopicSettings,
-        UncleanElection, clock, code, limits, majority_above_two, parse_span,
-    };
-
-    type Clock = dyn pilgrimage::types::Clock;
-
-    fields! {
-        FetchPosition: offset epoch;
-        InvalidName: what name why;
-        InvalidSettings: setting why;
-        PartitionRecord: replicas leader leader_epoch partition_epoch isr elr last_known_elr adding
-            removing unclean_epochs unclean_ends pinned interim_min added_at first_epoch;
-        Replica: node generation;
-        Shape: id partitions;
-        TopicPartition: topic partition;
-        TopicSettings: partitions replication_factor min_insync_replicas retention_ms
-            retention_bytes segment_bytes segment_ms compression timestamp_type max_record_bytes
-            durability unclean_election auto_replication;
-    }
-
-    variants! {
-        Code: InvalidRequest InvalidBody InvalidName InvalidRecord InvalidSettings Forbidden
-            HostNotAllowed OriginNotAllowed RouteNotFound TopicNotFound PartitionNotFound
-            RecordNotFound BrokerNotFound GroupNotFound NodeNotFound MethodNotAllowed NotAcceptable
-            RequestTimeout TopicExists Conflict ProducerFenced OutOfOrder UnknownProducer
-            UnknownMember MemberFenced StaleMember NotOwner LockLost GroupNotEmpty LogTruncated
-            DuplicateUnknownOffset OffsetTrimmed RecordCorrupt OffsetMismatch TooLarge
-            UnsupportedMediaType OffsetOutOfRange LimitReached SequenceReuse IdempotencyKeyReuse
-            Overloaded HeadersTooLarge Internal NoLeader DataLost LeadershipLost NodeUnreachable
-            ConnectionLost AckTimeout NotEnoughReplicas NotReady StorageFailed WriteFailed
-            PartitionOffline Corrupt InsufficientStorage;
-        Compression: Producer Zstd;
-        Durability: Fsync Replicated;
-        Outcome: Refused Unknown Applied;
-        ReadReplica: Leader Local;
-        TimestampType: Create Append;
-        UncleanElection: Manual Balanced Aggressive;
-    }
-
-    methods! {
-        BrokerId: as_str;
-        Clock: now;
-        Code: ALL as_str meaning outcome retryable status;
-        FetchPosition: parse;
-        GroupName: as_str;
-        NodeId: of_disk;
-        Offset: ZERO;
-        PartitionRecord: lost_from min_insync replica;
-        RoundTrip: MILLIS from_millis get;
-        TopicName: as_str is_internal;
-        TopicSettings: kept_ms of_new_topic satisfies with;
-    }
-}
-
-mod types_clock {
-    use pilgrimage::types::clock::{Clock, SystemClock};
-}
-
-mod types_code {
-    use pilgrimage::types::code::{Code, Outcome};
-}
-
-mod types_limits {
-    use pilgrimage::types::limits::{
-        ACK_WAIT, ADDRESS_BYTES, ADMIN_BODY_BYTES, BATCH_BYTES, BATCH_RECORDS, BROKER_ID_BYTES,
-        CONNECTIONS, COORDINATOR_WAITING, COPYING_KIB, GROUP_COMMIT_BYTES, GROUP_MEMBERS,
-        GROUP_NAME_BYTES, GROUPS_PARTITIONS, HEADER_BYTES, HEADERS, IDEMPOTENCY_KEY_BYTES,
-        INFLIGHT_PRODUCE_BYTES, JSON_BODY_BYTES, JSON_DEPTH, JSON_RECORDS, KEY_BYTES,
-        KEYS_PER_PARTITION, LOCAL_NODES, NODES, PAGE_DEFAULT, PAGE_MAX, PARTITION_QUEUE_BYTES,
-        PARTITIONS_PER_NODE, PARTITIONS_PER_TOPIC, POSITIONS_PER_NODE, PRODUCERS_PER_PARTITION,
-        QUEUE_ACQUIRE_MAX, QUEUE_DELAY_MS_MAX, QUEUE_DELIVERIES_MAX, QUEUE_ENDS,
-        QUEUE_ENDS_PER_PARTITION, QUEUE_LOCK_MS_MAX, QUEUE_MESSAGES, QUEUE_REASON_BYTES,
-        QUEUE_RESERVATIONS, QUEUE_TOPICS, READ_BYTES_DEFAULT, READ_BYTES_MAX, READ_RECORDS_DEFAULT,
-        READ_RECORDS_MAX, READ_WAIT_MS_MAX, RECORD_BYTES_DEFAULT, RECORD_BYTES_MAX,
-        REPLICATION_FACTOR, SUBSCRIPTION_TOPICS, TOPIC_NAME_BYTES, TOPICS_PER_NODE,
-        TRANSACTION_BYTES, TRANSACTION_PARTITIONS, UNPACKED_BYTES, UNREAD_ANSWER_BYTES,
-        YOUNG_KEYS_PER_PARTITION, ZSTD_WINDOW_LOG,
-    };
 }

@@ -1,4 +1,4 @@
-//! Released names: membership, metadata and replication.
+//! Released names: metadata, membership, placement and replication.
 
 mod cluster {
     use pilgrimage::cluster::{
@@ -7,6 +7,11 @@ mod cluster {
         PeerError, Peers, Probe, Refusal, Refused, SECRET_FILE_NAME, SecretError, ServeOptions,
         WireError, body_of, collect, decode, encode, encode_to, full, reachable, serve,
     };
+
+    constants! {
+        &str: SECRET_FILE_NAME;
+        std::time::Duration: GOSSIP_INTERVAL;
+    }
 
     fields! {
         Caller: node incarnation cluster;
@@ -17,18 +22,19 @@ mod cluster {
     }
 
     variants! {
-        BodyError: TooLarge Broken;
-        ConnectError: NothingListens Unreachable TimedOut Handshake Http OtherNode OtherCluster
-            Stopping;
-        GossipError: Listen Start TooLong;
-        HandshakeError: Io Rejected Http TimedOut;
+        BodyError: TooLarge{limit} Broken(_);
+        ConnectError: NothingListens Unreachable(_) TimedOut Handshake(_) Http(_) OtherNode(_)
+            OtherCluster(_) Stopping;
+        GossipError: Listen{address source} Start(_) TooLong(_);
+        HandshakeError: Io(_) Rejected Http TimedOut;
         Lane: Control Copies Bulk Waits;
-        Link: Idle Connected Lost;
-        PeerError: NotConnected Refused Invalid Answered TimedOut Broken;
-        Probe: Alive Other Refused Unproven Http Silent;
-        Refusal: OtherCluster OtherNode Unsigned;
-        SecretError: Io Exposed Malformed;
-        WireError: ControlTooLarge Truncated Malformed;
+        Link: Idle Connected(_) Lost(_);
+        PeerError: NotConnected{node address why} Refused(_) Invalid(_) Answered{status body}
+            TimedOut(_) Broken{node why};
+        Probe: Alive(_) Other(_) Refused Unproven Http Silent;
+        Refusal: OtherCluster{cluster} OtherNode{node name} Unsigned{header};
+        SecretError: Io{path source} Exposed{path mode} Malformed{from};
+        WireError: ControlTooLarge(_) Truncated Malformed(_);
     }
 
     methods! {
@@ -39,17 +45,30 @@ mod cluster {
         Peers: forget new peer probe;
         Refused: datagrams frames handshakes;
     }
+
+    impls! {
+        Caller, GossipEntry, Link, Probe: Auto, Value;
+        Refusal: Auto, Value, Error, Serde;
+        Lane: Auto, Value, Copy;
+        Hello: Auto, Value, Serde;
+        ClusterSecret, Gossip, GossipOptions, Peer, Peers, ServeOptions: Auto, Debug, Clone;
+        Refused: Auto, Debug, Clone, Default;
+        BodyError, ConnectError, GossipError, HandshakeError, PeerError, SecretError, WireError:
+            Shared, Error;
+        ConnectError: From<HandshakeError>, From<hyper::Error>;
+        HandshakeError: From<snow::Error>, From<std::io::Error>;
+        WireError: From<serde_json::Error>;
+    }
 }
 
 mod metadata {
     use pilgrimage::metadata::{
-        Applied, ApplyError, BarrierError, Closed, Command, DeletedTopic, HandleError, Heirs,
-        Identity, Loss, MembershipError, NoTransport, NodeEntry, NodeStatus, OpenError, RaftRpc,
-        RaftStatus, Registration, Rejected, Remains, Store, StoreOptions, Successor, Survivor,
-        SurvivorError, TopicEntry, Unreachable, View, make_room_to_start,
+        Applied, ApplyError, BarrierError, Closed, Command, DataKeys, DeletedTopic,
+        EncryptionError, HandleError, Heirs, Identity, Loss, MasterKeys, MembershipError,
+        NoTransport, NodeEntry, NodeStatus, OpenError, RaftRpc, RaftStatus, RaftTransport,
+        Registration, Rejected, Remains, Store, StoreOptions, Successor, Survivor, SurvivorError,
+        TopicEntry, Unreachable, View, make_room_to_start,
     };
-
-    type RaftTransport = dyn pilgrimage::metadata::RaftTransport;
 
     fields! {
         DeletedTopic: id name partitions deleted_at holders;
@@ -69,52 +88,101 @@ mod metadata {
         View: applied;
     }
 
+    tuples! {
+        Closed NoTransport
+    }
+
     variants! {
-        Applied: TopicCreated TopicAltered TopicDeleted DeleteFinished PositionSet PositionMoved
-            ProducerRegistered NodeRegistered NodeChanged AllFenced NodeRemoved PartitionAltered
-            PartitionChanged;
-        ApplyError: Rejected NoSpace NoLeader TooLarge Unknown Storage Closed;
-        BarrierError: NoLeader Closed;
-        Command: CreateTopic AlterTopic DeleteTopic FinishDelete SetPosition RegisterProducer
-            RegisterNode ActivateNode FenceNode FenceAll DrainNode UndrainNode ReplaceNode
-            RemoveNode AlterPartition ResignReplica MoveLeader Reassign CancelReassign ElectUnclean;
-        HandleError: Malformed Reverted Stopped;
-        Loss: None All Some;
-        MembershipError: NotLeader NotCaughtUp NoMajority AlreadyMember InProgress NotMember Unknown
-            Closed;
+        Applied: TopicCreated(_) TopicAltered(_) TopicDeleted(_) DeleteFinished PositionSet
+            PositionMoved ProducerRegistered{id} NodeRegistered(_) NodeChanged(_) AllFenced
+            NodeRemoved PartitionAltered(_, _) PartitionChanged(_);
+        ApplyError: Rejected(_) NoSpace NoLeader TooLarge{bytes max} Unknown(_) Storage(_)
+            Closed(_);
+        BarrierError: NoLeader Closed(_);
+        Command: CreateTopic{name id settings at} AlterTopic{name patch at} DeleteTopic{name id at}
+            FinishDelete{id node} SetPosition{broker group topic_id partition offset before at}
+            RegisterProducer RegisterNode(_) ActivateNode{id incarnation}
+            FenceNode{id incarnation heirs} FenceAll DrainNode{id} UndrainNode{id}
+            ReplaceNode{id by} RemoveNode{id} AlterPartition{topic partition alter}
+            ResignReplica{topic partition node incarnation lossy}
+            MoveLeader{topic partition to partition_epoch}
+            Reassign{topic partition replicas pinned partition_epoch}
+            CancelReassign{topic partition partition_epoch}
+            ElectUnclean{topic partition leader end partition_epoch};
+        HandleError: Malformed{rpc why} Reverted Stopped(_);
+        Loss: None All Some(_);
+        MembershipError: NotLeader(_) NotCaughtUp{node lag} NoMajority{voters alive} AlreadyMember
+            InProgress NotMember(_) Unknown(_) Closed(_);
         NodeStatus: Registered Fenced Active Draining;
-        OpenError: InUse Missing NewerSchema NotOurs Damaged Storage Amnesia RaftLog Raft Directory;
+        OpenError: InUse{path} Missing{path} NewerSchema{path found known} NotOurs{path found}
+            Damaged{path why} Storage{path source} Amnesia{why} RaftLog{why} Raft{why}
+            Directory{path source};
         RaftRpc: AppendEntries Heartbeat Vote PreVote Snapshot TransferLeader Propose ReadIndex
             State;
-        Rejected: TopicExists TopicIdInUse TopicNotFound PartitionNotFound FewerPartitions
-            InvalidSettings InvalidGroup InvalidOffset NameTaken NodeIdInUse InvalidAddress
-            NodeNotFound StaleIncarnation NodeAtWork ReplacesItself NodeHoldsReplicas NoNodes
-            StalePartition NodeNotActive NotInSync NoReplica HasLeader TooManyReplicas Reassign
-            LimitReached;
-        Successor: Any Node;
-        SurvivorError: NoNode NoCluster InDoubt Open Write;
+        Rejected: TopicExists{same_settings} TopicIdInUse{id} TopicNotFound
+            PartitionNotFound{partition partitions} FewerPartitions{current asked}
+            InvalidSettings(_) InvalidGroup InvalidOffset{offset} NameTaken{name holder}
+            NodeIdInUse{id} InvalidAddress{what} NodeNotFound{id} StaleIncarnation{id current}
+            NodeAtWork{id} ReplacesItself{id} NodeHoldsReplicas{id replicas} NoNodes
+            StalePartition{current} NodeNotActive{id status} NotInSync{id} NoReplica{id}
+            HasLeader{leader} TooManyReplicas{max} Reassign(_) LimitReached{what max};
+        Successor: Any Node(_);
+        SurvivorError: NoNode(_) NoCluster InDoubt Open(_) Write(_);
     }
 
     methods! {
         ApplyError: code;
+        DataKeys: decrypt read;
+        EncryptionError: code;
         Identity: follows node;
+        MasterKeys: MAX_PER_FILE file followed_by from_bytes generate ids to_text;
         NodeEntry: place;
         NodeStatus: is_live;
         RaftRpc: ALL as_str named;
-        RaftTransport: call;
+        dyn RaftTransport: call;
         Rejected: code;
         Store: add_learner apply bootstrap close finish_change forget_log handle has_reverted
             has_room identity is_leader is_member is_sound join keep_ballast leader leader_has_ended
             leads_majority node open open_member position read_barrier remove_learner status stopped
             transfer_leadership view;
-        Survivor: follow go_on_alone open remains;
+        Survivor: follow go_on_alone open prepare_to_follow prepare_to_follow_cluster remains;
         View: deleted has_lost is_given_up node node_by_name nodes partition partition_count
             partitions partitions_of same_nodes same_partitions same_topics topic topic_by_id
             topic_count topics topics_after;
     }
 
+    impls! {
+        Remains: Auto, Value;
+        EncryptionError, HandleError, MembershipError, Unreachable: Auto, Value, Error;
+        BarrierError, Closed: Auto, Value, Error, Copy;
+        Rejected: Auto, Value, Error, Serde;
+        Identity: Auto, Value, Copy;
+        RaftRpc: Auto, Value, Copy, Hash;
+        NodeStatus: Auto, Value, Copy, Hash, Display, Serde;
+        Successor: Auto, Value, Copy, Serde;
+        RaftStatus, View: Auto, Value, Default;
+        Loss: Auto, Value, Default, Serde;
+        Applied, Command, DeletedTopic, NodeEntry, Registration, TopicEntry: Auto, Value, Serde;
+        ApplyError: Auto, Error, Clone;
+        DataKeys: Auto, Debug;
+        MasterKeys: Auto, Debug, Clone;
+        NoTransport: Auto, Debug, Clone, Copy, Default;
+        OpenError, SurvivorError: Shared, Error;
+        Survivor: Shared, Debug;
+        Store: Shared, Debug, Clone;
+        StoreOptions: Shared, Debug, Clone, Default;
+        ApplyError: From<Closed>, From<Rejected>;
+        BarrierError: From<Closed>;
+        MembershipError: From<Closed>;
+        NoTransport: RaftTransport;
+        Rejected: From<pilgrimage::replication::control::ReassignRefused>,
+            From<pilgrimage::types::InvalidSettings>;
+        SurvivorError: From<OpenError>;
+    }
+
     fn generic_methods() {
         use crate::any;
+        _ = MasterKeys::read("");
         _ = Store::demote(any(), []);
         _ = Store::promote(any(), []);
     }
@@ -138,6 +206,12 @@ mod placement {
     variants! {
         Role: Open Full Away Leaving;
     }
+
+    impls! {
+        Move, Node, NodeLoad, Transfer: Auto, Value;
+        Role: Auto, Value, Copy;
+        Placed: Auto, Debug, Clone;
+    }
 }
 
 mod replication {
@@ -146,23 +220,26 @@ mod replication {
         LogPosition, PartitionView, Standing, Step, Timing, TruncationRefused, control, heir,
     };
 
+    same! {
+        AlterAnswer = pilgrimage::replication::control::AlterAnswer;
+        AlterPartition = pilgrimage::replication::control::AlterPartition;
+        Standing = pilgrimage::replication::control::Standing;
+    }
+
     fields! {
-        AlterPartition: leader leader_incarnation leader_epoch partition_epoch attempt new_isr;
         Fetch: node incarnation generation leader_epoch fetch_offset last_epoch durable_offset
             high_watermark log_start round;
         LogPosition: log_end durable_end high_watermark;
         PartitionView: record min_insync durability peers;
-        Standing: incarnation unfenced may_begin;
         Timing: lag_max_ms retry_ms;
         TruncationRefused: to high_watermark leader_epoch;
     }
 
     variants! {
-        AlterAnswer: Ok Stale Ineligible;
-        Effect: HighWatermark ProposeIsr;
-        FetchAnswer: Ok Diverging OutOfRange FencedEpoch UnknownEpoch NotLeader Unreadable
-            UnknownReplica;
-        Step: Append Truncate Restart Wait Stop;
+        Effect: HighWatermark(_) ProposeIsr(_);
+        FetchAnswer: Ok{high_watermark log_start} Diverging{epoch end} OutOfRange{log_start}
+            FencedEpoch{current} UnknownEpoch NotLeader Unreadable UnknownReplica;
+        Step: Append Truncate{to} Restart{start} Wait Stop(_);
     }
 
     methods! {
@@ -172,7 +249,15 @@ mod replication {
             view_changed;
         Leader: acks_all_done alter_answered appended can_append_acks_all caught_up epoch is_deposed
             log maximal_isr min_insync new progress record synced tick view_changed;
-        Standing: may_join;
+    }
+
+    impls! {
+        Effect, PartitionView, Step: Auto, Value;
+        TruncationRefused: Auto, Value, Error, Copy;
+        LogPosition, Timing: Auto, Value, Copy, Default;
+        Fetch, FetchAnswer: Auto, Value, Copy, Serde;
+        EpochCache: Auto, Value, Default;
+        Follower, Leader: Auto, Debug, Clone;
     }
 
     fn generic_methods() {
@@ -190,12 +275,31 @@ mod replication_control {
         pin, unclean_candidate, unfence,
     };
 
+    constants! {
+        usize: UNCLEAN_EPOCHS;
+    }
+
     fields! {
+        AlterPartition: leader leader_incarnation leader_epoch partition_epoch attempt new_isr;
         Extent: last_epoch end shared;
+        Standing: incarnation unfenced may_begin;
     }
 
     variants! {
+        AlterAnswer: Ok{partition_epoch isr} Stale{partition_epoch} Ineligible{partition_epoch};
         Change: None Record Leader;
-        ReassignRefused: InvalidTarget BelowMinInsync NotReassigning TooFewInSync;
+        ReassignRefused: InvalidTarget BelowMinInsync{min} NotReassigning TooFewInSync;
+    }
+
+    methods! {
+        Standing: may_join;
+    }
+
+    impls! {
+        ReassignRefused: Auto, Value, Error, Serde;
+        Standing: Auto, Value, Copy;
+        Change: Auto, Value, Copy, Ord;
+        Extent: Auto, Value, Copy, Ord, Default, Serde;
+        AlterAnswer, AlterPartition: Auto, Value, Serde;
     }
 }

@@ -1,172 +1,67 @@
-//! Released names: the HTTP API, its client and the server.
-
-mod api {
-    use pilgrimage::api::v1;
-}
-
-mod api_v1 {
-    use pilgrimage::api::v1::{
-        Ack, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, Addressed, AssignedTopic,
-        BATCHES, BatchPosition, BrokerRef, CLOUDEVENT, CLOUDEVENT_BATCH, Cluster, ClusterNode,
-        CommitRequest, ConsumeMessage, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC,
-        DamagedRange, DeadLetters, Elect, Finding, Group, GroupList, GroupMember, GroupOffset,
-        GroupOffsets, GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_DURABILITY,
-        HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY, HEADER_KEY, HEADER_LEADER_EPOCH,
-        HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET, HEADER_PARTITION, HEADER_PREFIX,
-        HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE, HEADER_REDIRECT,
-        HEADER_REPLAYED, HEADER_TIMESTAMP, HeaderValues, Headers, Health, HeldPartition,
-        HeldPartitionList, LeaveRequest, Membership, Message, MetadataReport, NDJSON, NewProducer,
-        NewRecord, Node, NodeList, NodeLoad, NodeReport, OffsetMoved, PROBLEM, PartitionCounts,
-        PartitionInfo, PartitionList, PollRequest, Polled, Position, Problem, ProduceRequest,
-        Produced, ProducedBatches, ProducerStamp, Published, Queue, QueueCounts, QueueList,
-        QueuePartition, QueuePatch, QueueSettings, QueueSummary, Reassign, Record, RecordPage,
-        Recover, Recovered, RecoveredPartition, RedriveRequest, Redriven, Reject, Release, Renew,
-        Replace, ReplicaMove, ResetRequest, ResetResult, SSE, SendMessage, SkippedRecords,
-        StartBroker, StreamAck, Topic, TopicList, TopicPatch, TopicSummary, Transacted,
-        TransactionGroup, TransactionQueue, TransactionRequest, Trimmed, record_of_line,
-    };
-
-    fields! {
-        AcknowledgeRequest: accept release reject renew;
-        Acknowledged: acknowledged lost;
-        AcquireRequest: max lock wait topics;
-        Acquired: messages;
-        AssignedTopic: topic partitions;
-        BatchPosition: partition base_offset count append_time;
-        BrokerRef: id;
-        Cluster: cluster_id node controller term applied nodes partitions moves findings;
-        ClusterNode: id name number status draining replaced_by controller url peer rack incarnation
-            registered_at voter heard silent_ms leads replicas in_sync under_replicated report;
-        CommitRequest: member generation commit;
-        ConsumeMessage: id topic group timeout_ms;
-        CopyInfo: node role eligible lag;
-        Copying: node in_sync copied total bytes;
-        DamagedRange: topic partition from to bytes found_at state text;
-        DeadLetters: topic records;
-        Elect: node unclean;
-        Finding: severity text hint node topic;
-        Group: group state generation members offsets lag;
-        GroupList: groups next_page_token missing;
-        GroupMember: member instance client topics assignment;
-        GroupOffset: topic partition offset high_watermark lag lag_ms member;
-        GroupOffsets: offsets;
-        GroupPosition: topic partition offset from;
-        GroupRecord: topic record;
-        GroupSummary: group state members lag;
-        Health: status problems;
-        HeldPartition: topic partition leader copy replicas in_sync bytes;
-        HeldPartitionList: partitions next_page_token;
-        LeaveRequest: member;
-        Membership: member generation assignment missing next skipped;
-        Message: token attempt lock_ms topic record;
-        MetadataReport: role leader term last_log applied snapshot;
-        NewProducer: id epoch;
-        NewRecord: key key_base64 value value_base64 headers timestamp partition;
-        Node: id version started_at storage brokers topics partitions bytes unpacked_bytes disk_free
-            disk_total memory cpu_seconds records_in bytes_in records_out bytes_out fsyncs
-            fsync_seconds requests connections state;
-        NodeList: nodes;
-        NodeLoad: records_in bytes_in records_out bytes_out copied_bytes fsyncs cpu;
-        NodeReport: version uptime_ms load memory bytes disk_free disk_total can_write problems
-            hears metadata damage;
-        OffsetMoved: topic partition before after;
-        PartitionCounts: total without_leader under_replicated under_min_in_sync;
-        PartitionInfo: partition leader leader_epoch replicas isr copies unclean_epochs log_start
-            high_watermark log_end bytes unpacked_bytes segments state;
-        PartitionList: partitions;
-        PollRequest: topics member generation instance commit position start limit max_bytes wait
-            session_timeout;
-        Polled: membership records;
-        Position: partition offset timestamp;
-        Problem: kind title status detail code retryable outcome end_offset partition start_offset
-            line acknowledged;
-        ProduceRequest: records producer;
-        Produced: records durability;
-        ProducedBatches: batches durability;
-        ProducerStamp: id epoch sequence;
-        Published: position durability;
-        Queue: queue settings counts partitions;
-        QueueCounts: ready in_flight delayed dead expired;
-        QueueList: queues next_page_token missing;
-        QueuePartition: topic partition done counts;
-        QueuePatch: topics start lock max_deliveries backoff max_backoff key_ordered dead_letter
-            max_in_flight keep_unfinished;
-        QueueSettings: topics lock_ms max_deliveries backoff_ms max_backoff_ms key_ordered
-            dead_letter max_in_flight keep_unfinished;
-        QueueSummary: queue counts;
-        Reassign: nodes;
-        Record: partition offset timestamp key key_base64 value value_base64 headers;
-        RecordPage: records next high_watermark;
-        Recover: accept_data_loss;
-        Recovered: partitions;
-        RecoveredPartition: partition leader log_end;
-        RedriveRequest: max;
-        Redriven: redriven;
-        Reject: token reason;
-        Release: token delay;
-        Renew: token lock;
-        Replace: by;
-        ReplicaMove: topic partition adding removing;
-        ResetRequest: topic partition to shift dry_run;
-        ResetResult: offsets dry_run;
-        SendMessage: id message topic key;
-        SkippedRecords: topic partition from to;
-        StartBroker: id partitions replication storage;
-        StreamAck: acknowledged positions durability done;
-        Topic: name id created_at partitions replication_factor min_insync_replicas retention_ms
-            retention_bytes segment_bytes segment_ms compression timestamp_type max_record_bytes
-            durability unclean_election auto_replication;
-        TopicList: topics next_page_token;
-        TopicPatch: partitions replication_factor min_insync_replicas retention_ms retention_bytes
-            segment_bytes segment_ms compression timestamp_type max_record_bytes durability
-            unclean_election auto_replication;
-        TopicSummary: topic records bytes unknown_partitions;
-        Transacted: records durability;
-        TransactionGroup: group member generation commit;
-        TransactionQueue: queue accept release reject;
-        TransactionRequest: records group queue;
-        Trimmed: log_start;
-    }
-
-    variants! {
-        Ack: Fsync Replicated Leader None;
-        GroupState: Empty Stable Reconciling;
-        HeaderValues: One Many;
-        Headers: Map Pairs;
-    }
-
-    methods! {
-        Topic: new;
-    }
-
-    fn generic_methods() {
-        use crate::any;
-        _ = Problem::new(any(), String::new());
-    }
-}
+//! Released names: authentication, the client, configuration and the server.
 
 mod auth {
     use pilgrimage::auth::{
-        AnonymousAccess, Decision, Denied, Operation, Policy, Principal, Resource, decide, guard,
+        AclOperation, AclResource, AclRule, AnonymousAccess, AuthError, AuthMethod, Credentials,
+        Decision, Denied, Effect, OidcOptions, Operation, Policy, Principal, Quota, Resource,
+        decide, guard,
     };
 
     fields! {
         Policy: anonymous;
     }
 
+    some_fields! {
+        AclRule: principal effect operations resource name;
+        OidcOptions: issuer audience user_claim roles_claim;
+        Quota: requests_per_second bytes_per_second;
+    }
+
     variants! {
         AnonymousAccess: Loopback Anywhere;
-        Decision: Allow Deny;
-        Denied: AnonymousFromElsewhere InternalTopic ReadOnly;
+        Decision: Allow Deny(_);
+        Denied: AnonymousFromElsewhere{resource} InternalTopic{topic} ReadOnly{resource};
         Operation: Describe Read Write Create Alter Delete Admin;
-        Principal: Process Anonymous;
-        Resource: Topic Group Broker Cluster Public;
+        Principal: Process Anonymous{loopback};
+        Resource: Topic(_) Group(_) Broker(_) Cluster Public;
+    }
+
+    some_variants! {
+        AclOperation: Describe Read Write Create Alter Delete All;
+        AclResource: Topic Group Cluster Subject;
+        AuthError: Unauthenticated(_) Forbidden(_) Throttled(_, _) Failed(_, _);
+        AuthMethod: Anonymous Password Session ApiKey Certificate Oidc;
+        Credentials: Password{username password} Token(_);
+        Effect: Allow Deny;
     }
 
     methods! {
+        AuthError: code;
         Decision: into_result;
         Denied: code;
         Operation: ALL only_looks;
+    }
+
+    impls! {
+        Credentials, Decision, OidcOptions, Principal: Auto, Value;
+        AuthError, Denied: Auto, Value, Error;
+        Operation: Auto, Value, Copy, Ord, Hash;
+        AclOperation: Auto, Value, Copy, Ord, Serde, ToSchema;
+        AnonymousAccess: Auto, Value, Copy, Default;
+        Effect, Quota: Auto, Value, Copy, Default, Serde, ToSchema;
+        AclResource, AuthMethod: Auto, Value, Copy, Serde, ToSchema;
+        Resource: Auto, Value, Hash, Display;
+        Policy: Auto, Value, Default;
+        AclRule: Auto, Value, Display, Serde, ToSchema;
+        AuthError: From<pilgrimage::broker::TopicError>, From<pilgrimage::metadata::ApplyError>;
+    }
+
+    fn generic_methods() {
+        use crate::any;
+        _ = AclRule::new("", any(), [], any(), "");
+        _ = Credentials::password("", "");
+        _ = Credentials::token("");
+        _ = OidcOptions::new("", "");
     }
 }
 
@@ -179,13 +74,19 @@ mod auth_guard {
     }
 
     variants! {
-        InvalidEntry: Host Origin;
-        Refusal: HostMissing HostMalformed HostNotAllowed OriginNotAllowed CrossSite;
+        InvalidEntry: Host(_) Origin(_);
+        Refusal: HostMissing HostMalformed HostNotAllowed{host} OriginNotAllowed{origin} CrossSite;
     }
 
     methods! {
         AllowedHosts: origins;
         Refusal: code;
+    }
+
+    impls! {
+        InvalidEntry, Refusal: Auto, Value, Error;
+        Provenance: Auto, Value, Copy, Default;
+        AllowedHosts: Auto, Value, Default;
     }
 
     fn generic_methods() {
@@ -195,14 +96,48 @@ mod auth_guard {
     }
 }
 
+mod autoscale {
+    use pilgrimage::autoscale::{KubernetesOptions, Provider, Resize, Scaler};
+
+    some_fields! {
+        KubernetesOptions: service_account;
+        Resize: count leaving members;
+    }
+
+    some_variants! {
+        Scaler: Process Kubernetes(_) Command(_) Custom(_);
+    }
+
+    methods! {
+        dyn Provider: name nodes resize shares_disk;
+    }
+
+    impls! {
+        KubernetesOptions: Auto, Value, Default;
+        Resize: Auto, Value, Serde;
+        Scaler: Shared, Debug, Clone, Default;
+    }
+}
+
 mod client {
     use pilgrimage::client::{
-        Acks, Batches, Client, ClientError, ClientOptions, Consumer, Creation, Follow, Idempotency,
-        InvalidPosition, ListTopics, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer,
-        Publish, RawRecord, Read, ReadBatches, Start, Verdict, Worker,
+        Acks, Batches, Client, ClientError, ClientOptions, ClientSecurity, Consumer, Creation,
+        Credentials, Follow, Idempotency, InvalidPosition, LatestValue, ListTopics, NO_MESSAGES,
+        Next, PolledBatches, ProduceOptions, Producer, Publish, RawRecord, Read, ReadBatches,
+        RegistryClientError, Start, Verdict, Worker,
     };
 
-    type ConsumerError = pilgrimage::client::ConsumerError<u32>;
+    type ConsumerError = pilgrimage::client::ConsumerError<std::fmt::Error>;
+
+    same! {
+        Acks = pilgrimage::types::Acks;
+        Credentials = pilgrimage::auth::Credentials;
+        Verdict = pilgrimage::tasks::Verdict;
+    }
+
+    constants! {
+        &str: NO_MESSAGES;
+    }
 
     fields! {
         ClientOptions: connect_timeout timeout stall_timeout attempts patience http2 late;
@@ -214,40 +149,89 @@ mod client {
         ReadBatches: from until max_bytes;
     }
 
+    some_fields! {
+        ClientSecurity: credentials ca_pem identity_pem;
+        LatestValue: partition offset record;
+    }
+
+    tuples! {
+        InvalidPosition(_)
+    }
+
     variants! {
-        ClientError: Address Connect Timeout Transport Problem Console Unexpected Batch OutOfOrder
-            Source Encode;
-        ConsumerError: Poll Work;
-        Creation: Created Existed;
-        Idempotency: Own Key Off;
-        Next: One Each;
-        Start: Earliest Latest Offset Timestamp Next;
+        ClientError: Address{url why} Connect{url why} Timeout{what after} Transport{what why}
+            Problem{what problem} Console{route reason} Unexpected{what status body}
+            Batch{offset source} OutOfOrder{expected start end} Source(_) Encode(_);
+        ConsumerError: Poll(_) Work(_);
+        Creation: Created(_) Existed(_);
+        Idempotency: Own Key(_) Off;
+        Next: One(_) Each(_);
+        Start: Earliest Latest Offset(_) Timestamp(_) Next(_);
+    }
+
+    some_variants! {
+        RegistryClientError: Registry(_) Client(_);
     }
 
     methods! {
         Batches: high_watermark into_stream next position;
-        Client: acknowledge acquire all_topics alter_topic batches broker_status cluster commit
-            consume_message consumer create_topic dead_letters delete_group delete_queue
-            delete_topic describe_node drain_node elect follow group groups healthz held_by metrics
-            new new_producer node nodes partitions poll poll_batches produce produce_batches
-            produce_json producer publish put_queue queue queues read readyz reassign record
-            recover_topic redrive remove_node replace_node reset_group reset_queue send_message
-            start_broker stop_broker topic topics transact trim url urls with_options worker;
-        ClientError: code outcome retryable;
+        Client: acknowledge acls acquire add_acl all_topics alter_topic alter_topic_with_cleanup
+            api_keys autoscaler autoscaler_history batches broker_status check_schema cluster commit
+            compact_topic consume_message consumer create_api_key create_subscription create_topic
+            create_topic_with_cleanup dead_letters delete_acl delete_api_key delete_group
+            delete_queue delete_schema_version delete_subject delete_subscription delete_topic
+            delete_topic_schema delete_user describe_node disable_autoscaler drain_node elect
+            encryption find_schema follow group groups healthz held_by import_schema logout
+            max_partitions metrics new new_producer node nodes parse_urls partitions
+            pause_subscription poll poll_batches produce produce_batches produce_json producer
+            publish put_queue put_subscription put_user queue queues read read_decoded read_matching
+            readyz reassign record recover_topic redrive redrive_subscription register_schema
+            registry_config registry_mode remove_node replace_node reset_group reset_queue
+            reset_registry_config reset_registry_mode resume_subscription rewrap_data_keys
+            rotate_data_keys rotate_subscription_secret schema_by_id schema_version schema_versions
+            secured send_message set_autoscaler set_max_partitions set_registry_config
+            set_registry_mode set_topic_schema start_broker stop_broker subjects subscription
+            subscription_dead_letters subscriptions test_subscription topic topic_details
+            topic_encryption topic_schema topics transact trim url urls user users whoami
+            with_credentials with_decoding with_encoding with_exact_values with_options worker;
+        ClientError: code is_tls outcome retryable status;
+        ClientSecurity: credentials;
         Consumer: discard finished leave poll request skipped through;
-        Follow: into_stream next position;
+        Follow: into_stream matching next position;
         Next: advance of;
         PolledBatches: next;
         Producer: id send through;
         ReadBatches: follow range;
+        RegistryClientError: error_code status;
         Worker: request;
+    }
+
+    impls! {
+        Creation, LatestValue, RawRecord, ReadBatches: Auto, Value;
+        InvalidPosition: Auto, Value, Error;
+        Idempotency, ListTopics, ProduceOptions, Publish, Read: Auto, Value, Default;
+        Start: Auto, Value, Default, Display, FromStr;
+        Next: Auto, Value, Display, FromStr;
+        ClientOptions, ClientSecurity: Auto, Debug, Clone, Default;
+        ClientError, ConsumerError, RegistryClientError: Shared, Error;
+        Batches, Consumer, PolledBatches, Producer, Worker: Shared, Debug;
+        Client: Shared, Debug, Clone;
+        Follow: Send, Unpin, Debug;
+        ClientError: From<serde_json::Error>, From<std::io::Error>;
+        ConsumerError: From<ClientError>;
+        RegistryClientError: From<ClientError>, From<pilgrimage::api::v1::RegistryError>;
     }
 
     fn generic_methods() {
         use crate::any;
+        _ = Client::change_password(any(), "", "");
+        _ = Client::latest_value(any(), any(), "", any());
+        _ = Client::login(any(), "", "");
         _ = Client::produce_ndjson(any(), any(), tokio::io::empty(), any());
         _ = Client::produce_ndjson_stream(any(), any(), futures_util::stream::empty(), any());
-        _ = Client::transact_under(any(), String::new(), any());
+        _ = Client::transact_under(any(), "", any());
+        _ = ClientSecurity::ca_pem(any(), "");
+        _ = ClientSecurity::identity_pem(any(), "");
         _ = Consumer::each(any(), any(), any(), |_| async { Ok::<(), ()>(()) });
         _ = Consumer::page(any(), any(), |_| async { Ok::<(), ()>(()) });
         _ = Publish::new("");
@@ -257,7 +241,9 @@ mod client {
 }
 
 mod config {
-    use pilgrimage::config::{Config, ConfigError, LogFormat, Options};
+    use pilgrimage::config::{
+        Config, ConfigError, LogFormat, NodeConfig, NodeConfigError, NodeOptions, Options,
+    };
 
     fields! {
         Config: listen storage id nodes partitions replication spread keeps_min_insync
@@ -270,29 +256,75 @@ mod config {
             allow_anonymous log_format log_level;
     }
 
+    some_fields! {
+        NodeConfig: base bootstrap_expect auth tls master_keys scaler push_allow;
+        NodeOptions: base bootstrap_expect auth allow_plaintext admin_password admin_password_file
+            reset_admin_password session_ttl master_key_file tls_cert tls_key tls_client_ca
+            oidc_issuer oidc_audience oidc_user_claim oidc_roles_claim scaler scaler_command
+            scaler_service_account push_allow;
+    }
+
     variants! {
-        ConfigError: Read Parse Listen Peer OutOfReach Advertise Rack RoundTrip Nodes SingleNode
-            Ports Id Settings Entry LogFormat LogLevel Exposed;
+        ConfigError: Read{path source} Parse{path source} Listen(_) Peer{setting given}
+            OutOfReach(_) Advertise(_) Rack(_) RoundTrip(_) Nodes(_) SingleNode(_)
+            Ports{nodes first} Id(_) Settings(_) Entry(_) LogFormat(_) LogLevel(_) Exposed(_);
         LogFormat: Text Json;
+    }
+
+    some_variants! {
+        NodeConfigError: Base(_) UnknownKey(_) Invalid{setting why} Conflict(_, _) Requires(_, _)
+            Plaintext(_) MasterKey(_) PasswordFile{path source};
     }
 
     methods! {
         Config: each_node load policy topic_defaults;
+        NodeConfig: load scheme;
         Options: over;
+    }
+
+    impls! {
+        Config: Auto, Value;
+        LogFormat: Auto, Value, Copy, Default, FromStr, DeserializeOwned;
+        Options: Auto, Value, Default, DeserializeOwned;
+        NodeOptions: Auto, Debug, Clone, Default, DeserializeOwned;
+        ConfigError, NodeConfigError: Shared, Error;
+        NodeConfig: Shared, Debug, Clone;
+        ConfigError: From<pilgrimage::auth::guard::InvalidEntry>,
+            From<pilgrimage::types::InvalidName>, From<pilgrimage::types::InvalidSettings>;
+        NodeConfig: From<Config>;
+        NodeConfigError: From<ConfigError>, From<pilgrimage::metadata::EncryptionError>;
     }
 }
 
 mod docs {
     use pilgrimage::docs::{
-        architecture, consumers, delivery, log_format, operations, performance, replication,
+        architecture, autoscaling, compaction, concepts, console, consumers, delivery, deployment,
+        embedding, encryption, guarantees, http_input, kubernetes, log_format, metrics, operations,
+        performance, producing, protocol, push, queues, reading, replication, schemas, security,
+        settings, storage, tls, topic_schemas, tour, transactions, troubleshooting, verification,
     };
 }
 
 mod http {
-    use pilgrimage::http::{Options, document, serve};
+    use pilgrimage::http::{Options, TlsError, TlsFiles, document, serve};
 
     fields! {
         Options: allowed_hosts cors_origins policy;
+    }
+
+    some_fields! {
+        TlsFiles: cert key client_ca;
+    }
+
+    impls! {
+        TlsFiles: Auto, Value;
+        TlsError: Auto, Value, Error;
+        Options: Auto, Debug, Clone, Default;
+    }
+
+    fn generic_methods() {
+        use crate::any;
+        _ = TlsFiles::new("", "");
     }
 }
 
@@ -301,13 +333,29 @@ mod http_serve {
 }
 
 mod server {
-    use pilgrimage::server::{Running, ServerError, interrupted, log_to_stderr, run};
+    use pilgrimage::server::{Running, ServerError, StartError, interrupted, log_to_stderr, run};
 
     variants! {
-        ServerError: AddressInUse Listen Open Secret SeveralNodes Settings Entry Failed Unfinished;
+        ServerError: AddressInUse(_) Listen{address source} Open(_) Secret(_) SeveralNodes(_)
+            Settings(_) Entry(_) Failed{storage cause} Unfinished(_);
+    }
+
+    some_variants! {
+        StartError: Server(_) Tls(_) Auth(_) Scaler(_);
     }
 
     methods! {
-        Running: address broker failed peer_address shutdown start stopped storage;
+        Running: address admin_password_file broker failed peer_address shutdown start start_with
+            stopped storage;
+    }
+
+    impls! {
+        ServerError, StartError: Shared, Error;
+        Running: Shared, Debug;
+        ServerError: From<pilgrimage::auth::guard::InvalidEntry>,
+            From<pilgrimage::broker::OpenError>, From<pilgrimage::cluster::SecretError>,
+            From<pilgrimage::tasks::Unfinished>, From<pilgrimage::types::InvalidSettings>;
+        StartError: From<ServerError>, From<pilgrimage::auth::AuthError>,
+            From<pilgrimage::http::TlsError>;
     }
 }

@@ -1,10 +1,14 @@
-//! Released names: storage, partitions, groups and queues.
+//! Released names: partitions, their storage and the coordinators.
 
 mod coordinator {
     use pilgrimage::coordinator::{
         Coordinator, DeletesBy, Desk, Entry, Held, Keeping, Lost, Subject, TOPIC, Table,
         Transaction, TransactionAppend, spawn,
     };
+
+    constants! {
+        &str: TOPIC;
+    }
 
     fields! {
         Transaction: id fingerprint decided_at sources before spread appends holds appended;
@@ -16,10 +20,10 @@ mod coordinator {
     }
 
     variants! {
-        Entry: Whole Group Queue Gone;
-        Held: Group Queue Transaction Aborted;
-        Lost: NotHere Overloaded Refused Unknown;
-        Subject: Group Transaction Aborted;
+        Entry: Whole(_) Group(_) Queue(_) Gone;
+        Held: Group(_) Queue(_) Transaction(_) Aborted(_);
+        Lost: NotHere Overloaded Refused(_) Unknown(_);
+        Subject: Group(_) Transaction(_) Aborted(_);
     }
 
     methods! {
@@ -28,6 +32,17 @@ mod coordinator {
         Keeping: changes kept;
         Table: start;
         Transaction: is_over;
+    }
+
+    impls! {
+        Subject: Auto, Value, Ord, Display, FromStr;
+        Transaction, TransactionAppend: Auto, Value, Serde;
+        Lost: Auto, Error, Clone, Serde;
+        Coordinator, Table: Auto, Debug, Clone;
+        Held: Auto, Debug, Clone, PartialEq, Serde;
+        Entry: Auto, Debug, Clone, Serde;
+        Desk: Shared, RefUnwindSafe;
+        Keeping: Shared, Debug;
     }
 
     fn generic_methods() {
@@ -43,6 +58,11 @@ mod group {
         Poll, REDRIVE, RETENTION_MS, Refusal, Start, Subscription, Topics,
     };
 
+    constants! {
+        &str: REDRIVE;
+        i64: RETENTION_MS;
+    }
+
     fields! {
         Answer: generation changed partitions start begins;
         Assigned: topic partition offset fresh;
@@ -51,11 +71,17 @@ mod group {
         Poll: member generation commits subscription instance client session_ms start;
     }
 
+    tuples! {
+        MemberId(_)
+    }
+
     variants! {
-        Change: Committed Reset SharedOut Released Unused Forgotten;
+        Change: Committed(_) Reset{generation offsets} SharedOut{generation left member topics}
+            Released{generation member seen} Unused{since topics} Forgotten(_);
         Phase: Empty Stable Reconciling;
-        Refusal: UnknownMember Fenced Stale NotOwner Moved NotEmpty Full;
-        Start: Earliest Since;
+        Refusal: UnknownMember(_) Fenced(_) Stale{topic partition} NotOwner{topic partition}
+            Moved{topic partition present} NotEmpty(_) Full;
+        Start: Earliest Since(_);
     }
 
     methods! {
@@ -63,6 +89,21 @@ mod group {
             is_unused leave next_tick offset poll reset resume topics_changed;
         Refusal: code;
         Subscription: names;
+    }
+
+    impls! {
+        Refusal: Auto, Value, Error, Serde;
+        MemberId: Auto, Value, Copy, Ord, Hash, Display, FromStr, Serde;
+        Start: Auto, Value, Copy, Default, Serde;
+        Phase: Auto, Value, Copy, Serde;
+        Subscription: Auto, Value, Ord, Default, Serde;
+        Answer, Assigned: Auto, Value, Serde;
+        Group: Auto, Debug, Clone, PartialEq, Default, Serde;
+        Change, Description, MemberDescription, Poll: Auto, Debug, Clone, PartialEq, Serde;
+        String: From<MemberId>;
+        MemberId: TryFrom<String>;
+        Vec<String>: From<Subscription>;
+        Subscription: TryFrom<Vec<String>>;
     }
 
     fn generic_methods() {
@@ -78,6 +119,10 @@ mod partition {
         SequenceError, State, Upstream, spawn,
     };
 
+    constants! {
+        pilgrimage::types::Offset: ALLOWS ASKS FORBIDS;
+    }
+
     fields! {
         AppendRequest: batches expected;
         Appended: base_offset count append_time replayed;
@@ -91,12 +136,16 @@ mod partition {
     }
 
     variants! {
-        AppendError: NotLeader NotEnoughReplicas LeadershipLost AckTimeout Overloaded OffsetMismatch
-            Sequence NoSpace Write Sync Offline Closed;
-        MaintainError: Closed NotLeader Storage;
-        Proposal: Alter Resign;
-        SequenceError: Fenced OutOfOrder Reused TooOld UnknownProducer KeyReused Overtaken;
-        State: Online Offline;
+        AppendError: NotLeader{partition} NotEnoughReplicas{partition in_sync min}
+            LeadershipLost{partition} AckTimeout{partition} Overloaded{partition waiting}
+            OffsetMismatch{partition expected end} Sequence{partition reason} NoSpace{partition}
+            Write{partition reason} Sync{partition reason} Offline{partition reason}
+            Closed{partition};
+        MaintainError: Closed(_) NotLeader(_) Storage{partition reason};
+        Proposal: Alter{from request} Resign{from poisoned};
+        SequenceError: Fenced{epoch} OutOfOrder{sequence expected} Reused{sequence} TooOld{sequence}
+            UnknownProducer{sequence} KeyReused Overtaken;
+        State: Online Offline(_);
     }
 
     methods! {
@@ -105,6 +154,20 @@ mod partition {
             copied_so_far destroy epoch_before fetch follow install is_same last_epoch maintain name
             offset_for_timestamp producers_at read read_replica reader replicas role roles
             set_options share_keys state trim unfollow;
+    }
+
+    impls! {
+        Assignment: Auto, Value;
+        SequenceError: Auto, Value, Error, Copy, Serde;
+        Role: Auto, Value, Copy, Default;
+        Appended, ReplicaProgress: Auto, Value, Copy, Serde;
+        State: Auto, Value, Serde;
+        AppendError, MaintainError: Auto, Error, Clone, Serde;
+        AppendRequest: Auto, Debug;
+        Upstream: Auto, Debug, Clone;
+        Ready: Shared, Debug;
+        Hosted, PartitionHandle, Proposal, Request: Shared, Debug, Clone;
+        Appended: From<&'static pilgrimage::record::Header>, From<pilgrimage::producer::Original>;
     }
 
     fn generic_methods() {
@@ -118,17 +181,29 @@ mod producer {
         Draft, EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Original, Producers, Verdict, WINDOW,
     };
 
+    constants! {
+        i64: EXPIRE_KEYS_MS EXPIRE_PRODUCERS_MS;
+        usize: WINDOW;
+    }
+
     fields! {
         Original: offset count append_time arrived;
     }
 
     variants! {
-        Verdict: Fresh Again Early Fenced SequenceReused TooOld Unknown KeyReused;
+        Verdict: Fresh Again(_) Early{expected} Fenced{epoch} SequenceReused TooOld Unknown
+            KeyReused;
     }
 
     methods! {
         Draft: judge new suppose;
         Producers: apply at end from_bytes is_empty keys len pass to_bytes;
+    }
+
+    impls! {
+        Original, Verdict: Auto, Value, Copy;
+        Producers: Auto, Value, Default;
+        Draft: Auto, Debug, Clone;
     }
 }
 
@@ -154,12 +229,18 @@ mod queue {
         Undecided: key fingerprint decider;
     }
 
+    tuples! {
+        InvalidToken LockLost
+    }
+
     variants! {
-        Action: Accept Release Reject Renew;
-        Cause: MaxDeliveries Rejected;
-        Change: Configured Followed Unfollowed Reset Cut Moved Prepared Settled;
-        Refusal: Settings KeyOrderIsFixed UnknownPartition ReservationOver;
-        Step: Kept Leased Renewed Held Released Paused Accepted Died Buried Expired;
+        Action: Accept Release{delay_ms} Reject{reason} Renew{lock_ms};
+        Cause: MaxDeliveries Rejected(_);
+        Change: Configured(_) Followed(_, _) Unfollowed(_) Reset(_) Cut(_) Moved(_) Prepared(_, _)
+            Settled(_, _);
+        Refusal: Settings(_) KeyOrderIsFixed UnknownPartition(_, _) ReservationOver;
+        Step: Kept(_, _) Leased(_) Renewed(_) Held Released Paused(_, _) Accepted Died(_) Buried
+            Expired;
     }
 
     methods! {
@@ -170,18 +251,35 @@ mod queue {
         Settings: check check_name of;
         Token: attempt offset;
     }
+
+    impls! {
+        DeadLetter: Auto, Value;
+        InvalidToken: Auto, Value, Error, Copy;
+        LockLost: Auto, Value, Error, Copy, Serde;
+        Refusal: Auto, Value, Error, Serde;
+        Slot: Auto, Value, Copy, Ord, Hash, Default, Serde;
+        Token: Auto, Value, Copy, Ord, Hash, Display, FromStr, Serde;
+        Counts: Auto, Value, Copy, Default, Serde;
+        Candidate, Lease, Position, Read, Standing, Undecided: Auto, Value, Copy, Serde;
+        Cause, Step: Auto, Value, Ord, Serde;
+        Ranges, Settings: Auto, Value, Default, Serde;
+        Action, Found, Prepared, Reservation: Auto, Value, Serde;
+        Change, Queue: Auto, Debug, Clone, PartialEq, Serde;
+        Counts: std::ops::AddAssign;
+        Vec<u64>: From<Ranges>;
+        Ranges: From<Vec<u64>>;
+        Refusal: From<pilgrimage::types::InvalidSettings>;
+    }
 }
 
 mod storage {
     use pilgrimage::storage::{
-        AppendError, Damage, Deleted, Digest, FileCache, Gap, HighWatermark, KnownKeys, LogOptions,
-        LogReader, LogStats, Mended, OpenError, OpenMode, PartitionLog, ReadError, Recompressed,
-        Recompression, Recovery, ReplicaBatches, ReplicateError, SegmentHeader, StdDisk,
-        StorageError, Survey, destroy, inspect, loss_is_known,
+        AppendError, Damage, Deleted, Digest, Disk, DiskDir, DiskFile, FileCache, Gap,
+        HighWatermark, KnownKeys, LogOptions, LogReader, LogStats, Mended, OpenError, OpenMode,
+        PartitionLog, ReadError, Recompressed, Recompression, Recovery, ReplicaBatches,
+        ReplicateError, SegmentHeader, StdDisk, StorageError, Survey, destroy, inspect,
+        loss_is_known,
     };
-
-    type Disk = dyn pilgrimage::storage::Disk;
-    type DiskFile = dyn pilgrimage::storage::DiskFile;
 
     fields! {
         Deleted: segments bytes;
@@ -196,20 +294,28 @@ mod storage {
             prev_epoch last_crc unpacked_bytes prev_append_time;
     }
 
+    tuples! {
+        StdDisk
+    }
+
     variants! {
-        AppendError: Invalid StaleEpoch NotWritten Poisoned Failed;
-        OpenError: Storage Foreign;
+        AppendError: Invalid{index source} StaleEpoch{given current} NotWritten(_) Poisoned
+            Failed(_);
+        OpenError: Storage(_) Foreign{path};
         OpenMode: Read Write Create;
-        ReadError: OutOfRange Trimmed Corrupt Io Closed;
-        ReplicateError: Damaged Foreign NotNext Unchained Append;
-        StorageError: Io Poisoned Damaged;
+        ReadError: OutOfRange{end} Trimmed{start} Corrupt{offset} Io(_) Closed;
+        ReplicateError: Damaged{index source} Foreign{index} NotNext{index expected found}
+            Unchained{index offset} Append(_);
+        StorageError: Io{action path source} Poisoned{dir} Damaged{path position};
     }
 
     methods! {
         AppendError: is_full;
         Damage: found is_empty len offer offsets pass wanted;
-        Disk: create_dir exists list open remove remove_dir rename space sync_dir;
-        DiskFile: allocate drop_cache is_empty len read_at set_len sync_all sync_data write_all_at;
+        dyn Disk: create_dir exists list open open_dir remove remove_dir rename space sync_dir;
+        dyn DiskDir: sync;
+        dyn DiskFile: allocate drop_cache is_empty len read_at set_len sync_all sync_data
+            write_all_at;
         FileCache: for_process holding new open_files;
         HighWatermark: raise;
         KnownKeys: is_reused note;
@@ -227,6 +333,29 @@ mod storage {
         Survey: all behind damages is_damaged mend;
     }
 
+    impls! {
+        Mended, Recompressed: Auto;
+        LogOptions, SegmentHeader: Auto, Value;
+        OpenMode: Auto, Value, Copy;
+        Deleted: Auto, Value, Copy, Default;
+        LogStats: Auto, Value, Copy, Default, Serde;
+        Digest, Gap: Auto, Value, Copy, Serde;
+        Recovery, ReplicaBatches: Auto, Value, Default;
+        FileCache: Auto, Debug;
+        Damage: Auto, Debug, Clone;
+        StdDisk: Auto, Debug, Clone, Copy, Default;
+        KnownKeys: Auto, Default;
+        PartitionLog, Recompression, Survey: Shared;
+        AppendError, OpenError, ReadError, ReplicateError, StorageError: Shared, Error;
+        LogReader: Shared, Debug, Clone;
+        HighWatermark: Shared, Clone;
+        OpenError: From<StorageError>;
+        PartitionLog: Drop;
+        ReadError: From<StorageError>;
+        ReplicateError: From<AppendError>;
+        StdDisk: Disk;
+    }
+
     fn generic_methods() {
         use crate::any;
         _ = LogReader::close_parts(any(), |_| any());
@@ -234,7 +363,9 @@ mod storage {
 }
 
 mod storage_inspect {
-    use pilgrimage::storage::inspect::{Fault, Finding, Seen, SegmentReport, scan, verify};
+    use pilgrimage::storage::inspect::{
+        Fault, Finding, JournalView, Seen, SegmentReport, scan, verify,
+    };
 
     fields! {
         Finding: position fault;
@@ -244,6 +375,19 @@ mod storage_inspect {
     }
 
     variants! {
-        Fault: SegmentHeader Gap Chain NoBatch Place Payload;
+        Fault: SegmentHeader Gap{before base} Chain NoBatch{offset} Place{offset} Payload{offset};
+    }
+
+    impls! {
+        SegmentReport: Auto, Value;
+        Fault: Auto, Value, Error, Copy;
+        Finding: Auto, Value, Copy;
+        Seen: Auto, Debug;
+        JournalView: Auto, Debug, Default;
+    }
+
+    fn generic_methods() {
+        use crate::any;
+        _ = JournalView::scan(any(), any(), any(), |_| any());
     }
 }
