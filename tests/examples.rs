@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 /// Where the examples are built. A whole `cargo test` has built them already, and cargo has nothing
 /// to do here; a run of these tests alone must not run yesterday's programs. `cargo build --examples` would
 /// link each of them anew: it chooses other debug information for a crate that all of them depend on. And what cargo
-/// tells a test about its package is kept from it: `ring` is built again when `CARGO_MANIFEST_DIR` changes, and
-/// with it everything else.
+/// tells a test about its package is kept from it: `ring` is built again when `CARGO_MANIFEST_DIR` or `OUT_DIR`
+/// changes, and with it everything else.
 static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
     let tests = std::env::current_exe().unwrap();
     let profile = tests.ancestors().nth(2).unwrap();
@@ -23,7 +23,7 @@ static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
     let told = std::env::vars_os().map(|(name, _)| name);
     let told = told.filter(|name| {
         let name = name.to_string_lossy();
-        name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+        name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR"
     });
     told.for_each(|name| {
         build.env_remove(name);
