@@ -114,8 +114,8 @@ impl Call<'_> {
     }
 }
 
-/// The schema registry, with the method names of [`Broker`](crate::Broker). The manual has the
-/// [rules and error codes](crate::docs::schemas).
+/// The schema registry, with the method names of `Broker`. The manual has the
+/// rules and error codes.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -62,7 +62,7 @@ impl MasterKey {
 }
 
 /// The master key of a node. While it is being replaced there are several, the newest last. `Debug` shows only
-/// their ids. See [`encryption`](crate::docs::encryption).
+/// their ids. See `encryption` in the manual.
 #[derive(Clone)]
 pub struct MasterKeys {
     /// Never empty.

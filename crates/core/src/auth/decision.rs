@@ -149,7 +149,7 @@ impl Decision {
 }
 
 /// Decides whether `principal` may do `operation` on `resource`. For authenticated callers see
-/// [`UserBroker::authorize`](pilgrimage_broker::UserBroker::authorize).
+/// `UserBroker::authorize`.
 pub fn decide(
     principal: &Principal,
     operation: Operation,

@@ -54,14 +54,14 @@ impl Options {
     }
 }
 
-/// Options beside [`Options`], for [`Broker::open_with`](crate::Broker::open_with).
+/// Options beside [`Options`], for `Broker::open_with`.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ExtraOptions {
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
     /// The broker waits for them without a deadline.
     pub bootstrap_expect: Option<u32>,
-    /// Switches [encryption at rest](crate::docs::encryption) on. Once it is on, the broker does not open without them.
+    /// Switches encryption at rest on. Once it is on, the broker does not open without them.
     pub master_keys: Option<MasterKeys>,
     /// Address ranges that push deliveries may reach besides public addresses. Only a server delivers.
     pub push_allow: Vec<AddressRange>,
