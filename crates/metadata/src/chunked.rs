@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// A chunk of this size is cut in two when it gets one more entry.
 const CHUNK: usize = 128;
 
-/// Entries in the order of their keys. Invariant: no chunk is empty or longer than [`CHUNK`].
+/// Entries in the order of their keys. Invariant: no chunk is empty or longer than `CHUNK`.
 #[derive(Debug, Clone)]
 pub struct ChunkedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,

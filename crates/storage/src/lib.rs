@@ -2,7 +2,7 @@
 //!
 //! One [`PartitionLog`] per partition is its only writer and is owned by one task; any number of
 //! [`LogReader`]s read beside it. Everything here blocks, nothing reads a wall clock, and every
-//! access to files goes through [`Disk`]. The formats are specified in [`crate::docs::log_format`].
+//! access to files goes through [`Disk`]. The formats are specified in `log_format.md`.
 //!
 //! What an fsync has confirmed is found again after a crash, byte for byte; what the disk has
 //! damaged since is reported and stepped over, never served and never silently cut off.

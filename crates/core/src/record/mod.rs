@@ -1,6 +1,6 @@
 //! Records and batches (pure): the bytes that go over the wire, onto the disk and to replicas.
 //!
-//! The layout is specified in [`crate::docs::log_format`]; this module is its only implementation.
+//! The layout is specified in `log_format.md`; this module is its only implementation.
 //! Nothing here reads a clock, touches a file or spawns a task.
 
 mod batch;

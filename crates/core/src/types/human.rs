@@ -85,7 +85,7 @@ pub(crate) fn looks_like_seconds(text: &str) -> bool {
 }
 
 /// The time at which a read starts: a date, a duration before `now` such as `-1h`, or one of these or
-/// milliseconds since the epoch behind `timestamp:`. None for what [looks like seconds](looks_like_seconds).
+/// milliseconds since the epoch behind `timestamp:`. None for what looks like seconds.
 pub fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     let named = named_time(text);
     let text = named.unwrap_or(text);

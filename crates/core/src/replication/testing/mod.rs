@@ -1,9 +1,9 @@
 //! Three or four nodes with three copies, a controller, and everything that can go wrong between them, from one number.
 //!
-//! The real [`Leader`], [`Follower`] and [`control`] run on simulated disks (a power cut takes what
+//! The real `Leader`, `Follower` and `control` run on simulated disks (a power cut takes what
 //! was not synced), a network that loses, repeats, delays and reorders, metadata that arrives late
 //! and skips states, nodes that pause, die and come back, false alarms, moved leaders and moved
-//! replicas. [`History`](history::History) knows what was committed and checks the protocol's
+//! replicas. `History` knows what was committed and checks the protocol's
 //! invariants after every event; once all is healed, every replica must be in sync again.
 //!
 //! A failing seed is replayed with `PILGRIMAGE_SIM_SEED=n`; `PILGRIMAGE_SIM_RUNS=n` runs more.
