@@ -121,5 +121,8 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     browser
         .find(".notice-title", Some("No subscriptions yet"))
         .await;
-    assert_eq!(browser.troubles().await, [""; 0]);
+    // The page polls the subscription until its deletion is confirmed.
+    let mut troubles = browser.troubles().await;
+    troubles.retain(|it| !(it.contains("/v1/subscriptions/billing") && it.contains("404")));
+    assert_eq!(troubles, [""; 0]);
 }
