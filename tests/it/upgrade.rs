@@ -1,6 +1,8 @@
-//! Data directories written by release e63c93d (format version 1) open whole and take new writes.
+//! Data directories written by releases e63c93d and 6db1ad5 open whole and take new writes.
 //!
-//! `tests/fixtures/README.md` describes what the archive holds.
+//! `tests/fixtures/README.md` describes what the archives hold.
+
+mod secured;
 
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +16,9 @@ use tokio::net::{TcpSocket, UdpSocket};
 
 use crate::support::{Node, command, free_port, wait_for, wait_until};
 
-const ARCHIVE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../tests/fixtures/store-e63c93d.tar.gz"
-);
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
 
-/// The fields of a record in that release. Later releases may return more.
+/// The fields of a record in those releases. Later releases may return more.
 const RECORD_FIELDS: [&str; 7] = [
     "offset",
     "timestamp",
@@ -33,14 +32,32 @@ const RECORD_FIELDS: [&str; 7] = [
 const HOUR_MS: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_opens_what_the_first_release_stored() {
-    let (dir, expected) = extract("single");
-    opens_whole(dir.path(), &[("single", vec![])], expected).await;
+async fn a_single_node_opens_what_e63c93d_stored() {
+    single_node_opens("store-e63c93d").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_opens_what_the_first_release_stored() {
-    let (dir, expected) = extract("cluster");
+async fn a_cluster_opens_what_e63c93d_stored() {
+    cluster_opens("store-e63c93d").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_6db1ad5_stored() {
+    single_node_opens("store-6db1ad5").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_6db1ad5_stored() {
+    cluster_opens("store-6db1ad5").await;
+}
+
+async fn single_node_opens(archive: &str) {
+    let (dir, expected) = extract(archive, "single");
+    opens_whole(dir.path(), &[("single", vec![])], expected).await;
+}
+
+async fn cluster_opens(archive: &str) {
+    let (dir, expected) = extract(archive, "cluster");
     // The nodes try the peer addresses in their metadata until gossip gives them the new ones.
     let mut reserved = Vec::new();
     for address in list(&expected["peers"]) {
@@ -56,11 +73,12 @@ async fn a_cluster_opens_what_the_first_release_stored() {
 }
 
 /// Extracts the data directories of `part`, and returns what they should hold.
-fn extract(part: &str) -> (TempDir, Value) {
+fn extract(archive: &str, part: &str) -> (TempDir, Value) {
     let dir = tempfile::tempdir().unwrap();
     let expected = format!("{part}.json");
+    let archive = format!("{FIXTURES}/{archive}.tar.gz");
     let mut tar = Command::new("tar");
-    tar.args(["-xzf", ARCHIVE, part, &expected]);
+    tar.args(["-xzf", &archive, part, &expected]);
     assert!(tar.current_dir(&dir).status().unwrap().success());
     let expected = std::fs::read(dir.path().join(expected)).unwrap();
     (dir, serde_json::from_slice(&expected).unwrap())
@@ -91,6 +109,7 @@ async fn opens_whole(dir: &Path, nodes: &[(&str, Vec<&str>)], mut expected: Valu
         apis[0].wait_in_sync(nodes.len()).await;
         for api in &apis {
             assert_topics(api, &expected).await;
+            assert_partitions(api, &expected).await;
             assert_consumer_state(api, &expected).await;
         }
         if first_start {
@@ -107,13 +126,18 @@ async fn opens_whole(dir: &Path, nodes: &[(&str, Vec<&str>)], mut expected: Valu
     }
     // Reads may all have been served by leaders; this checks the files of every replica.
     for (name, _) in nodes {
-        let mut verify = command(dir);
-        verify.args(["log", "verify"]).arg(dir.join(name));
-        let output = verify.output().unwrap();
-        assert!(output.status.success(), "{name}: {output:?}");
+        assert_logs_valid(dir, name);
     }
 }
 
+fn assert_logs_valid(dir: &Path, storage: &str) {
+    let mut verify = command(dir);
+    verify.args(["log", "verify"]).arg(dir.join(storage));
+    let output = verify.output().unwrap();
+    assert!(output.status.success(), "{storage}: {output:?}");
+}
+
+/// Compares the cluster's id, the list of topics and their settings.
 async fn assert_topics(api: &Api, expected: &Value) {
     let cluster = api.get("/v1/cluster").await;
     assert_eq!(cluster["cluster_id"], expected["cluster_id"]);
@@ -126,22 +150,31 @@ async fn assert_topics(api: &Api, expected: &Value) {
 
     for (topic, settings) in topics {
         assert_fields(&api.get(&format!("/v1/topics/{topic}")).await, settings);
-        for (partition, stored) in list(&expected["records"][topic]).iter().enumerate() {
+    }
+}
+
+async fn assert_partitions(api: &Api, expected: &Value) {
+    for (topic, partitions) in expected["records"].as_object().unwrap() {
+        for (partition, stored) in list(partitions).iter().enumerate() {
             let found = api.records(topic, partition).await;
-            assert_eq!(found.len(), list(stored).len(), "{topic}/{partition}");
-            for (found, stored) in found.iter().zip(list(stored)) {
-                let [found, stored] = [found, stored].map(|it| RECORD_FIELDS.map(|f| it.get(f)));
-                assert_eq!(found, stored, "{topic}/{partition}");
-            }
+            assert_records(&found, list(stored), &format!("{topic}/{partition}"));
         }
     }
+}
 
-    let cursor = text(&expected["cursor"]);
-    let path = format!("/v1/topics/segments/partitions/0/records?from={cursor}&limit=1");
-    assert_eq!(api.get(&path).await["records"][0]["offset"], 5);
+fn assert_records(found: &[Value], stored: &[Value], partition: &str) {
+    assert_eq!(found.len(), stored.len(), "{partition}");
+    for (found, stored) in found.iter().zip(stored) {
+        let [found, stored] = [found, stored].map(|it| RECORD_FIELDS.map(|f| it.get(f)));
+        assert_eq!(found, stored, "{partition}");
+    }
 }
 
 async fn assert_consumer_state(api: &Api, expected: &Value) {
+    let cursor = text(&expected["cursor"]);
+    let path = format!("/v1/topics/segments/partitions/0/records?from={cursor}&limit=1");
+    assert_eq!(api.get(&path).await["records"][0]["offset"], 5);
+
     for (group, committed) in expected["groups"].as_object().unwrap() {
         let found = api.get(&format!("/v1/groups/{group}/offsets")).await;
         let found = list(&found["offsets"]).iter();
@@ -270,8 +303,18 @@ fn is_younger(expected: &Value, hours: i64) -> bool {
 
 /// Compares the fields that the release returned; later releases may return more.
 fn assert_fields(found: &Value, stored: &Value) {
-    for (field, value) in stored.as_object().unwrap() {
-        assert_eq!(found.get(field), Some(value), "{field} of {found}");
+    assert!(has_fields(found, stored), "found {found}, stored {stored}");
+}
+
+fn has_fields(found: &Value, stored: &Value) -> bool {
+    match (found, stored) {
+        (Value::Object(found), Value::Object(stored)) => stored
+            .iter()
+            .all(|(name, stored)| found.get(name).is_some_and(|it| has_fields(it, stored))),
+        (Value::Array(found), Value::Array(stored)) => {
+            found.len() == stored.len() && found.iter().zip(stored).all(|(a, b)| has_fields(a, b))
+        }
+        _ => found == stored,
     }
 }
 
@@ -293,6 +336,7 @@ fn sorted(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
 struct Api {
     url: String,
     http: reqwest::Client,
+    token: Option<String>,
 }
 
 impl Api {
@@ -302,7 +346,13 @@ impl Api {
         Self {
             url: node.url(),
             http: http.build().unwrap(),
+            token: None,
         }
+    }
+
+    fn with_token(self, token: &str) -> Self {
+        let token = Some(token.to_owned());
+        Self { token, ..self }
     }
 
     async fn get(&self, path: &str) -> Value {
@@ -318,6 +368,9 @@ impl Api {
     /// idempotency key `key` unless that is empty.
     async fn send(&self, method: Method, path: &str, key: &str, body: Option<&Value>) -> Value {
         let mut request = self.http.request(method, format!("{}{path}", self.url));
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
         if !key.is_empty() {
             request = request.header("Idempotency-Key", key);
         }
