@@ -33,6 +33,7 @@ mod console_subscriptions;
 mod consumers;
 mod crash;
 mod disk_full;
+mod downstream;
 mod encryption;
 mod faces;
 mod followers;
