@@ -7,7 +7,7 @@ imagePullSecrets: []
 # installation the autoscaler changes it, or you do with `kubectl scale`.
 initialReplicas: 3
 
-# Further node settings under their names in the manual, such as `partitions: 12`.
+# Further node settings under their names in the manual, such as `partitions: 12`. An unknown name is an error.
 settings: {}
 
 storage:
@@ -33,6 +33,19 @@ masterKey:
   # Key `master.key`, from `pilgrimage keys generate`.
   existingSecret: ""
 
+# CA certificates (PEM) that nodes trust for the OIDC provider and push endpoints, besides the public ones.
+# Name a ConfigMap or a Secret.
+extraCa:
+  existingConfigMap: ""
+  existingSecret: ""
+  key: ca.crt
+
+networkPolicy:
+  # Closes the peer port to all but the nodes.
+  enabled: false
+  # Sources that may reach the HTTP port, as in a NetworkPolicy's `from`. Empty: all.
+  httpFrom: []
+
 autoscaler:
   # The Role and RoleBinding that let the nodes scale their StatefulSet.
   createRole: true
@@ -45,8 +58,12 @@ ports:
   peer: 9080
 clusterDomain: cluster.local
 
-# OnDelete lets you restart all pods together, which a new version of Pilgrimage needs.
+# RollingUpdate restarts changed pods one at a time. With OnDelete, you delete them yourself.
 updateStrategy: RollingUpdate
+roller:
+  # A small pod with a Role of its own that carries out RollingUpdate, and stops a node only while all others are ready.
+  # False leaves the update to Kubernetes, which does not check that. Null: as `autoscaler.createRole`.
+  enabled: null
 
 resources:
   requests:

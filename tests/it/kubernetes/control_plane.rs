@@ -1,4 +1,4 @@
-//! A real Kubernetes control plane on loopback: etcd, kube-apiserver and the StatefulSet controller.
+//! A real Kubernetes control plane on loopback: etcd, kube-apiserver and the StatefulSet and disruption controllers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,7 +53,7 @@ pub struct ControlPlane {
     pub dir: TempDir,
 }
 
-fn packaging(path: &str) -> PathBuf {
+pub fn packaging(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../packaging")
         .join(path)
@@ -125,7 +125,7 @@ impl ControlPlane {
         .await;
         plane.spawn(
             "kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false \
-             --controllers statefulset",
+             --controllers statefulset,disruption",
         );
         plane
             .run(&format!("kubectl create namespace {NAMESPACE}"))

@@ -146,6 +146,7 @@ async fn start(plane: &ControlPlane, pod: &Value, ordinal: u8) -> Container {
         .env("KUBERNETES_SERVICE_PORT", plane.port.to_string());
     for variable in items(&container["env"]) {
         let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+            Some("status.podIP") => pod_address(ordinal, 0).ip().to_string(),
             Some(path) => text(path.split('.').fold(pod, |value, key| &value[key])).to_owned(),
             None => localise(&variable["value"]),
         };

@@ -3,6 +3,8 @@
 mod control_plane;
 mod kubelet;
 mod release;
+mod roller;
+mod values;
 
 use std::cell::Cell;
 use std::fs;

@@ -17,6 +17,11 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "pilgrimage.rollerSelector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-roller
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{/* The metadata of an object. Arguments: the root context, and a suffix for the name. */}}
 {{- define "pilgrimage.metadata" -}}
 {{- $root := index . 0 -}}

@@ -35,6 +35,6 @@ data:
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 {{- $hosts := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) (print "*." (include "pilgrimage.podDomain" .)) "localhost" }}
 {{- $ca := genCA (print $name " CA") 3650 }}
-{{- $cert := genSignedCert $name (list "127.0.0.1") $hosts 730 $ca }}
+{{- $cert := genSignedCert $name (list "127.0.0.1" "::1") $hosts 730 $ca }}
 {{- include "pilgrimage.secret" (list . "-tls" "kubernetes.io/tls" (dict "tls.crt" (b64enc $cert.Cert) "tls.key" (b64enc $cert.Key) "ca.crt" (b64enc $ca.Cert))) }}
 {{- end }}

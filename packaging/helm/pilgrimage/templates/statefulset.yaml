@@ -1,170 +1,27 @@
 {{- $name := include "pilgrimage.name" . }}
-{{- $domain := include "pilgrimage.podDomain" . }}
-{{- $scheme := include "pilgrimage.scheme" . }}
-{{- $founders := int .Values.initialReplicas }}
-{{- $join := list }}
-{{- range until $founders }}
-{{- $join = append $join (printf "%s-%d.%s:%d" $name . $domain (int $.Values.ports.peer)) }}
-{{- end }}
-
-{{- $url := printf "%s://$(POD_NAME).%s:%d" $scheme $domain (int .Values.ports.http) }}
-{{- $settings := dict
-  "id" "$(POD_NAME)"
-  "storage" "/data/node"
-  "listen" (printf "0.0.0.0:%d" (int .Values.ports.http))
-  "advertise" $url
-  "url" $url
-  "peer_listen" (printf "0.0.0.0:%d" (int .Values.ports.peer))
-  "peer_advertise" (printf "$(POD_NAME).%s:%d" $domain (int .Values.ports.peer))
-  "join" (join "," $join)
-  "state_dir" "/run/pilgrimage/state"
-  "cluster_secret_file" "/run/pilgrimage/cluster.key"
-  "auth" "true"
-  "admin_password_file" "/etc/pilgrimage/admin/password"
-  "scaler" "kubernetes"
-  "scaler_service_account" "/var/run/secrets/kubernetes.io/serviceaccount"
-}}
-{{- $secrets := dict
-  "cluster" .Values.clusterKey.existingSecret
-  "admin" .Values.adminPassword.existingSecret
-}}
-{{- if .Values.tls.enabled }}
-{{- $_ := set $secrets "tls" .Values.tls.existingSecret }}
-{{- $_ = set $settings "tls_cert" "/etc/pilgrimage/tls/tls.crt" }}
-{{- $_ = set $settings "tls_key" "/etc/pilgrimage/tls/tls.key" }}
-{{- if not .Values.tls.existingSecret }}
-{{- $_ = set $settings "ca_file" "/etc/pilgrimage/tls/ca.crt" }}
-{{- end }}
-{{- else }}
-{{- $_ := set $settings "allow_plaintext" "true" }}
-{{- end }}
-{{- if .Values.masterKey.enabled }}
-{{- $_ := set $secrets "master" .Values.masterKey.existingSecret }}
-{{- $_ = set $settings "master_key_file" "/etc/pilgrimage/master/master.key" }}
-{{- end }}
-{{- range $key, $value := .Values.settings }}
-{{- if or (hasKey $settings $key) (has $key (list "bootstrap" "bootstrap_expect" "nodes")) }}
-{{- fail (printf "settings.%s cannot be set: the chart manages it" $key) }}
-{{- end }}
-{{- /* toJson writes large numbers without an exponent; Kubernetes reads $$ as $. */}}
-{{- $text := kindIs "float64" $value | ternary (toJson $value) (join "," $value) }}
-{{- $_ := set $settings $key (replace "$" "$$" $text) }}
-{{- end }}
-
+{{- $pod := include "pilgrimage.pod" . }}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "pilgrimage.metadata" (list . "") | nindent 2 }}
+  annotations:
+    # A roller acts only on the pod template that it was rendered with.
+    checksum/pod: {{ sha256sum $pod | quote }}
 spec:
   # An upgrade keeps the current number: a lower one would stop nodes that were not drained.
-  replicas: {{ dig "spec" "replicas" $founders $live }}
+  replicas: {{ dig "spec" "replicas" (int .Values.initialReplicas) $live }}
   serviceName: {{ $name }}-nodes
   # A node is not ready without a quorum, so pods must not wait for one another.
   podManagementPolicy: Parallel
-  # Lets a restarted node rejoin the in-sync sets before a rolling update stops the next one.
+  # How long every node must have been ready before the roller stops the next one.
   minReadySeconds: 15
   updateStrategy:
-    type: {{ .Values.updateStrategy }}
+    # With Parallel, Kubernetes' own rolling update stops a pod while one with a lower ordinal is unready.
+    type: {{ include "pilgrimage.hasRoller" . | empty | ternary .Values.updateStrategy "OnDelete" }}
   selector:
     matchLabels: {{- include "pilgrimage.selector" . | nindent 6 }}
-  template:
-    metadata:
-      labels: {{- include "pilgrimage.selector" . | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      serviceAccountName: {{ $name }}
-      # They would add variables that begin with PILGRIMAGE_.
-      enableServiceLinks: false
-      # A node drains requests for up to ten seconds, hands over its leaderships and closes its logs.
-      terminationGracePeriodSeconds: 60
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      affinity:
-        {{- with .Values.affinity }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{- include "pilgrimage.selector" . | nindent 20 }}
-        {{- end }}
-      containers:
-        - name: pilgrimage
-          image: {{ required "image is required: build the repository's Dockerfile, push it, and pass --set image=NAME:TAG" .Values.image | quote }}
-          imagePullPolicy: {{ .Values.imagePullPolicy }}
-          command:
-            - sh
-            - -ec
-            - |
-              # A node refuses a cluster key that its group can read, and a Secret's files belong to root.
-              install -m 600 /etc/pilgrimage/cluster/cluster.key "$PILGRIMAGE_CLUSTER_SECRET_FILE"
-              # Only nodes that list one another may found the cluster; others could found a second one.
-              if [ "${POD_NAME##*-}" -lt {{ $founders }} ]; then export PILGRIMAGE_BOOTSTRAP_EXPECT={{ $founders }}; fi
-              exec pilgrimage start
-          env:
-            - name: POD_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            {{- range $key, $value := $settings }}
-            - { name: PILGRIMAGE_{{ upper $key }}, value: {{ quote $value }} }
-            {{- end }}
-          ports:
-            - { name: http, containerPort: {{ .Values.ports.http }} }
-            - { name: peer, containerPort: {{ .Values.ports.peer }} }
-            - { name: gossip, containerPort: {{ .Values.ports.peer }}, protocol: UDP }
-          # /healthz also succeeds while a node recovers its logs or waits for the others, so it needs no startup probe.
-          livenessProbe:
-            httpGet: { path: /healthz, port: http, scheme: {{ upper $scheme }} }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: {{ upper $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 2
-          lifecycle:
-            # The Service stops sending new connections before the node stops accepting them.
-            preStop:
-              exec: { command: [sleep, "3"] }
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            - { name: run, mountPath: /run/pilgrimage }
-            - { name: tmp, mountPath: /tmp }
-            {{- range $kind, $_ := $secrets }}
-            - { name: {{ $kind }}, mountPath: /etc/pilgrimage/{{ $kind }}, readOnly: true }
-            {{- end }}
-      volumes:
-        # In memory, so that the copy of the cluster key is not left on the host's disk.
-        - { name: run, emptyDir: { medium: Memory, sizeLimit: 1Mi } }
-        - { name: tmp, emptyDir: {} }
-        {{- range $kind, $existing := $secrets }}
-        - name: {{ $kind }}
-          secret: { secretName: {{ $existing | default (printf "%s-%s" $name $kind) | quote }}, defaultMode: 0440 }
-        {{- end }}
+  template: {{- $pod | nindent 4 }}
   # Claims are retained when pods go: deleting them would turn a mistaken `kubectl scale` into data loss.
   volumeClaimTemplates:
     - apiVersion: v1

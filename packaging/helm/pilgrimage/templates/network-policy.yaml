@@ -1,0 +1,27 @@
+{{- $policy := .Values.networkPolicy | default dict }}
+{{- if and $policy.httpFrom (not $policy.enabled) }}
+{{- fail "networkPolicy.httpFrom needs networkPolicy.enabled=true, or every source could reach the HTTP port" }}
+{{- end }}
+{{- if $policy.enabled -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "pilgrimage.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "pilgrimage.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - { protocol: TCP, port: {{ .Values.ports.peer }} }
+        - { protocol: UDP, port: {{ .Values.ports.peer }} }
+        - { protocol: TCP, port: {{ .Values.ports.http }} }
+      from:
+        - podSelector:
+            matchLabels: {{- include "pilgrimage.selector" . | nindent 14 }}
+    - ports:
+        - { protocol: TCP, port: {{ .Values.ports.http }} }
+      {{- with $policy.httpFrom }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end }}
