@@ -310,7 +310,8 @@ fn recover_last(
         && let end = position + u64::from(batch.batch_len)
         && (end - 1) / SECTOR * SECTOR < data_end
         && !walk
-            .has_hole(position, end.min(data_end))
+            // To the end of its last sector, of which a few bytes alone would prove nothing.
+            .has_hole(position, end.next_multiple_of(SECTOR).min(data_end))
             .attempt("read", &path)?
     {
         damages.push(Damage {

@@ -327,27 +327,34 @@ fn a_follower_survives_anything_in_any_order() {
         .ok()
         .and_then(|n| n.parse().ok())
         .unwrap_or(1);
-    for seed in 200..200 + seeds {
-        let mut rng = Rng(seed);
-        // A log that holds one leader's records fetches from that one.
-        let mut leader = 0;
-        let mut steps = vec![Fetch(0, 4)];
-        for _ in 0..12 {
-            let step = match rng.below(12) {
-                0..=2 => Fetch(leader, 1 + rng.below(3)),
-                3..=4 => Sync,
-                5 => Wait(rng.below(400) as i64),
-                6..=7 => Truncate(1 + rng.below(90)),
-                8 => {
-                    leader = rng.below(2) as usize;
-                    steps.push(Reset(leader));
-                    Fetch(leader, 3)
-                }
-                9 => Restart,
-                _ => Kill,
-            };
-            steps.push(step);
-        }
-        crash_everywhere(&format!("random, seed {seed}"), &steps, seed);
+    (200..200 + seeds).for_each(crash_in_random_steps);
+}
+
+#[test]
+fn a_batch_that_ends_a_few_bytes_into_an_unwritten_sector_is_torn_and_not_corrupt() {
+    crash_in_random_steps(210);
+}
+
+fn crash_in_random_steps(seed: u64) {
+    let mut rng = Rng(seed);
+    // A log that holds one leader's records fetches from that one.
+    let mut leader = 0;
+    let mut steps = vec![Fetch(0, 4)];
+    for _ in 0..12 {
+        let step = match rng.below(12) {
+            0..=2 => Fetch(leader, 1 + rng.below(3)),
+            3..=4 => Sync,
+            5 => Wait(rng.below(400) as i64),
+            6..=7 => Truncate(1 + rng.below(90)),
+            8 => {
+                leader = rng.below(2) as usize;
+                steps.push(Reset(leader));
+                Fetch(leader, 3)
+            }
+            9 => Restart,
+            _ => Kill,
+        };
+        steps.push(step);
     }
+    crash_everywhere(&format!("random, seed {seed}"), &steps, seed);
 }
