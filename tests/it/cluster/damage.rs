@@ -37,7 +37,8 @@ fn partition_dir(cluster: &Cluster, node: usize, topic: &str, partition: u32) ->
 /// Where a bit was changed: node, partition, offset of the batch.
 type Changed = Vec<(usize, u32, Offset)>;
 
-/// Changes a bit of one in eight batches, each on one node at most, and only on those in `nodes`.
+/// Changes a bit of one in eight batches, each on one node at most, and only on those in `nodes`. In a long log it
+/// changes fewer, so that the repairs of a round do not grow with the rounds before it.
 fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], dice: &mut Dice) -> Changed {
     let mut changed = Vec::new();
     for partition in 0..PARTITIONS {
@@ -57,8 +58,9 @@ fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], dice: &mut Dice) -> Chan
             })
             .unwrap();
             let last = found.len().saturating_sub(3);
+            let one_in = (found.len() / 25).max(8);
             for (n, (path, position, base, len)) in found.into_iter().enumerate() {
-                let victim = *victims.entry(base).or_insert_with(|| dice.roll(8));
+                let victim = *victims.entry(base).or_insert_with(|| dice.roll(one_in));
                 if victim != node || !nodes.contains(&node) {
                     continue;
                 }

@@ -232,7 +232,8 @@ fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
             let harm = format!("delay_exit={delay}");
             run.strike([], |_| {});
             let meddler = Meddler::attach(&run, victim, None, &harm).await;
-            run.progress(20).await;
+            // Each record may wait for several flushes of the slow disk.
+            run.progress(if delay < 1_000_000 { 20 } else { 3 }).await;
             drop(meddler);
             run.heals().await;
             run.progress(20).await;
