@@ -1,6 +1,7 @@
 //! Middleware that runs before every route and on every response.
 
 use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -171,6 +172,12 @@ fn text_of(headers: &HeaderMap, name: HeaderName) -> Result<Option<Cow<'_, str>>
 /// Bytes of all header names and values of a request.
 const HEADER_BYTES: usize = 32 * 1024;
 
+/// Whether a `Host` header names an IP address.
+fn is_ip(host: &str) -> bool {
+    let address = host.trim_start_matches('[').trim_end_matches(']');
+    host.parse::<SocketAddr>().is_ok() || address.parse::<IpAddr>().is_ok()
+}
+
 fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
     let headers = request.headers();
     let bytes = headers
@@ -200,6 +207,10 @@ fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiE
         && host.is_none()
         && origin.is_none()
     {
+        return Ok(());
+    }
+    // A kubelet names the pod's address. DNS rebinding needs a name.
+    if asks_for_health && origin.is_none() && authority.or(host.as_deref()).is_some_and(is_ip) {
         return Ok(());
     }
     let site = text_of(headers, const { HeaderName::from_static("sec-fetch-site") })?;
