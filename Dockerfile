@@ -9,9 +9,9 @@ RUN cargo build --release --locked --package pilgrimage-cli \
     && strip target/release/pilgrimage
 
 FROM debian:stable-slim
-# The system's CAs verify an OIDC provider, and nodes with public certificates.
+# The system's CAs verify an OIDC provider, and nodes with public certificates. The chart's roller needs openssl.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates \
+    && apt-get install --yes --no-install-recommends ca-certificates openssl \
     && rm -rf /var/lib/apt/lists/*
 # The directories belong to the user before volumes are mounted over them, so that new volumes do, too.
 RUN useradd --system --uid 10001 --home-dir /data --shell /usr/sbin/nologin pilgrimage \

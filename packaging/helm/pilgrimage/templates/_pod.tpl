@@ -67,7 +67,7 @@ spec:
   serviceAccountName: {{ $name }}
   # They would add variables that begin with PILGRIMAGE_.
   enableServiceLinks: false
-  # A node hands over its leaderships, drains requests for up to ten seconds and closes its logs.
+  # A node drains requests for up to ten seconds, hands over its leaderships and closes its logs.
   terminationGracePeriodSeconds: 60
   {{- include "pilgrimage.podSpec" . | nindent 2 }}
   affinity:
