@@ -1,8 +1,9 @@
-//! The cluster: `cluster status|reassign|lead|recover`.
+//! The cluster: `cluster status|reassign|lead|finalize|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{Cluster, Copying, Finding};
+use pilgrimage::api::v1::{Cluster, ClusterLevel, Copying, Finding};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -11,7 +12,7 @@ use crate::output::{self, Output, bytes};
 use crate::recover::{self, RecoverArgs};
 use crate::target::Target;
 
-/// Show the cluster, reassign replicas and elect leaders.
+/// Show the cluster, reassign replicas, elect leaders and finalize upgrades.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
@@ -46,6 +47,8 @@ enum Action {
         #[arg(long)]
         unclean: bool,
     },
+    /// Raise the cluster level after all nodes were upgraded. Older versions are refused afterwards.
+    Finalize,
     Recover(RecoverArgs),
 }
 
@@ -55,8 +58,24 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
     match args.action.unwrap_or(Action::Status) {
         Action::Recover(args) => recover::run(args, output).await,
         Action::Status => {
-            let cluster = client()?.cluster().await?;
-            output.one(&cluster, || shown(&cluster))
+            let client = client()?;
+            let (cluster, level) = tokio::join!(client.cluster(), client.cluster_level());
+            let level = match level {
+                // A node of an older version has no such route.
+                Err(error) if error.status() == Some(404) => None,
+                level => Some(level),
+            };
+            let status = Status {
+                cluster: cluster?,
+                levels: level.transpose()?,
+            };
+            output.one(&status, || shown(&status))
+        }
+        Action::Finalize => {
+            let level = client()?.finalize_upgrade().await?;
+            output.one(&level, || {
+                format!("The cluster is at level {}.", level.level)
+            })
         }
         Action::Reassign {
             topic,
@@ -122,7 +141,39 @@ pub(crate) fn copied(copy: &Copying) -> String {
     }
 }
 
-fn shown(cluster: &Cluster) -> String {
+#[derive(Serialize)]
+struct Status {
+    #[serde(flatten)]
+    cluster: Cluster,
+    levels: Option<ClusterLevel>,
+}
+
+/// The cluster's level, and the highest that each node supports if they differ from it.
+fn level_line(levels: &ClusterLevel) -> String {
+    let level = levels.level;
+    if let Some(available) = levels.available {
+        return format!(
+            "{level}; all nodes support {available}: run `pilgrimage cluster finalize`"
+        );
+    }
+    if levels
+        .nodes
+        .iter()
+        .all(|node| node.max.is_none_or(|max| max == level))
+    {
+        return level.to_string();
+    }
+    let each = levels.nodes.iter().map(|node| match node.max {
+        Some(max) => format!("{} up to {max}", node.node),
+        None => format!("{} unknown", node.node),
+    });
+    format!(
+        "{level}; nodes support: {}",
+        each.collect::<Vec<_>>().join(", ")
+    )
+}
+
+fn shown(Status { cluster, levels }: &Status) -> String {
     let counts = &cluster.partitions;
     let controller = cluster.controller.as_deref().unwrap_or("none");
     let health = match cluster.findings.first() {
@@ -137,6 +188,12 @@ fn shown(cluster: &Cluster) -> String {
         (
             "Controller",
             format!("{controller} (term {})", cluster.term),
+        ),
+        (
+            "Level",
+            levels
+                .as_ref()
+                .map_or_else(|| "not reported by this node's version".into(), level_line),
         ),
         (
             "Partitions",

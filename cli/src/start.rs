@@ -490,8 +490,7 @@ fn greeting(config: &Config, running: &Running, url: &str) -> String {
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
-    let broker = running.broker();
-    let catching_up = broker.can_write() && !broker.is_ready();
+    let catching_up = running.broker().is_refilling();
     format!(
         "{}\n{}",
         headline(&config.id, catching_up),

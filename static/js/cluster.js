@@ -6,6 +6,7 @@ import { bars } from "./bars.js";
 import { failure, h, painted, poll, setText, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, percent, plural, span } from "./format.js";
+import { clusterLevels } from "./level.js";
 import { movesCard } from "./moves.js";
 import { metadataRole, nodeHref, stateOf } from "./nodes.js";
 
@@ -49,11 +50,12 @@ function unheard(node, nodes) {
   return live.filter((other) => !node.report.hears.includes(other.id)).map((other) => other.id);
 }
 
-function agreementTable(nodes) {
+function agreementTable(nodes, levels) {
   const entries = (node, of) => (node.report ? count(of(node.report.metadata) ?? 0) : "–");
   return table("Metadata and gossip", [
     { label: "Node", align: "main", text: (node) => node.id },
     { label: "Role", text: metadataRole },
+    { label: "Levels", text: levels.ofNode },
     { label: "Raft leader", text: (node) => node.report?.metadata.leader ?? "–" },
     { label: "Term", align: "end", text: (node) => entries(node, (m) => m.term) },
     { label: "Last entry", align: "end", text: (node) => entries(node, (m) => m.last_log) },
@@ -81,14 +83,15 @@ export function cluster(root, signal) {
   const nodes = nodesTable();
   const moves = movesCard();
   let known = [];
-  const agreement = agreementTable(() => known);
+  const levels = clusterLevels(signal);
+  const agreement = agreementTable(() => known, levels);
   const body = h("div", { hidden: true },
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     load.element,
     h("section", { class: "section" }, h("h2", {}, "Nodes"), h("div", { class: "card flush scroll" }, nodes.element)),
     moves.element,
-    h("section", { class: "section" }, h("h2", {}, "Metadata and gossip"), h("div", { class: "card flush scroll" }, agreement.element)));
+    h("section", { class: "section" }, h("h2", {}, "Metadata and gossip"), levels.element, h("div", { class: "card flush scroll" }, agreement.element)));
   root.append(
     h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Cluster"), subtitle),
       h("a", { class: "button plain", href: "#/cluster/autoscaler" }, "Autoscaler")),
@@ -120,7 +123,8 @@ export function cluster(root, signal) {
 
   poll(signal, 2000, async () => {
     try {
-      paint(await api.cluster(signal));
+      const [found] = await Promise.all([api.cluster(signal), levels.load()]);
+      paint(found);
       errors.replaceChildren();
     } catch (error) {
       if (signal.aborted) return;

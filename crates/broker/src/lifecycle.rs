@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use super::admin::autoscaler::Measurements;
 use super::admin::load::{self, LoadMeter};
-use super::admin::{self, reassign};
+use super::admin::{self, reassign, restore};
 use super::auth::Auth;
 use super::coordinators::{Coordinators, stable_offset};
 use super::groups::read_budget::Reading;
@@ -18,14 +18,14 @@ use super::queues::waiters::Looking;
 use super::read::keys::KeyIndexes;
 use super::read::positions::{self, Desks};
 use super::read::remote_watch::{self, Watches};
-use super::schemas::Schemas;
+use super::schemas::{self, Schemas};
 use super::write::forward::Passing;
 use super::{Broker, Parts, coordinator_host, peer_server};
 use pilgrimage_cluster::{self as cluster, ServeOptions};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
 use pilgrimage_node::controller::Controller;
-use pilgrimage_node::membership::{Membership, check_identity, follow_recovered};
+use pilgrimage_node::membership::{Membership, check_identity, follow_recovered, prepare_restored};
 use pilgrimage_node::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
 use pilgrimage_node::replica::{Replicas, open_journal};
 
@@ -51,7 +51,8 @@ impl Broker {
     }
 
     #[boxed]
-    async fn open_boxed(options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
+    async fn open_boxed(mut options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
+        prepare_restored(&mut options, extra.master_keys.as_ref(), schemas::skip_ids).await?;
         follow_recovered(&options, extra.master_keys.as_ref()).await?;
         let opened = Opened::new(options, extra.master_keys.clone()).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
@@ -129,6 +130,7 @@ impl Broker {
             "queue-needs",
             retention_floor::run(weak, node.options().maintenance),
         );
+        restore::start(&broker).await;
 
         metrics::counter!(telemetry::BROKER_STARTS).increment(1);
         // There from the beginning: what grows from nothing to one shows no growth.
@@ -162,6 +164,7 @@ impl Broker {
         }
         self.flush_audit().await;
         self.parts.membership.leave().await;
+        self.parts.passing.finish().await;
         node.tasks().stop();
         let logs_flushed = self.replicas().close().await;
         node.close(logs_flushed).await;

@@ -31,10 +31,12 @@ use super::{Broker, WeakBroker, queues};
 use pilgrimage_cluster::{Body, Handler, collect, full};
 use pilgrimage_core::types::limits;
 use pilgrimage_metadata::RaftRpc;
-use pilgrimage_node::controller::{Greet, Heartbeat};
+use pilgrimage_metadata::level::Levels;
+use pilgrimage_node::controller::Heartbeat;
+use pilgrimage_node::membership::level::GetLevels;
 use pilgrimage_node::membership::{Join, Latest};
-use pilgrimage_node::node::rpc::{Append, Appends, Ask, RAFT, on, plain, refuse};
-use pilgrimage_node::node::{CatchUp, KnowsCatalog, ListMasterKeys};
+use pilgrimage_node::node::rpc::{Append, Appends, Ask, Ping, RAFT, on, plain, refuse};
+use pilgrimage_node::node::{CatchUp, Handover, KnowsCatalog, ListMasterKeys};
 use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
     REPLICATE,
@@ -72,6 +74,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         _ => {}
     }
     let appends = path == Append::PATH || path == Appends::PATH;
+    let _serving = appends.then(|| parts.passing.serve());
     let permit = appends.then(|| room_for(&parts.passing.records, &incoming));
     if let Some(None) = permit {
         // Refused rather than queued: an unread body takes the connection's window from all other
@@ -135,7 +138,9 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         DescribeActivity::PATH => plain(bytes, |ask| broker.serve_describe_activity(ask)).await,
         CompactPartition::PATH => plain(bytes, |ask| broker.serve_compact(ask)).await,
         DescribeCompaction::PATH => plain(bytes, |ask| broker.serve_describe_compaction(ask)).await,
-        Greet::PATH => plain(bytes, |_: Greet| async {}).await,
+        Ping::PATH => on(bytes, |_: Ping, padding| async { ((), padding) }).await,
+        Handover::PATH => plain(bytes, |ask| node.serve_handover(ask)).await,
+        GetLevels::PATH => plain(bytes, |_: GetLevels| async { Levels::OWN }).await,
         path => match serve_coordinator(broker, path, bytes).await {
             Some(response) => response,
             None => return Ok(refuse(StatusCode::NOT_FOUND, "no such route")),

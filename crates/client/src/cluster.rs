@@ -4,7 +4,8 @@ use reqwest::Method;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    Cluster, ClusterNode, Elect, HeldPartitionList, NodeList, Reassign, Recover, Recovered, Replace,
+    Cluster, ClusterLevel, ClusterNode, Elect, HeldPartitionList, NodeList, Reassign, Recover,
+    Recovered, Replace,
 };
 use pilgrimage_core::types::{BrokerId, Partition, TopicName};
 
@@ -15,6 +16,24 @@ impl Client {
     /// Any [`ClientError`].
     pub async fn cluster(&self) -> Result<Cluster, ClientError> {
         self.request(Method::GET, "/v1/cluster").json().await
+    }
+
+    /// The cluster's level, and the levels that its nodes support.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn cluster_level(&self) -> Result<ClusterLevel, ClientError> {
+        self.request(Method::GET, "/v1/cluster/level").json().await
+    }
+
+    /// Raises the cluster's level after a rolling upgrade. Older versions are refused afterwards.
+    ///
+    /// # Errors
+    /// `conflict` if a node runs an older version or does not respond; any [`ClientError`].
+    pub async fn finalize_upgrade(&self) -> Result<ClusterLevel, ClientError> {
+        self.request(Method::POST, "/v1/cluster/finalize")
+            .json()
+            .await
     }
 
     /// The nodes, those that are away too.

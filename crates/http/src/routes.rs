@@ -14,7 +14,8 @@ use utoipa_axum::routes;
 
 use super::App;
 use super::admin::{
-    autoscaler, cluster, compaction, encryption, lag, legacy, node, overview, topic_schemas, topics,
+    autoscaler, cluster, compaction, encryption, lag, legacy, level, node, overview, topic_schemas,
+    topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
@@ -169,6 +170,8 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
             on(Describe, On::Node),
             routes!(cluster::list_held_partitions),
         )
+        .on(on(Describe, On::Node), routes!(level::get_cluster_level))
+        .on(on(Admin, On::Node), routes!(level::finalize_upgrade))
         .on(on(Admin, On::Node), routes!(cluster::drain_node))
         .on(on(Admin, On::Node), routes!(cluster::undrain_node))
         .on(on(Admin, On::Node), routes!(cluster::replace_node))

@@ -11,6 +11,7 @@ use sqlx::sqlite::{
 use sqlx::{ConnectOptions, Row, SqlSafeStr, query};
 use uuid::Uuid;
 
+use super::level::{self, Levels};
 use super::owner::Progress;
 use super::raft;
 use super::rows::{self, ReadError};
@@ -145,7 +146,7 @@ pub(super) struct Database {
     pub(super) progress: Option<Progress>,
 }
 
-/// Opens the database at `path`, making it if there is none, and brings it to the newest schema.
+/// Opens the database at `path`, making it if there is none, and brings it to the schema of its level.
 /// It stays locked against other processes while the connection lives.
 pub(super) async fn open(
     path: &Path,
@@ -174,7 +175,12 @@ pub(super) async fn open(
             });
         }
     }
-    migrate(path, &mut conn).await?;
+    let migrate = async |conn: &mut SqliteConnection, level| {
+        let migrated = migrate(conn, level).await;
+        migrated.map_err(|error| migration_error(path, error))
+    };
+    // The cluster's level is in the database.
+    migrate(&mut conn, Levels::OWN.min).await?;
     let unreadable = |error| match error {
         ReadError::Sql(error) => open_error(path, error),
         ReadError::Damaged(why) => OpenError::Damaged {
@@ -196,6 +202,7 @@ pub(super) async fn open(
         }
     };
     let state = rows::read_state(&mut conn).await.map_err(unreadable)?;
+    migrate(&mut conn, state.view.catalog.level()).await?;
     let progress = raft::read_progress(&mut conn).await.map_err(unreadable)?;
     sync_directory(path)
         .await
@@ -240,6 +247,7 @@ pub(super) fn migrations() -> Migrator {
         (2, "cluster", include_str!("../migrations/0002_cluster.sql")),
         (3, "raft", include_str!("../migrations/0003_raft.sql")),
         (4, "catalog", include_str!("../migrations/0004_catalog.sql")),
+        (5, "level 3", include_str!("../migrations/0005_level_3.sql")),
     ];
     Migrator::with_migrations(
         files
@@ -300,30 +308,28 @@ async fn check_application(path: &Path, conn: &mut SqliteConnection) -> Result<(
     }
 }
 
-async fn migrate(path: &Path, conn: &mut SqliteConnection) -> Result<(), OpenError> {
-    let migrator = migrations();
-    let known = migrator
-        .iter()
-        .map(|migration| migration.version)
-        .max()
-        .unwrap_or(0);
-    migrator
-        .run_direct(None, conn, false)
-        .await
-        .map_err(|error| match error {
-            MigrateError::VersionMissing(found) if known < found => OpenError::NewerSchema {
-                path: path.into(),
-                found,
-                known,
-            },
-            MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => {
-                open_error(path, error)
-            }
-            error => OpenError::Damaged {
-                path: path.into(),
-                why: error.to_string(),
-            },
-        })
+/// Applies the migrations that are due at a cluster level.
+pub(super) async fn migrate(conn: &mut SqliteConnection, level: u32) -> Result<(), MigrateError> {
+    let target = Some(level::schema_at(level));
+    migrations().run_direct(target, conn, false).await
+}
+
+fn migration_error(path: &Path, error: MigrateError) -> OpenError {
+    let known = level::schema_at(Levels::OWN.max);
+    match error {
+        MigrateError::VersionMissing(found) if known < found => OpenError::NewerSchema {
+            path: path.into(),
+            found,
+            known,
+        },
+        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => {
+            open_error(path, error)
+        }
+        error => OpenError::Damaged {
+            path: path.into(),
+            why: error.to_string(),
+        },
+    }
 }
 
 fn open_error(path: &Path, error: sqlx::Error) -> OpenError {
@@ -359,7 +365,7 @@ pub(super) fn is_full(error: &sqlx::Error) -> bool {
 }
 
 /// Makes a new database's directory entry durable.
-async fn sync_directory(path: &Path) -> std::io::Result<()> {
+pub(super) async fn sync_directory(path: &Path) -> std::io::Result<()> {
     let directory = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

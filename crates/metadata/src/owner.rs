@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::command::{Applied, Command, Rejected};
 use super::comparison::{Checksum, Comparison, Verdict};
-use super::database::is_full;
+use super::database::{is_full, migrate};
 use super::raft::{self, Entry, LogId, Membership, Proposal};
 use super::rows::{self, ReadError};
 use super::state::State;
@@ -88,6 +88,8 @@ pub(super) struct Owner {
     conn: SqliteConnection,
     state: State,
     progress: Progress,
+    /// The cluster level whose migrations the database has.
+    migrated: u32,
     publish: watch::Sender<Arc<View>>,
     /// After so many entries each node hashes its state (M4).
     checksum_every: u64,
@@ -121,6 +123,7 @@ impl Owner {
         let (sound, see_sound) = watch::channel(!progress.diverged);
         let owner = Self {
             conn,
+            migrated: state.view.catalog.level(),
             state,
             progress,
             publish,
@@ -270,11 +273,11 @@ impl Owner {
                     outcomes.push((*id, Outcome::Catalog(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Checksum {
-                    version,
                     node: Some(node),
                     index,
                     hash,
-                }) if version == env!("CARGO_PKG_VERSION") => {
+                    ..
+                }) => {
                     let told = Checksum {
                         index: *index,
                         hash: *hash,
@@ -362,6 +365,14 @@ impl Owner {
         rows::write_progress(&mut self.conn, &self.state).await?;
         raft::write_progress(&mut self.conn, &self.progress).await?;
         query("COMMIT").execute(&mut self.conn).await?;
+        let level = self.state.view.catalog.level();
+        if self.migrated < level {
+            match migrate(&mut self.conn, level).await {
+                Ok(()) => self.migrated = level,
+                // The next commit tries again.
+                Err(error) => tracing::error!(%error, level, "cannot migrate the metadata"),
+            }
+        }
         Ok(())
     }
 

@@ -23,6 +23,8 @@ use pilgrimage_core::types::{CleanupPatch, NodeId};
 
 /// How long to wait for word of another leader before asking again.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Nodes at level 2 compare only hashes with this label. The hash depends on the cluster level, not on the binary.
+const HASH_VERSION: &str = "0.1.0";
 
 /// What a leader says of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -328,7 +330,7 @@ pub(super) async fn tell_checksums(
             continue;
         }
         let told = Proposal::Checksum {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: HASH_VERSION.to_owned(),
             node: Some(store.node().0.into()),
             index,
             hash,

@@ -26,6 +26,9 @@ use pilgrimage_storage::StdDisk;
 /// The file beside the database that [`Survivor::prepare_to_follow`] writes. It holds a [`FollowRequest`].
 pub const FOLLOW_MARKER: &str = "follow";
 
+/// The file beside the database that [`Survivor::go_on_alone`] leaves for the node's next start.
+pub const RECOVERED_MARKER: &str = "recovered";
+
 /// The advice of every error that refuses a storage directory. The node cannot know whether other replicas exist.
 pub const KEEP_STORAGE: &str = "Keep this directory, which may hold the last replica of some records, and start \
     the node with --join and a new --storage";
@@ -106,6 +109,11 @@ impl Survivor {
         &self.database.state.view.catalog
     }
 
+    #[doc(hidden)]
+    pub fn view(&self) -> &super::View {
+        &self.database.state.view
+    }
+
     async fn log(&self) -> Result<(RaftLog, oneshot::Receiver<()>), SurvivorError> {
         let known = self.database.progress.as_ref();
         if known.is_none() || !self.dir.join(raft::GUARD).exists() {
@@ -175,8 +183,7 @@ impl Survivor {
         if log.last_command() == Some(current) && applied < log.last() {
             drop(log);
             let _ = ended.await;
-            self.close().await;
-            return Ok(current);
+            return self.close_as_recovered().await.map(|()| current);
         }
         let node = self.database.identity.node();
         let entry = self.database.state.view.node(node);
@@ -203,8 +210,18 @@ impl Survivor {
         drop(log);
         let _ = ended.await;
         reduced.map_err(|error| failed(&error))?;
+        self.close_as_recovered().await.map(|()| cluster)
+    }
+
+    async fn close_as_recovered(self) -> Result<(), SurvivorError> {
+        let marker = self.dir.with_file_name(RECOVERED_MARKER);
+        let written = async {
+            tokio::fs::write(&marker, "").await?;
+            database::sync_directory(&marker).await
+        };
+        let written = written.await;
         self.close().await;
-        Ok(cluster)
+        written.map_err(|error| SurvivorError::Write(error.to_string()))
     }
 
     /// Has the node [`follow`](Self::follow) at its next start, if it then finds a cluster that was recovered

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::catalog::Catalog;
 use super::chunked::ChunkedMap;
+use pilgrimage_core::replication::restore::awaits_election;
 use pilgrimage_core::types::{
     BrokerId, Incarnation, NodeId, Partition, PartitionRecord, Timestamp, TopicId, TopicName,
     TopicSettings, UncleanElection,
@@ -276,6 +277,9 @@ impl View {
             return false;
         }
         let may_return = |node: &NodeId| !self.is_given_up(*node);
+        if awaits_election(record) {
+            return !record.last_known_elr.iter().any(may_return);
+        }
         let mut complete = record.isr.union(&record.elr).peekable();
         let policy = self
             .topic_by_id(topic)

@@ -59,6 +59,8 @@ impl RegistryError {
     pub const TIMEOUT: u32 = 50002;
     /// The metadata has no leader.
     pub const NO_LEADER: u32 = 50004;
+    /// The node found nothing, and has no controller to confirm that.
+    pub const UNCONFIRMED: u32 = 50301;
 
     #[doc(hidden)]
     pub fn new(error_code: u32, message: impl Into<String>) -> Self {

@@ -39,8 +39,6 @@ pub(super) struct Shared {
     pub(super) ended: AtomicBool,
     /// The log is being deleted, or was.
     pub(super) gone: AtomicBool,
-    /// Other replicas may run a version that cannot read rewritten batches.
-    pub(super) has_older_peers: AtomicBool,
     pub(super) key_source: OnceLock<Arc<dyn KeySource>>,
 }
 
@@ -64,7 +62,6 @@ impl Shared {
             version: AtomicU64::new(0),
             ended: AtomicBool::new(false),
             gone: AtomicBool::new(false),
-            has_older_peers: AtomicBool::new(false),
             key_source: OnceLock::new(),
         }
     }

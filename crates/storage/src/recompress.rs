@@ -52,21 +52,11 @@ impl Recompression {
     }
 }
 
-impl LogReader {
-    /// Suspends recompression of a replicated log while other nodes may not be able to read its result.
-    #[doc(hidden)]
-    pub fn set_has_older_peers(&self, has: bool) {
-        self.shared.has_older_peers.store(has, Ordering::Relaxed);
-    }
-}
-
 impl PartitionLog {
     /// The oldest sealed segment of a log with zstd compression that has not been rewritten. The work
     /// itself needs no hold on the log.
     pub fn recompression_candidate(&self) -> Option<Recompression> {
-        let must_wait =
-            self.options.replicated && self.shared.has_older_peers.load(Ordering::Relaxed);
-        if self.options.compression != Compression::Zstd || must_wait {
+        if self.options.compression != Compression::Zstd {
             return None;
         }
         let last_stable = self.reader().last_stable_offset();

@@ -29,7 +29,8 @@ use pilgrimage_core::types::Offset;
 const MERGE_BYTES: usize = 128 * 1024;
 /// Bytes that are read, or written and flushed, at once. A larger flush would delay those of producers.
 const IO_BYTES: usize = 1024 * 1024;
-/// Free disk space below which a rewrite gives up.
+/// Free disk space below which a rewrite gives up. On a small disk it is 2%, well below the point at which appends
+/// are refused.
 const MIN_FREE_BYTES: u64 = 32 * 1024 * 1024;
 /// The zstd levels of compaction and of recompression.
 const FAST_LEVEL: i32 = 3;
@@ -280,7 +281,7 @@ impl Output<'_> {
         let (place, path) = (&self.reader.shared.place, &self.new.path);
         self.file.sync_data().attempt("fsync", path)?;
         let space = place.disk.space(&place.dir);
-        if space.is_ok_and(|(free, _)| free < MIN_FREE_BYTES) {
+        if space.is_ok_and(|(free, total)| free < MIN_FREE_BYTES.min(total / 50)) {
             Err::<(), _>(io::ErrorKind::StorageFull.into()).attempt("write", path)?;
         }
         Ok(())

@@ -11,6 +11,7 @@ mod decoded;
 mod encryption;
 mod groups;
 mod lag;
+mod level;
 mod node;
 mod overview;
 #[doc(hidden)]
@@ -35,6 +36,7 @@ pub use decoded::*;
 pub use encryption::*;
 pub use groups::*;
 pub use lag::*;
+pub use level::*;
 pub use node::*;
 pub use overview::*;
 pub use parse::{Addressed, record_of_line};

@@ -3,11 +3,13 @@
 pub mod autoscaler;
 pub(super) mod consumers;
 mod health;
+mod level;
 pub(super) mod load;
 pub(super) mod reassign;
 mod recover;
 pub(super) mod report;
 mod reset;
+pub(super) mod restore;
 mod status;
 
 pub use consumers::{Lags, ListedGroup, ListedQueue, Page};

@@ -9,7 +9,9 @@ use crate::queues::{CutQueue, ResetQueue};
 use crate::{Broker, FetchError, From, GroupDescription, GroupError, Place};
 use pilgrimage_core::group::Offsets;
 use pilgrimage_core::queue::Position;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, TopicPartition, epoch_hint};
+use pilgrimage_core::types::{
+    GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, epoch_hint,
+};
 use pilgrimage_node::node::TopicError;
 
 /// Which offsets are set, and to what.
@@ -208,60 +210,73 @@ impl Broker {
         let Some(id) = self.node().find_topic(topic).map(|topic| topic.entry.id) else {
             return true;
         };
+        self.set_back_all(&Offsets::from([(id, [(partition, end)].into())]))
+            .await
+    }
+
+    /// As [`set_back`](Self::set_back), for many partitions.
+    pub(super) async fn set_back_all(&self, ends: &Offsets) -> bool {
         let (groups, queues) = tokio::join!(
             self.consult_all(ListGroups::default()),
             self.consult_all(ListQueues::all())
         );
         let missing = groups.missing.as_ref().or(queues.missing.as_ref());
         if let Some(error) = missing {
-            tracing::error!(%topic, %partition, %end, %error, "some groups and queues could not be reset to the log end: reset them manually");
+            tracing::error!(%error, "some groups and queues could not be reset to the log end: reset them manually");
         }
         let mut all = missing.is_none();
-        let ahead = groups.all.into_iter().filter(|(_, group)| {
-            let at = group
-                .offsets
-                .get(&id)
-                .and_then(|offsets| offsets.get(&partition));
-            at.is_some_and(|at| end < *at)
-        });
-        let groups = ahead.map(|(group, _)| async move {
-            let offsets = Offsets::from([(id, [(partition, end)].into())]);
-            let reset = Reset {
-                group: group.clone(),
-                offsets,
-                seen: None,
-            };
-            (group.clone(), self.consult(&group, reset).await)
+        let end_before = |topic: TopicId, partition: Partition, at: Offset| {
+            let offset = *ends.get(&topic)?.get(&partition)?;
+            (offset < at).then_some(Position {
+                topic,
+                partition,
+                offset,
+            })
+        };
+        let groups = groups.all.into_iter().filter_map(|(group, described)| {
+            let mut offsets = Offsets::new();
+            for (topic, partitions) in &described.offsets {
+                let ends = partitions
+                    .iter()
+                    .filter_map(|(partition, at)| end_before(*topic, *partition, *at));
+                for end in ends {
+                    offsets
+                        .entry(*topic)
+                        .or_default()
+                        .insert(end.partition, end.offset);
+                }
+            }
+            (!offsets.is_empty()).then_some(async move {
+                let reset = Reset {
+                    group: group.clone(),
+                    offsets,
+                    seen: None,
+                };
+                (group.clone(), self.consult(&group, reset).await)
+            })
         });
         let queues = queues.all.into_iter().filter_map(|(queue, standings)| {
-            let mut here = standings.into_iter();
-            let here = here.find(|at| at.topic == id && at.partition == partition)?;
-            if here.seen <= end {
-                return None;
-            }
-            Some(async move {
-                let position = Position {
-                    topic: id,
-                    partition,
-                    offset: end,
-                };
+            let ends = standings
+                .iter()
+                .filter_map(|at| end_before(at.topic, at.partition, at.seen));
+            let positions: Vec<_> = ends.collect();
+            (!positions.is_empty()).then_some(async move {
                 let cut = CutQueue {
                     queue: queue.clone(),
-                    positions: vec![position],
+                    positions,
                 };
                 (queue.clone(), self.consult(&queue, cut).await)
             })
         });
+        let (groups, queues): (Vec<_>, Vec<_>) = (groups.collect(), queues.collect());
         let mut told = join_all(groups).await;
         told.extend(join_all(queues).await);
         for (name, told) in told {
             match told {
-                Ok(()) => {
-                    tracing::warn!(group = %name, %topic, %partition, %end, "offset reset to the log end")
-                }
+                Ok(()) => tracing::warn!(group = %name, "offsets reset to the log end"),
                 Err(error) => {
                     all = false;
-                    tracing::error!(group = %name, %topic, %partition, %end, %error, "cannot reset the offset to the log end: reset it manually")
+                    tracing::error!(group = %name, %error, "cannot reset offsets to the log end: reset them manually")
                 }
             }
         }

@@ -74,7 +74,7 @@ impl Broker {
                 "the disk is nearly full ({free} bytes free): records are refused"
             ));
         }
-        status.problems.extend(self.parts.controller.catching_up());
+        status.problems.extend(self.why_unready());
         status.problems.extend(self.parts.membership.strangers());
         for topic in topics.values() {
             for (index, place) in topic.partitions.iter().enumerate() {
@@ -140,9 +140,28 @@ impl Broker {
         !self.node().is_closing() && !self.node().space().is_short()
     }
 
-    /// Whether it takes records and, if it has returned with a new disk, has caught up.
+    /// Whether it takes records, has caught up since its start, and is in contact with its cluster.
     pub fn is_ready(&self) -> bool {
-        self.can_write() && self.parts.controller.catching_up().is_none()
+        self.can_write() && self.why_unready().is_none()
+    }
+
+    fn why_unready(&self) -> Option<String> {
+        let controller = &self.parts.controller;
+        let why = self.contact_problem().map(str::to_owned);
+        why.or_else(|| controller.catching_up())
+            .or_else(|| controller.syncing())
+    }
+
+    /// Why it is out of contact with its cluster. Names no node and no topic.
+    #[doc(hidden)]
+    pub fn contact_problem(&self) -> Option<&'static str> {
+        self.node().contact().problem()
+    }
+
+    /// Whether it has returned with a new disk, and cannot stand in for its former self yet.
+    #[doc(hidden)]
+    pub fn is_refilling(&self) -> bool {
+        self.parts.controller.catching_up().is_some()
     }
 
     /// Records of this node's replicas that are, or were, corrupt.

@@ -81,6 +81,7 @@ impl Broker {
         token: &str,
         from: Option<SocketAddr>,
     ) -> Result<UserBroker, AuthError> {
+        self.refuse_if_behind()?;
         let cache = &self.parts.auth.proofs;
         let key = cache.key(&[token.as_bytes()]);
         if let Some(user) = self.cached(&key, from)
@@ -137,6 +138,7 @@ impl Broker {
         name: &str,
         from: SocketAddr,
     ) -> Result<UserBroker, AuthError> {
+        self.refuse_if_behind()?;
         let proof = Arc::new(Proof::Certificate {
             user: name.to_owned(),
         });
@@ -151,6 +153,7 @@ impl Broker {
         password: &Secret,
         from: Option<SocketAddr>,
     ) -> Result<UserBroker, AuthError> {
+        self.refuse_if_behind()?;
         let cache = &self.parts.auth.proofs;
         let key = cache.key(&[name.as_bytes(), password.expose().as_bytes()]);
         // A connection that has shown the password goes on while others from its address are throttled. For all

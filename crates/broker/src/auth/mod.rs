@@ -32,6 +32,7 @@ pub use self::user_broker::{AccessError, UserBroker};
 use super::Broker;
 use pilgrimage_core::auth::directory::{self, Write};
 use pilgrimage_core::auth::{AuthError, Directory};
+use pilgrimage_core::types::Code;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::SESSION_KEY;
 
@@ -75,6 +76,16 @@ impl Broker {
     /// Whether [`enable_auth`](Self::enable_auth) was called.
     pub fn requires_auth(&self) -> bool {
         self.parts.auth.enabled.get().is_some()
+    }
+
+    /// N11: a node that knows that it lacks metadata may not have heard of a revocation.
+    fn refuse_if_behind(&self) -> Result<(), AuthError> {
+        if self.node().contact().is_behind() {
+            let detail =
+                "this node's metadata is behind, so it cannot check credentials; use another node";
+            return Err(AuthError::Failed(Code::NotReady, detail.into()));
+        }
+        Ok(())
     }
 
     /// Users, keys and ACLs as this node has applied them.

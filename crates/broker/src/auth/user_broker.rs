@@ -128,6 +128,7 @@ impl UserBroker {
         &'a self,
         directory: &'a Directory,
     ) -> Result<&'a Subject, AuthError> {
+        self.broker.refuse_if_behind()?;
         Ok(directory.resolve(&self.proof, self.broker.node().now())?)
     }
 

@@ -325,8 +325,7 @@ impl Broker {
         let records = Arc::new(records);
         let shared = records.clone();
         let pass = move |schemas: &mut Schemas| check_parts(schemas, &topic, &shared, encode);
-        let parts = self.with_schemas(is_small, pass).await;
-        let parts = parts.ok_or(TopicError::Closing)?;
+        let parts = self.with_schemas(is_small, pass).await?;
         Ok(assemble(Arc::unwrap_or_clone(records), parts, encode))
     }
 
@@ -340,8 +339,7 @@ impl Broker {
             if batch.header.record_count as usize <= INLINE_RECORDS
                 && batch.bytes().len().max(batch.header.unpacked_len as usize) <= INLINE_BYTES);
         let pass = move |schemas: &mut Schemas| check_in_batches(schemas, &topic, &batches);
-        let checked = self.with_schemas(is_small, pass).await;
-        match checked.ok_or(TopicError::Closing)? {
+        match self.with_schemas(is_small, pass).await? {
             Err(refusal @ ProduceError::Record { .. }) => Ok(Some(refusal)),
             checked => checked.map(|()| None),
         }

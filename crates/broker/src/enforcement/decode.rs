@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::binding::{binding, subject};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
-use crate::{Broker, FetchError};
+use crate::{Broker, FetchError, TopicError};
 use pilgrimage_core::record::{Format, Record};
 use pilgrimage_core::types::TopicName;
 use pilgrimage_metadata::View;
@@ -105,14 +105,14 @@ impl Broker {
     /// decoded, stays as it is. The topic need not have a schema.
     ///
     /// # Errors
-    /// [`FetchError::Closing`].
+    /// [`FetchError::Closing`]; [`FetchError::TopicUnknown`] if the schema is unknown and there is no controller.
     pub async fn decode_record(
         &self,
         topic: &TopicName,
         mut record: Record,
     ) -> Result<DecodedRecord, FetchError> {
-        let (topic, stored) = (topic.clone(), record.clone());
-        let decoded = self.with_decoder(move |decoder| decoder.record(&topic, &stored));
+        let (name, stored) = (topic.clone(), record.clone());
+        let decoded = self.decode_topic(topic, move |decoder| decoder.record(&name, &stored));
         let decoded = decoded.await?;
         decoded.apply_to(&mut record);
         Ok(DecodedRecord {
@@ -127,7 +127,7 @@ impl Broker {
     pub async fn with_decoder<T: Send + 'static>(
         &self,
         pass: impl Fn(&mut Decoder<'_>) -> T + Send + 'static,
-    ) -> Result<T, FetchError> {
+    ) -> Result<T, TopicError> {
         let view: Arc<View> = self.node().view();
         let pass = move |schemas: &mut Schemas| {
             pass(&mut Decoder {
@@ -136,7 +136,19 @@ impl Broker {
                 last: None,
             })
         };
-        let done = self.with_schemas(false, pass).await;
-        done.ok_or(FetchError::Closing)
+        self.with_schemas(false, pass).await
+    }
+
+    /// As [`with_decoder`](Self::with_decoder), as part of a read of `topic`.
+    #[doc(hidden)]
+    pub async fn decode_topic<T: Send + 'static>(
+        &self,
+        topic: &TopicName,
+        pass: impl Fn(&mut Decoder<'_>) -> T + Send + 'static,
+    ) -> Result<T, FetchError> {
+        self.with_decoder(pass).await.map_err(|error| match error {
+            TopicError::Closing => FetchError::Closing,
+            _ => FetchError::TopicUnknown(topic.clone()),
+        })
     }
 }

@@ -10,7 +10,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::Broker;
+use crate::TopicError;
 use crate::schemas::{SchemaCache, Stored};
+use pilgrimage_metadata::ApplyError;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::wire::SchemaKey;
@@ -154,23 +156,27 @@ impl Resolver {
 impl Broker {
     /// Runs `pass` on this node's catalog, and again on the latest one if that may change its result: what was
     /// registered through another node counts at once. Only a pass that `is_small` and finds its schemas compiled
-    /// runs on the async thread. None if the runtime is shutting down.
-    pub(super) async fn with_schemas<T, P>(&self, is_small: bool, pass: P) -> Option<T>
+    /// runs on the async thread. Fails if the latest catalog is needed and cannot be had.
+    pub(super) async fn with_schemas<T, P>(&self, is_small: bool, pass: P) -> Result<T, TopicError>
     where
         T: Send + 'static,
         P: Fn(&mut Schemas) -> T + Send + 'static,
     {
         let catalog = self.node().store().catalog();
-        let (pass, result, schemas) = self.run_pass(catalog, is_small, pass).await?;
+        let first = self.run_pass(catalog, is_small, pass).await;
+        let (pass, result, schemas) = first.ok_or(TopicError::Closing)?;
         if !schemas.may_be_stale {
-            return Some(result);
+            return Ok(result);
         }
-        let latest = self.node().latest_catalog().await;
+        let (latest, true) = self.node().confirmed_catalog().await else {
+            return Err(TopicError::Apply(ApplyError::NoLeader));
+        };
         if Arc::ptr_eq(&latest, &schemas.catalog) {
-            return Some(result);
+            return Ok(result);
         }
         drop(result);
-        Some(self.run_pass(latest, is_small, pass).await?.1)
+        let second = self.run_pass(latest, is_small, pass).await;
+        Ok(second.ok_or(TopicError::Closing)?.1)
     }
 
     async fn run_pass<T, P>(

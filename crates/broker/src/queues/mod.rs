@@ -125,7 +125,13 @@ pub(super) struct Take {
 }
 
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
+    let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
+    // B3: the tokens that would come next may have been issued after a restored backup was taken.
+    let queue = find(desk, &asked.queue)?;
+    if queue.raise_generation(restored_at) {
+        let whole = Held::Queue(Box::new(queue.clone()));
+        desk.put(Subject::Group(asked.queue.clone()), whole);
+    }
     let queue = find(desk, &asked.queue)?;
     let had = queue.has_messages(now, wall);
     let (mut leases, changes) = queue.acquire_over_gaps(

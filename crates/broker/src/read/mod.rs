@@ -295,6 +295,11 @@ impl Broker {
             return Ok(Err(RouteError::EndUnknown { partition }.into()));
         }
         if end <= from && from <= handle.reader().high_watermark() {
+            if !self.node().contact().is_current()
+                && let Err(error) = Box::pin(self.confirm_unless_alone(handle)).await?
+            {
+                return Ok(Err(error.into()));
+            }
             return Ok(Ok(Fetched {
                 batches: Bytes::new(),
                 next: position,
@@ -311,6 +316,23 @@ impl Broker {
             }
         };
         Ok(Ok(self.fetched(batches, position, end)))
+    }
+
+    /// R3: confirms that no other replica leads by now, unless there is none.
+    async fn confirm_unless_alone(
+        &self,
+        handle: &PartitionHandle,
+    ) -> Result<Result<(), RouteError>, NotLeader> {
+        let (node, partition) = (self.node(), handle.name().clone());
+        let view = node.view();
+        let record = view.partition(handle.reader().topic_id(), partition.partition);
+        if record.is_some_and(|record| record.replicas.len() == 1) {
+            return Ok(Ok(()));
+        }
+        let confirmed = tokio::time::timeout(node.confirm_timeout(), node.confirm_end(handle));
+        confirmed
+            .await
+            .unwrap_or(Ok(Err(RouteError::EndUnknown { partition })))
     }
 
     /// What was read at `position` of a copy that shows everything below `end`; counted as given out.

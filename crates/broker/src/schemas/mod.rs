@@ -67,6 +67,24 @@ fn is_bound(catalog: &Catalog, subject: &SubjectName) -> bool {
     bound.any(|bound| bound.subject == subject.as_str())
 }
 
+/// The writes that skip the ids which were issued after a restored backup was taken.
+pub(super) fn skip_ids(catalog: &Catalog, count: u32) -> Vec<Write> {
+    Vec::from_iter(Registry(&Stored(catalog)).skip_ids(count))
+}
+
+fn unconfirmed() -> RegistryError {
+    let message = "this node has no controller, and cannot confirm that there is no such entry";
+    RegistryError::new(RegistryError::UNCONFIRMED, message)
+}
+
+/// Clients take "not found" for final, so only confirmed metadata may say it.
+fn qualify(error: RegistryError, is_confirmed: bool) -> RegistryError {
+    match error.status() {
+        404 if !is_confirmed => unconfirmed(),
+        _ => error,
+    }
+}
+
 /// A [`RegistryError`] that a failed edit of the catalog converts to.
 struct EditError(RegistryError);
 
@@ -89,10 +107,29 @@ impl Broker {
         &self.parts.schemas.cache
     }
 
-    /// Answers a question that parses no schema, with everything that any node has acknowledged.
+    /// Answers a question that parses no schema, with everything that any node has acknowledged. Without a
+    /// controller it answers from this node's catalog, but never that something does not exist.
     #[doc(hidden)]
-    pub async fn read_registry<T>(&self, read: impl FnOnce(Registry<'_>) -> T) -> T {
-        read(Registry(&Stored(&*self.node().latest_catalog().await)))
+    pub async fn read_registry<T>(
+        &self,
+        read: impl FnOnce(Registry<'_>) -> Result<T, RegistryError>,
+    ) -> Result<T, RegistryError> {
+        let (catalog, is_confirmed) = self.node().confirmed_catalog().await;
+        read(Registry(&Stored(&catalog))).map_err(|error| qualify(error, is_confirmed))
+    }
+
+    /// As [`read_registry`](Self::read_registry), for a list: an empty one says that nothing exists.
+    #[doc(hidden)]
+    pub async fn list_registry<T>(
+        &self,
+        list: impl FnOnce(Registry<'_>) -> Vec<T>,
+    ) -> Result<Vec<T>, RegistryError> {
+        let (catalog, is_confirmed) = self.node().confirmed_catalog().await;
+        let list = list(Registry(&Stored(&catalog)));
+        match list.is_empty() && !is_confirmed {
+            true => Err(unconfirmed()),
+            false => Ok(list),
+        }
     }
 
     /// As [`read_registry`](Self::read_registry), for work on schemas.
@@ -101,11 +138,11 @@ impl Broker {
         &self,
         query: impl FnOnce(Registry<'_>, Load<'_>) -> Result<T, RegistryError> + Send + 'static,
     ) -> Result<T, RegistryError> {
-        let catalog = self.node().latest_catalog().await;
-        self.schema_work(catalog, |catalog, load| {
+        let (catalog, is_confirmed) = self.node().confirmed_catalog().await;
+        let done = self.schema_work(catalog, |catalog, load| {
             query(Registry(&Stored(catalog)), load)
-        })
-        .await
+        });
+        done.await.map_err(|error| qualify(error, is_confirmed))
     }
 
     async fn schema_work<T: Send + 'static>(

@@ -132,9 +132,9 @@ impl Broker {
     /// The subjects of all contexts, except soft-deleted ones.
     ///
     /// # Errors
-    /// None on a broker; the signature is that of the client.
+    /// [`RegistryError::UNCONFIRMED`].
     pub async fn subjects(&self) -> Result<Vec<String>, RegistryError> {
-        let subjects = self.read_registry(|registry| registry.subjects()).await;
+        let subjects = self.list_registry(|registry| registry.subjects()).await?;
         let live = subjects.into_iter().filter(|(_, deleted)| !deleted);
         Ok(live.map(|(subject, _)| subject.to_string()).collect())
     }
@@ -212,7 +212,8 @@ impl Broker {
         subject: Option<&str>,
     ) -> Result<RegistryConfig, RegistryError> {
         let scope = scope(subject)?;
-        Ok(self.read_registry(|registry| registry.config(&scope)).await)
+        self.read_registry(|registry| Ok(registry.config(&scope)))
+            .await
     }
 
     /// Changes the settings that `config` has, and keeps the others.
@@ -255,7 +256,8 @@ impl Broker {
         subject: Option<&str>,
     ) -> Result<RegistryMode, RegistryError> {
         let scope = scope(subject)?;
-        Ok(self.read_registry(|registry| registry.mode(&scope)).await)
+        self.read_registry(|registry| Ok(registry.mode(&scope)))
+            .await
     }
 
     /// Sets the mode.

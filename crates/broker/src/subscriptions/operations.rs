@@ -247,7 +247,13 @@ impl Broker {
         name: &GroupName,
     ) -> Result<Definition> {
         authorize(user, operation, name).await?;
-        store::existing(&*self.node().latest_catalog().await, name)
+        let (catalog, is_confirmed) = self.node().confirmed_catalog().await;
+        if !is_confirmed && store::find(&catalog, name)?.is_none() {
+            let detail =
+                format!("cannot check whether subscription {name} exists: there is no controller");
+            return Err(SubscriptionError::Failed(Code::NotReady, detail));
+        }
+        store::existing(&catalog, name)
     }
 
     /// Says why the owner may not read what the subscription delivers.

@@ -18,6 +18,25 @@ use pilgrimage_node::node::{Topic, TopicError};
 /// How long a deletion waits for this node's files to go.
 const REMOVE: Duration = Duration::from_secs(5);
 
+/// The part of `cleanup` to propose. An internal topic accepts only the defaults, and stores nothing for them.
+fn cleanup_to_propose(
+    name: &TopicName,
+    cleanup: &CleanupPatch,
+) -> Result<CleanupPatch, TopicError> {
+    let is_default = CleanupSettings::default().with(cleanup)? == CleanupSettings::default();
+    match (name.is_internal(), is_default) {
+        (false, _) => Ok(*cleanup),
+        (true, true) => Ok(CleanupPatch::default()),
+        (true, false) => {
+            let (setting, why) = (
+                "cleanup".into(),
+                "cannot be set on an internal topic".into(),
+            );
+            Err(InvalidSettings { setting, why }.into())
+        }
+    }
+}
+
 impl Broker {
     /// The topic, created if need be and allowed. Never one that the broker keeps its own state in, whoever
     /// asks: a record that is not its own would be the end of that state.
@@ -95,31 +114,6 @@ impl Broker {
         self.put_any_topic(name, patch).await
     }
 
-    /// The part of `cleanup` to propose: nothing if the topic has no cleanup settings and gets none.
-    async fn cleanup_to_propose(
-        &self,
-        name: &TopicName,
-        cleanup: &CleanupPatch,
-    ) -> Result<CleanupPatch, TopicError> {
-        if *cleanup == CleanupPatch::default() {
-            return Ok(*cleanup);
-        }
-        let is_default = CleanupSettings::default().with(cleanup)? == CleanupSettings::default();
-        let refusal = match name.is_internal() {
-            true => Err("cannot be set on an internal topic".to_owned()),
-            false => (self.node().refuse_older_nodes().await)
-                .map_err(|why| format!("cannot be set: {why}")),
-        };
-        match refusal {
-            Ok(()) => Ok(*cleanup),
-            Err(_) if is_default => Ok(CleanupPatch::default()),
-            Err(why) => {
-                let setting = "cleanup".into();
-                Err(InvalidSettings { setting, why }.into())
-            }
-        }
-    }
-
     /// As [`put_topic`](Self::put_topic), for internal topics too.
     pub(crate) async fn put_any_topic(
         &self,
@@ -127,7 +121,7 @@ impl Broker {
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
         let config = TopicConfig::from(self.defaults()).of_new_topic(patch)?;
-        let cleanup = self.cleanup_to_propose(name, &patch.cleanup).await?;
+        let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let create = Command::CreateTopic {
             name: name.clone(),
             id: TopicId(Uuid::now_v7()),
@@ -179,7 +173,7 @@ impl Broker {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<TopicDescription, TopicError> {
-        let cleanup = self.cleanup_to_propose(name, &patch.cleanup).await?;
+        let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let alter = Command::AlterTopic {
             name: name.clone(),
             patch: patch.settings.clone(),

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::{Broker, ProduceError};
@@ -38,6 +38,8 @@ const CONNECT: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(20);
 /// How long a node may take to hear of what the one that passes a request on knows.
 const CATCH_UP: Duration = Duration::from_secs(5);
+/// How long a node that shuts down goes on with forwarded writes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it is waited between two looks at what is known.
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -88,6 +90,8 @@ pub(crate) struct Passing {
     room: Arc<Semaphore>,
     /// Whoever answers clients here.
     front: ArcSwapOption<mpsc::Sender<Passed>>,
+    /// Has a receiver for each write of another node that is being served here.
+    serving: watch::Sender<()>,
 }
 
 impl Default for Passing {
@@ -96,11 +100,22 @@ impl Default for Passing {
             records: Arc::new(Semaphore::new(limits::INFLIGHT_PRODUCE_BYTES)),
             room: Arc::new(Semaphore::new(AT_ONCE)),
             front: ArcSwapOption::empty(),
+            serving: watch::Sender::default(),
         }
     }
 }
 
 impl Passing {
+    /// Makes [`finish`](Self::finish) wait while the result exists.
+    pub(crate) fn serve(&self) -> impl Send + use<> {
+        self.serving.subscribe()
+    }
+
+    /// Waits a while for the writes that other nodes have forwarded here.
+    pub(crate) async fn finish(&self) {
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.serving.closed()).await;
+    }
+
     /// Leave to pass one more request on, if not too many are.
     pub(super) fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.room.clone().try_acquire_owned().ok()
@@ -249,18 +264,20 @@ impl Broker {
         }
     }
 
-    /// Ends when the cluster does not count on the node any more: it may hang long before its connection is
-    /// given up.
+    /// Ends when the node is fenced and fails a ping: it may hang long before its connection is given up. One that
+    /// shuts down is fenced too, and finishes its requests.
     async fn given_up(&self, node: NodeId) {
         let mut views = self.node().store().view();
         let given_up = views.wait_for(|view| {
             let node = view.node(node);
             node.is_none_or(|node| node.status == NodeStatus::Fenced)
         });
-        if given_up.await.is_err() {
+        let is_closing = given_up.await.is_err();
+        if is_closing {
             // The broker closes; whoever was asked answers or not.
             std::future::pending().await
         }
+        self.node().unresponsive(node).await;
     }
 }
 
@@ -286,6 +303,7 @@ pub(super) async fn hear_out<R: DeserializeOwned>(
 
 /// Takes a request that another node passes on, and answers it.
 pub(crate) async fn take(broker: &Broker, incoming: Incoming) -> Result<Response<Body>, String> {
+    let _serving = broker.parts.passing.serve();
     let mut messages = Messages::new(incoming);
     let request = hear_out(broker, &mut messages).await?;
     let (reply, answered) = oneshot::channel();

@@ -28,8 +28,10 @@ use pilgrimage_core::types::{
     Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition,
 };
 use pilgrimage_node::node::rpc::{Append, NotLeader};
-use pilgrimage_node::node::{RouteError, Site, Topic};
-use pilgrimage_node::partition::{ASKS, AppendError, AppendRequest, Appended, PartitionHandle};
+use pilgrimage_node::node::{RouteError, Topic};
+use pilgrimage_node::partition::{
+    ASKS, AppendError, AppendRequest, Appended, PartitionHandle, Reservation,
+};
 
 /// The place of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -299,8 +301,14 @@ impl Broker {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendFailed> {
-        if let Ok(Some(handle)) = topic.leading(partition) {
-            return Ok(self.append_here(handle, request, acks).await?);
+        // A new leader refuses conditional appends for a moment, so those keep their batches for a retry.
+        if let Ok(Some(handle)) = topic.leading(partition)
+            && request.expected.is_none()
+            && let Some(reservation) = handle.reserve(&request)?
+        {
+            return Ok(self
+                .append_reserved(handle, reservation, request, acks)
+                .await?);
         }
         // Boxed, like the other rare branches: the future of every request is as large as its largest branch.
         Box::pin(self.append_routed(topic, partition, request, acks)).await
@@ -314,9 +322,6 @@ impl Broker {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendFailed> {
-        if let Site::Here(handle) = self.node().site(topic, partition).await? {
-            return Ok(self.append_here(&handle, request, acks).await?);
-        }
         let AppendRequest { batches, expected } = request;
         let lengths: Vec<u32> = batches.iter().map(|batch| batch.len() as u32).collect();
         let batches: Vec<Bytes> = batches.into_iter().map(BytesMut::freeze).collect();
@@ -331,28 +336,48 @@ impl Broker {
             },
             &batches,
             |handle| {
-                // The lead has come here meanwhile.
                 let batches = batches.iter().map(|batch| BytesMut::from(batch.as_ref()));
                 let batches = batches.collect();
                 async move {
                     let request = AppendRequest { batches, expected };
-                    match self.append_here(&handle, request, acks).await {
-                        Err(AppendError::NotLeader { .. }) => Err(NotLeader {
-                            leader: None,
-                            epoch: handle.role().epoch,
-                        }),
-                        appended => Ok((appended, Bytes::new())),
-                    }
+                    Ok((
+                        self.append_here(&handle, request, acks).await?,
+                        Bytes::new(),
+                    ))
                 }
             },
         );
         Ok(appended.await?.0?)
     }
 
-    /// Appends to a partition that this node leads.
+    /// Appends to a partition that this node leads. The outer error says that the request is to be routed again.
     async fn append_here(
         &self,
         handle: &PartitionHandle,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Result<Vec<Appended>, AppendError>, NotLeader> {
+        let not_leader = || NotLeader {
+            leader: None,
+            epoch: handle.role().epoch,
+        };
+        let reservation = match handle.reserve(&request) {
+            Ok(reservation) => reservation.ok_or_else(not_leader)?,
+            Err(error) => return Ok(Err(error)),
+        };
+        match self
+            .append_reserved(handle, reservation, request, acks)
+            .await
+        {
+            Err(AppendError::NotLeader { .. }) => Err(not_leader()),
+            appended => Ok(appended),
+        }
+    }
+
+    async fn append_reserved(
+        &self,
+        handle: &PartitionHandle,
+        reservation: Reservation<'_>,
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendError> {
@@ -369,8 +394,10 @@ impl Broker {
         let batches = request.batches.iter();
         self.node().space().spend(batches.map(BytesMut::len).sum());
         let appended = match acks {
-            Acks::None => handle.append_unacknowledged(request).map(|()| Vec::new()),
-            Acks::All | Acks::Leader => handle.append(request, acks).await,
+            Acks::None => reservation
+                .append_unacknowledged(request)
+                .map(|()| Vec::new()),
+            Acks::All | Acks::Leader => reservation.append(request, acks).await,
         };
         if let Err(AppendError::OffsetMismatch { .. }) = &appended
             && !matches!(Box::pin(self.node().confirm_end(handle)).await, Ok(Ok(())))

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Broker;
 use pilgrimage_core::types::{Acks, limits};
-use pilgrimage_node::node::rpc::{Append, Appends, Ask, NotLeader, bare};
+use pilgrimage_node::node::rpc::{Append, Appends, Ask, bare};
 use pilgrimage_node::partition::{AppendError, AppendRequest};
 
 /// How long a node that is turned away for want of room waits until it hears of it and asks again.
@@ -45,13 +45,7 @@ impl Broker {
                     batches,
                     expected: ask.expected,
                 };
-                match self.append_here(&handle, request, ask.acks).await {
-                    Err(AppendError::NotLeader { .. }) => Err(NotLeader {
-                        leader: None,
-                        epoch: handle.role().epoch,
-                    }),
-                    appended => Ok(appended),
-                }
+                self.append_here(&handle, request, ask.acks).await
             }
         })
     }

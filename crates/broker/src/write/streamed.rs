@@ -223,7 +223,12 @@ impl Broker {
         let topic = self.node().find_topic(name);
         topic.is_some_and(|topic| {
             let mut places = topic.partitions.iter();
-            places.all(|place| place.hosted.as_ref().is_some_and(|at| at.role().leads))
+            places.all(|place| {
+                place
+                    .hosted
+                    .as_ref()
+                    .is_some_and(|at| at.role().leads && !at.is_paused())
+            })
         })
     }
 }

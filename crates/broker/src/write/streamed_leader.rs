@@ -102,6 +102,7 @@ async fn hold(
             .await
             .map_err(|error| error.to_string())
     };
+    let _serving = broker.parts.passing.serve();
     let mut messages = Messages::new(incoming);
     let listed: Listed = forward::hear_out(broker, &mut messages).await?;
     let Some(held) = gather(broker, &mut messages).await? else {

@@ -175,6 +175,19 @@ impl Queue {
         vec![change]
     }
 
+    /// Raises the generation to at least `floor`, which voids all tokens. Returns whether the queue has changed,
+    /// and must then be written as a whole.
+    #[doc(hidden)]
+    pub fn raise_generation(&mut self, floor: u64) -> bool {
+        if floor <= self.generation {
+            return false;
+        }
+        self.generation = floor;
+        let shares = self.topics.values_mut().flat_map(|topic| &mut topic.shares);
+        shares.for_each(|share| share.generation = floor);
+        true
+    }
+
     /// Whether a consumer that asks now may find something.
     pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
         self.pass(now, wall);

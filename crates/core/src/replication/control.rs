@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{
     Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionRecord, Replica,
-    UncleanElection,
+    UNHEARD_EPOCHS, UncleanElection,
 };
 
 /// What a step did to a record.
@@ -254,24 +254,24 @@ pub fn elect_unclean(
     Change::Leader
 }
 
-/// Reigns that others may have begun since the record was last agreed on: more than there can be.
-const UNHEARD_REIGNS: u32 = 1_000;
+/// In `unclean_ends`: the cluster was recovered.
+pub(super) const UNKNOWN_END: (LeaderEpoch, Offset) = (LeaderEpoch(u32::MAX), Offset(u64::MAX));
 
 /// What is known of the partition is old, and goes on nevertheless: the next reign comes after all that have
 /// begun unheard of, and what only they have is lost. Changes nothing if there is no other copy.
 pub fn begin_anew(record: &mut PartitionRecord) {
-    let epoch = record.leader_epoch.0.checked_add(UNHEARD_REIGNS);
+    let epoch = record.leader_epoch.0.checked_add(UNHEARD_EPOCHS);
     let Some(epoch) = epoch.filter(|_| 1 < record.replicas.len()) else {
         return;
     };
     record.leader_epoch = LeaderEpoch(epoch);
     // Nobody can say yet where the copy ends that goes on: no reader is told of a loss by this.
-    note_unclean(record, (LeaderEpoch(u32::MAX), Offset(u64::MAX)));
+    note_unclean(record, UNKNOWN_END);
     bump(record);
 }
 
 /// The reign that begins may lack records, and ends so.
-fn note_unclean(record: &mut PartitionRecord, end: (LeaderEpoch, Offset)) {
+pub(super) fn note_unclean(record: &mut PartitionRecord, end: (LeaderEpoch, Offset)) {
     if record.unclean_epochs.len() == UNCLEAN_EPOCHS {
         record.unclean_epochs.remove(0);
     }
@@ -589,6 +589,6 @@ fn enthrone(record: &mut PartitionRecord, next: Option<NodeId>) {
 
 /// Four thousand million changes of one partition's record are not reached; if they were, nodes
 /// would ignore further ones, and nothing would be lost.
-fn bump(record: &mut PartitionRecord) {
+pub(super) fn bump(record: &mut PartitionRecord) {
     record.partition_epoch = PartitionEpoch(record.partition_epoch.0.saturating_add(1));
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::control::{AlterAnswer, AlterPartition, Standing};
 use super::fetch::{Fetch, FetchAnswer, LogPosition};
+use super::restore::has_lone_survivor;
 use crate::types::{Durability, Incarnation, LeaderEpoch, NodeId, Offset, PartitionRecord};
 
 /// What a node knows of a partition, all of it from the same state of the metadata: a minimum of
@@ -82,6 +83,8 @@ pub struct Leader {
     pub(super) log: LogPosition,
     /// The log end when this reign began (LESO). An earlier leader may have committed up to here.
     pub(super) reign_start: Offset,
+    /// Records below commit without the minimum of in-sync replicas (B4).
+    recovered_end: Offset,
     /// What followers said in this epoch.
     pub(super) followers: BTreeMap<NodeId, Progress>,
     pub(super) pending: Option<Pending>,
@@ -112,6 +115,10 @@ impl Leader {
             incarnation,
             // Attempts of different reigns differ: answers to one must not pass for another's.
             attempts: u64::from(view.record.leader_epoch.0) << 32,
+            recovered_end: match !deposed && has_lone_survivor(&view.record) {
+                true => log.log_end,
+                false => Offset::ZERO,
+            },
             view,
             timing,
             reign_start: log.log_end,
@@ -386,10 +393,13 @@ impl Leader {
     /// H1, H2: the weakest member of the maximal in-sync set decides, and one that was not heard
     /// in this epoch blocks.
     fn advance(&mut self, effects: &mut Vec<Effect>) {
-        if !self.can_append_acks_all() {
-            return;
-        }
         let mut candidate = self.own_position();
+        if !self.can_append_acks_all() {
+            if self.deposed {
+                return;
+            }
+            candidate = candidate.min(self.recovered_end);
+        }
         for node in self.maximal_isr().filter(|node| *node != self.own) {
             match self.followers.get(&node) {
                 Some(progress) => candidate = candidate.min(self.position(progress)),

@@ -16,6 +16,8 @@ mod follower;
 mod heir;
 mod leader;
 #[doc(hidden)]
+pub mod restore;
+#[doc(hidden)]
 pub mod testing;
 #[cfg(test)]
 mod tests;

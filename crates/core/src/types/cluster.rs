@@ -148,6 +148,9 @@ pub struct PartitionRecord {
     pub first_epoch: LeaderEpoch,
 }
 
+/// More leader epochs than can have begun without a node's knowledge.
+pub(crate) const UNHEARD_EPOCHS: u32 = 1_000;
+
 impl PartitionRecord {
     /// Where the records end that are left of what a reader has had; none if all of them are (PROTOCOL R6). Two
     /// logs that have a record of the same offset and epoch are the same up to it, so it is gone if the copy
@@ -157,6 +160,13 @@ impl PartitionRecord {
         let epoch = at.epoch?;
         if epoch < self.first_epoch {
             return Some(Offset::ZERO);
+        }
+        // Too far ahead to be news: the same backup was restored before, and then skipped more epochs.
+        if self.leader_epoch.0.saturating_add(UNHEARD_EPOCHS) < epoch.0
+            && let Some((_, end)) = self.unclean_ends.last()
+            && end.0 < u64::MAX - 1
+        {
+            return Some(at.offset.min(*end));
         }
         let ends = self.unclean_ends.iter().rev();
         let elections = self.unclean_epochs.iter().rev().zip(ends);

@@ -18,6 +18,7 @@ mod topic_config;
 pub use address_range::{AddressRange, InvalidAddressRange};
 pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
 pub use clock::{Clock, SystemClock};
+pub(crate) use cluster::UNHEARD_EPOCHS;
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};
 pub use code::GoesOn;
 pub use code::{Code, Outcome};

@@ -22,7 +22,6 @@ pub(crate) async fn get_autoscaler(State(app): State<Arc<App>>) -> axum::Json<Au
 #[utoipa::path(put, path = "/v1/autoscaler", tag = "Cluster", request_body = AutoscalerPolicy,
     responses(
         (status = 200, body = Autoscaler),
-        (status = 409, description = "A node runs an older version", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_autoscaler(
@@ -63,7 +62,6 @@ pub(crate) async fn get_topic_autoscaling(
     responses(
         (status = 200, body = TopicAutoscaling),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "A node runs an older version", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_topic_autoscaling(

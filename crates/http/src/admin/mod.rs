@@ -6,6 +6,7 @@ pub(super) mod compaction;
 pub(super) mod encryption;
 pub(super) mod lag;
 pub(super) mod legacy;
+pub(super) mod level;
 mod metrics_help;
 pub(super) mod node;
 pub(super) mod overview;

@@ -91,8 +91,8 @@ pub(crate) fn alive() -> Vec<u8> {
     [head.into_bytes(), body].concat()
 }
 
-/// Readiness check: fails while the node starts, shuts down, has a full disk or catches up after losing its
-/// storage.
+/// Readiness check: fails while the node starts, catches up, shuts down, has a full disk or is out of contact with
+/// its cluster.
 #[utoipa::path(get, path = "/readyz", tag = "Node", responses(
     (status = 200, body = Health),
     (status = 503, description = "The node is not ready", body = Health),
@@ -105,7 +105,8 @@ pub(crate) async fn readyz(
     let may_know = user.is_some_and(|user| user.may(Operation::Describe, &Resource::Cluster));
     let problems = match may_know || !app.broker.requires_auth() {
         true => problems(&app),
-        false => Vec::new(),
+        // A node that is behind cannot authenticate anybody.
+        false => Vec::from_iter(app.broker.contact_problem().map(str::to_owned)),
     };
     if app.broker.is_ready() && !app.stop.is_cancelled() {
         return (

@@ -57,6 +57,9 @@ pub(crate) async fn decode_portions(
     max_records: usize,
     max_bytes: usize,
 ) -> Result<Prefix, FetchError> {
+    let Some(topic) = portions.first().map(|first| first.topic.clone()) else {
+        return Ok(Prefix::default());
+    };
     let pass = move |decoder: &mut Decoder<'_>| -> Result<Prefix, FetchError> {
         let (mut prefix, mut left) = (Prefix::default(), max_bytes.clamp(1, PASS_BYTES));
         for (index, portion) in portions.iter().enumerate() {
@@ -76,7 +79,7 @@ pub(crate) async fn decode_portions(
         }
         Ok(prefix)
     };
-    broker.with_decoder(pass).await?
+    broker.decode_topic(&topic, pass).await?
 }
 
 /// Decodes the records of a poll. Those beyond `max_bytes` of JSON are left to the next poll.

@@ -366,6 +366,8 @@ impl Intake {
             Some(done) => self.under_way.push_back(Box::pin(std::future::ready(done))),
             None => self.under_way.push_back(appending),
         }
+        // A handover may have begun meanwhile, and then the group is not in the queues yet.
+        self.at_once = self.at_once.min(self.most_under_way());
     }
 
     /// Waits for what is under way, so that the answer tells how things stand when it is sent.

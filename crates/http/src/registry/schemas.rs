@@ -41,8 +41,8 @@ async fn uses(call: &Call, id: &str) -> Result<Vec<Version>, Refusal> {
     let scope = SubjectName::parse_scope(&call.context, call.param("subject").unwrap_or_default())?;
     let uses = call
         .broker()
-        .read_registry(|registry| registry.uses(scope.context(), id).collect());
-    call.readable(uses.await)
+        .list_registry(|registry| registry.uses(scope.context(), id).collect());
+    call.readable(uses.await?)
 }
 
 fn listed(call: &Call, uses: &[Version]) -> impl Iterator<Item = Version> + use<> {
@@ -125,12 +125,12 @@ pub(super) async fn list_schema_versions(call: Call, Path(id): Path<String>) -> 
     responses((status = 200, body = RegisteredSchema)))]
 pub(super) async fn get_schema_by_guid(call: Call, Path(guid): Path<String>) -> Reply {
     let guid = guid.parse().map_err(|_| schema_not_found())?;
-    let uses = call.broker().read_registry(|registry| {
+    let uses = call.broker().list_registry(|registry| {
         let ids = registry.ids_of_guid(guid);
         ids.flat_map(|(context, id)| registry.uses(context, id))
             .collect()
     });
-    Ok(call.json(schema_of(&call, &call.readable(uses.await)?).await?))
+    Ok(call.json(schema_of(&call, &call.readable(uses.await?)?).await?))
 }
 
 /// The versions of all subjects that the caller may read.
@@ -140,7 +140,7 @@ pub(super) async fn get_schema_by_guid(call: Call, Path(guid): Path<String>) -> 
     responses((status = 200, body = Vec<SchemaVersion>)))]
 pub(super) async fn list_schemas(call: Call) -> Reply {
     let (deleted, latest_only) = (call.flag("deleted"), call.flag("latestOnly"));
-    let listed = call.broker().read_registry(|registry| {
+    let listed = call.broker().list_registry(|registry| {
         let mut versions: Vec<Version> = Vec::new();
         for version in registry
             .all_versions()
@@ -150,9 +150,9 @@ pub(super) async fn list_schemas(call: Call) -> Reply {
             versions.push(version);
         }
         versions.retain(|one| call.selects(&one.subject) && call.may(Read, &one.subject));
-        call.page(versions)
+        versions
     });
-    let page = listed.await?;
+    let page = call.page(listed.await?)?;
     let json = call.broker().query_registry(move |registry, _| {
         Ok(serde_json::to_string(&registry.describe_all(&page)?).unwrap_or_default())
     });
@@ -170,8 +170,8 @@ pub(super) async fn list_schema_types(call: Call) -> Reply {
 pub(super) async fn list_contexts(call: Call) -> Reply {
     let subjects = call
         .broker()
-        .read_registry(|registry| registry.subjects())
-        .await;
+        .list_registry(|registry| registry.subjects())
+        .await?;
     let visible = subjects
         .iter()
         .filter(|(subject, _)| call.may(Describe, subject));

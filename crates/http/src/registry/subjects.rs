@@ -19,8 +19,8 @@ use pilgrimage_schema::SubjectName;
 pub(super) async fn list_subjects(call: Call) -> Reply {
     let subjects = call
         .broker()
-        .read_registry(|registry| registry.subjects())
-        .await;
+        .list_registry(|registry| registry.subjects())
+        .await?;
     let subjects = subjects.iter().filter(|(subject, deleted)| {
         is_listed(&call, *deleted) && call.selects(subject) && call.may(Describe, subject)
     });

@@ -90,7 +90,7 @@ pub(super) enum Proposal {
     /// What a voter's state was when everything up to an entry had been applied (M4).
     #[serde(rename = "checksum/1")]
     Checksum {
-        /// The version of the program that computed it; another may write state differently.
+        /// A label that only nodes at level 2 look at.
         version: String,
         /// The voter. The first programs did not say who it was; nobody heeds them.
         #[serde(default)]

@@ -2,6 +2,7 @@
 
 mod nodes;
 mod partitions;
+mod restore;
 pub(super) mod snapshot;
 mod topics;
 

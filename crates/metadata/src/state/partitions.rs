@@ -471,7 +471,7 @@ impl State {
         record
     }
 
-    fn insert_partition(&mut self, key: Key, record: Arc<PartitionRecord>) {
+    pub(super) fn insert_partition(&mut self, key: Key, record: Arc<PartitionRecord>) {
         self.count(&record, |count| *count += 1);
         let before = Arc::make_mut(&mut self.view.partitions).insert(key, record);
         if let Some(before) = before {

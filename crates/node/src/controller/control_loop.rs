@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::failure_detector::{Act, Detector, Known, Patience, Probed};
 use super::leader_health::{Connectivity, Report};
 use super::leaderless::Unled;
 use super::node_removal::Forgetting;
+use super::peer_probe::Missed;
 use super::rebalance::Balance;
 use super::{Controller, auto_replication, voters};
 use crate::node::rpc::Peering;
@@ -20,7 +21,7 @@ use crate::node::{Node, is_active};
 use crate::partition;
 use pilgrimage_cluster::{Lane, Link, Live, Probe};
 use pilgrimage_core::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
-use pilgrimage_metadata::{Command, NodeStatus, Store, View};
+use pilgrimage_metadata::{Applied, ApplyError, Command, NodeStatus, Store, View};
 
 /// What the controller is told.
 #[derive(Debug)]
@@ -40,7 +41,11 @@ pub(super) fn probe_patience(local: &Node) -> Duration {
 }
 
 /// Works whenever this node leads the metadata.
-pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<News>) {
+pub(super) async fn run(
+    controller: Arc<Controller>,
+    mut news: mpsc::Receiver<News>,
+    missed: watch::Receiver<Missed>,
+) {
     let local = &*controller.node;
     let tasks = local.tasks().clone();
     let stop = tasks.stopping();
@@ -85,7 +90,12 @@ pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<Ne
             let heard = gossip.live();
             reign.suspect_lost(&view, (local.peering(), &heard.borrow()), local.id(), now);
         }
-        let acts = reign.detector.tick(&known(&view), now);
+        let known = known(&view, local.id(), &missed.borrow());
+        let acts = reign.detector.tick(&known, now);
+        if reign.detector.is_deaf(&known, now) && reign.step_aside(&controller, &view) {
+            reign.detector.dismiss(&acts);
+            continue;
+        }
         for act in acts {
             reign.carry_out(act, &controller, &view, now);
         }
@@ -96,7 +106,8 @@ pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<Ne
         let is_calm = reign.connectivity.is_calm();
         for command in reign.balance.plan(&view, &full, is_calm, now) {
             if reign.is_welcome(&command, &view, now) {
-                reign.propose(command, local.store(), &tasks);
+                let node = controller.node.clone();
+                reign.run_proposal(async move { node.apply_planned(command).await }, &tasks);
             }
         }
         if reign.balance.is_settled(now) {
@@ -112,12 +123,16 @@ pub(super) async fn run(controller: Arc<Controller>, mut news: mpsc::Receiver<Ne
     }
 }
 
-fn known(view: &View) -> Vec<Known> {
+fn known(view: &View, own: NodeId, missed: &Missed) -> Vec<Known> {
     let nodes = view.nodes().map(|node| Known {
         id: node.id,
         incarnation: node.incarnation,
         serving: node.status.is_live(),
         starting: node.status == NodeStatus::Registered,
+        missed_pings: match node.id == own {
+            true => Some(0),
+            false => missed.get(&(node.id, node.incarnation)).copied(),
+        },
     });
     nodes.collect()
 }
@@ -226,8 +241,13 @@ impl Reign {
                 metrics::counter!(pilgrimage_core::telemetry::NODES_FENCED).increment(1);
                 let (replicas, held_down) =
                     (controller.replicas.clone(), self.detector.held_down(now));
-                let command = async move { replicas.fencing(id, incarnation, &held_down).await };
-                self.propose_once_known(command, local.store(), tasks);
+                let store = local.store().clone();
+                let fence = async move {
+                    store
+                        .apply(replicas.fencing(id, incarnation, &held_down).await)
+                        .await
+                };
+                self.run_proposal(fence, tasks);
             }
             Act::Activate(id, incarnation) => {
                 self.propose(
@@ -237,6 +257,32 @@ impl Reign {
                 );
             }
         }
+    }
+
+    /// E4: fences this node, which the others cannot reach, and makes another voter the controller. False if there
+    /// is none.
+    fn step_aside(&self, controller: &Controller, view: &View) -> bool {
+        let (local, replicas) = (controller.node.clone(), controller.replicas.clone());
+        let voters = local.store().status().voters.into_iter();
+        let mut others = voters.filter(|id| *id != local.id());
+        let Some(heir) = others.find(|id| view.node(*id).is_some_and(|it| it.status.is_live()))
+        else {
+            return false;
+        };
+        if let Ok(turn) = self.voting.clone().try_acquire_owned() {
+            tracing::warn!(
+                "no heartbeats arrive: check that other nodes reach this node's peer port"
+            );
+            begin(controller.node.tasks(), "step-aside", async move {
+                let _turn = turn;
+                let fence = replicas.fencing(local.id(), local.incarnation(), &[]).await;
+                // What fails is decided again at the next look.
+                let _ = local.store().apply(fence).await;
+                let _ = local.store().transfer_leadership(heir).await;
+                tokio::time::sleep(local.options().cluster.round_trip.get()).await;
+            });
+        }
+        true
     }
 
     /// E5, E6: leaderships that others can exercise better.
@@ -381,23 +427,21 @@ impl Reign {
 
     /// Proposes without waiting: what is lost is decided anew at the next look.
     fn propose(&self, command: Command, store: &Store, tasks: &pilgrimage_core::tasks::Tasks) {
-        self.propose_once_known(std::future::ready(command), store, tasks);
+        let store = store.clone();
+        self.run_proposal(async move { store.apply(command).await }, tasks);
     }
 
-    /// The same for a command for which others have to be asked first.
-    fn propose_once_known(
+    fn run_proposal(
         &self,
-        command: impl Future<Output = Command> + Send + 'static,
-        store: &Store,
+        proposal: impl Future<Output = Result<Applied, ApplyError>> + Send + 'static,
         tasks: &pilgrimage_core::tasks::Tasks,
     ) {
         let Ok(turn) = self.proposals.clone().try_acquire_owned() else {
             return;
         };
-        let store = store.clone();
         begin(tasks, "propose", async move {
             let _turn = turn;
-            if let Err(error) = store.apply(command.await).await {
+            if let Err(error) = proposal.await {
                 tracing::debug!(
                     error = partition::chain(&error),
                     "the controller's proposal"

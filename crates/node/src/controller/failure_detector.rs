@@ -1,8 +1,8 @@
 //! Decides which nodes are dead and which may serve again. Pure: timed observations go in, probes and
 //! commands come out.
 //!
-//! A node is fenced when it is silent and direct probes fail, or after a much longer silence (PROTOCOL
-//! E4). Gossip, a lost connection or missed heartbeats only trigger a probe. Fencing a live node costs
+//! A node is fenced when it is silent and direct probes fail, after a much longer silence, or when it misses
+//! pings although it sends heartbeats (PROTOCOL E4). Gossip, a lost connection or missed heartbeats only trigger a probe. Fencing a live node costs
 //! a moment of leadership and never a record, so the timeouts are short.
 
 use std::collections::BTreeMap;
@@ -42,6 +42,16 @@ impl Patience {
 /// Silence after which a probe that proves nothing counts as failed.
 const UNCLEAR: Millis = 2_000;
 
+/// Missed pings after which a node is fenced.
+const MISSED_PINGS: u32 = 3;
+
+/// Whether these are so many of the live nodes besides the controller that the fault is rather its own.
+fn are_most(known: &[Known], is_affected: impl Fn(&Known) -> bool) -> bool {
+    let live = known.iter().filter(|node| node.serving);
+    let affected = live.clone().filter(|node| is_affected(node)).count();
+    2 <= affected && live.count().saturating_sub(1) < 2 * affected
+}
+
 /// What a probe found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probed {
@@ -75,6 +85,8 @@ pub(super) struct Known {
     pub(super) serving: bool,
     /// Whether it has registered, and was neither at work nor fenced since.
     pub(super) starting: bool,
+    /// Pings of the controller in a row that it has missed; none if it was not pinged yet.
+    pub(super) missed_pings: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -176,6 +188,7 @@ impl Detector {
             // The controller itself stood still: that it heard nothing says nothing of the others.
             self.nodes.values_mut().for_each(|node| node.heard = now);
         }
+        let is_cut_off = are_most(known, |node| Some(0) < node.missed_pings);
         for node in known {
             let watched = self.watch(node.id, node.incarnation, now);
             let silent = now.saturating_sub(watched.heard);
@@ -185,7 +198,7 @@ impl Detector {
                 if std::mem::take(&mut watched.served) {
                     watched.beats = false;
                 }
-                if watched.beats && silent <= patience.suspect {
+                if watched.beats && silent <= patience.suspect && node.missed_pings == Some(0) {
                     acts.push(Act::Activate(node.id, node.incarnation));
                 }
                 // Else its name and its place were taken for ever.
@@ -200,7 +213,11 @@ impl Detector {
                 continue;
             }
             watched.served = true;
-            if patience.probes <= watched.failed_probes || patience.silence < silent {
+            let is_unreachable = !is_cut_off && Some(MISSED_PINGS) <= node.missed_pings;
+            if patience.probes <= watched.failed_probes
+                || patience.silence < silent
+                || is_unreachable
+            {
                 match watched.fencing {
                     Some(at) if now.saturating_sub(at) < AGAIN => continue,
                     _ => {}
@@ -221,6 +238,26 @@ impl Detector {
             }
         }
         acts
+    }
+
+    /// Whether the controller itself cannot be reached: most nodes respond to its pings, and send no heartbeats.
+    pub(super) fn is_deaf(&self, known: &[Known], now: Millis) -> bool {
+        are_most(known, |node| {
+            let heard = self
+                .nodes
+                .get(&node.id)
+                .map_or(now, |watched| watched.heard);
+            node.missed_pings == Some(0) && 2 * self.patience.suspect < now.saturating_sub(heard)
+        })
+    }
+
+    /// These acts are not carried out.
+    pub(super) fn dismiss(&mut self, acts: &[Act]) {
+        for act in acts {
+            if let Act::Probe(node) = act {
+                self.probed(*node, Probed::Alive);
+            }
+        }
     }
 
     /// The node's entry; a new incarnation begins a new observation.
@@ -288,6 +325,7 @@ mod tests {
             incarnation,
             serving,
             starting: false,
+            missed_pings: Some(0),
         }]
     }
 
@@ -477,5 +515,56 @@ mod tests {
         assert_eq!(detector.tick(&node, 50_000), []);
         assert_eq!(detector.tick(&node, 50_600), []);
         assert_eq!(detector.tick(&node, 50_601), [Act::Probe(NODE)]);
+    }
+
+    /// Three live nodes with these missed pings. The first is the controller.
+    fn three(missed: [u32; 3]) -> Vec<Known> {
+        let [node] = known(FIRST, true);
+        let each = (1..).zip(missed).map(|(id, missed)| Known {
+            id: NodeId(id),
+            missed_pings: Some(missed),
+            ..node
+        });
+        each.collect()
+    }
+
+    /// Ticks after a heartbeat of each node.
+    fn tick_with_heartbeats(detector: &mut Detector, nodes: &[Known], now: Millis) -> Vec<Act> {
+        for node in nodes {
+            detector.heard(node.id, FIRST, now);
+        }
+        detector.tick(nodes, now)
+    }
+
+    #[test]
+    fn a_node_that_misses_pings_is_fenced_despite_its_heartbeats_until_it_responds() {
+        let mut detector = Detector::new(Patience::of(RoundTrip::default()));
+        assert_eq!(
+            tick_with_heartbeats(&mut detector, &three([0, 0, 2]), 0),
+            []
+        );
+        let mut nodes = three([0, 0, 3]);
+        let fence = Act::Fence(NodeId(3), FIRST);
+        assert_eq!(tick_with_heartbeats(&mut detector, &nodes, 100), [fence]);
+        nodes[2].serving = false;
+        for now in [200, 300] {
+            assert_eq!(tick_with_heartbeats(&mut detector, &nodes, now), []);
+        }
+        nodes[2].missed_pings = Some(0);
+        let activate = Act::Activate(NodeId(3), FIRST);
+        assert_eq!(tick_with_heartbeats(&mut detector, &nodes, 400), [activate]);
+    }
+
+    #[test]
+    fn a_controller_that_reaches_or_hears_few_nodes_suspects_itself() {
+        let mut detector = Detector::new(Patience::of(RoundTrip::default()));
+        assert_eq!(
+            tick_with_heartbeats(&mut detector, &three([0, 2, 3]), 0),
+            []
+        );
+        detector.heard(NodeId(1), FIRST, 1_300);
+        assert!(!detector.is_deaf(&three([0, 0, 0]), 1_200));
+        assert!(detector.is_deaf(&three([0, 0, 0]), 1_300));
+        assert!(!detector.is_deaf(&three([0, 0, 3]), 1_300));
     }
 }

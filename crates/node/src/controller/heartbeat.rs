@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use super::Controller;
 use super::control_loop::News;
 use super::leader_health::Report;
-use super::peer_probe::Pace;
+use super::peer_probe::{self, Missed, Pace};
 use crate::node::rpc::ask;
 use crate::node::{Fatal, Node, note_older};
 use pilgrimage_core::types::{Incarnation, NodeId, Timestamp};
+use pilgrimage_metadata::level::Levels;
 
 /// A sign of life (PROTOCOL N4). The answer grants no lease.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,6 +35,9 @@ pub struct Heartbeat {
     /// What its clock says (C3).
     #[serde(default)]
     pub(crate) wall: Timestamp,
+    /// The cluster levels that its binary supports.
+    #[serde(default)]
+    levels: Levels,
 }
 
 ask!(Heartbeat, "/cluster/heartbeat", Control, HeartbeatAnswer);
@@ -47,6 +51,12 @@ pub enum HeartbeatAnswer {
     /// It is, and the cluster does not count on the sender any more: it was removed, or a later process has
     /// its place.
     Replaced,
+    /// As `Heard`, for a sender that supports level 3.
+    Status {
+        clock_behind: Option<i64>,
+        /// Number of commands that the controller has applied; none if it has lost its quorum.
+        applied: Option<u64>,
+    },
 }
 
 /// How often a node gives a sign of life (N4).
@@ -55,7 +65,7 @@ const BEAT: Duration = Duration::from_millis(200);
 const PACE: Duration = Duration::from_secs(1);
 
 /// Tells whoever is the controller that this node lives.
-pub(super) async fn run(own: Arc<Controller>, unreachable: watch::Receiver<BTreeSet<NodeId>>) {
+pub(super) async fn run(own: Arc<Controller>, missed: watch::Receiver<Missed>) {
     let local = &*own.node;
     let stop = local.tasks().stopping();
     let mut every = tokio::time::interval(BEAT);
@@ -77,6 +87,9 @@ pub(super) async fn run(own: Arc<Controller>, unreachable: watch::Receiver<BTree
             local.fail(Fatal::Older);
             return;
         }
+        look_at_metadata(local);
+        // Noticed now, or a replica that falls behind later would count as not having caught up.
+        own.syncing();
         let incarnation = local.incarnation();
         // M4: who cannot trust its metadata leads nothing.
         let silent = local.is_leaving() || !local.store().is_sound();
@@ -88,10 +101,12 @@ pub(super) async fn run(own: Arc<Controller>, unreachable: watch::Receiver<BTree
             incarnation,
             applied: local.store().view().borrow().applied,
             can_write: !local.space().is_short(),
-            unreachable: unreachable.borrow().clone(),
+            unreachable: peer_probe::unreachable(&missed.borrow(), &local.view()),
             slow,
             wall: local.now(),
+            levels: Levels::OWN,
         };
+        let sent = Instant::now();
         let Some(controller) = whom.next(local) else {
             continue;
         };
@@ -109,14 +124,36 @@ pub(super) async fn run(own: Arc<Controller>, unreachable: watch::Receiver<BTree
             }
         };
         match answer {
-            HeartbeatAnswer::Heard(behind) => local.cluster_time().learn(beat.wall, behind),
+            HeartbeatAnswer::Heard(behind) => {
+                local.cluster_time().learn(beat.wall, behind);
+                local.contact().reached(sent, 0);
+            }
+            HeartbeatAnswer::Status {
+                clock_behind,
+                applied,
+            } => {
+                local.cluster_time().learn(beat.wall, clock_behind);
+                if let Some(applied) = applied {
+                    local.contact().reached(sent, applied);
+                }
+            }
             HeartbeatAnswer::NotController(other) => whom.told = other,
             HeartbeatAnswer::Replaced => {
                 local.fail(Fatal::Replaced);
                 return;
             }
         }
+        look_at_metadata(local);
     }
+}
+
+fn look_at_metadata(local: &Node) {
+    let view = local.view();
+    let applied = local.store().is_sound().then_some(view.applied);
+    let is_live = view
+        .node(local.id())
+        .is_some_and(|own| own.status.is_live());
+    local.contact().look(applied, is_live);
 }
 
 /// Whom a node takes for the controller. Nobody tells one that was removed that another leads the metadata by
@@ -163,6 +200,15 @@ impl Controller {
         if has_begun && known.is_none_or(|known| beat.incarnation < known) {
             return HeartbeatAnswer::Replaced;
         }
+        // A node that was down during `cluster finalize` has not migrated its directory, which an old binary opens.
+        if let Err(reason) = beat.levels.check(view.catalog.level()) {
+            tracing::error!(
+                node = self.node.name_of(beat.node),
+                reason,
+                "a node is refused"
+            );
+            return HeartbeatAnswer::Replaced;
+        }
         let report = Report {
             unreachable: beat.unreachable.clone(),
             slow: beat.slow,
@@ -172,6 +218,13 @@ impl Controller {
         // Full means that the controller is far behind; the next one comes in a moment.
         let _ = self.news.try_send(news);
         let alone = view.nodes().len() < 2;
-        HeartbeatAnswer::Heard(self.clocks.told(beat.node, beat.wall, alone))
+        let clock_behind = self.clocks.told(beat.node, beat.wall, alone);
+        match beat.levels.max {
+            ..3 => HeartbeatAnswer::Heard(clock_behind),
+            3.. => HeartbeatAnswer::Status {
+                clock_behind,
+                applied: self.node.store().leads_majority().then_some(view.applied),
+            },
+        }
     }
 }

@@ -10,6 +10,7 @@ mod leader_health;
 mod leaderless;
 mod node_removal;
 mod peer_probe;
+mod readiness;
 mod rebalance;
 mod takeover;
 mod voters;
@@ -17,9 +18,8 @@ mod wiped;
 
 pub use auto_replication::spread;
 pub use heartbeat::Heartbeat;
-pub use peer_probe::Greet;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -46,6 +46,8 @@ pub struct Controller {
     elections: mpsc::Sender<(TopicName, Partition)>,
     /// Whether the cluster knew a former self of this node when this process registered.
     was_wiped: AtomicBool,
+    /// Whether all replicas have been in sync at some time since this process started.
+    has_synced: AtomicBool,
 }
 
 /// The controller's tasks, which start once the node has joined its cluster.
@@ -68,18 +70,9 @@ impl Controller {
             clocks: ClusterClocks::default(),
             elections,
             was_wiped: AtomicBool::new(false),
+            has_synced: AtomicBool::new(false),
         });
         (controller.clone(), Startup { controller, news })
-    }
-
-    /// Why this node, which has returned with a new disk, cannot stand in for its former self yet.
-    pub fn catching_up(&self) -> Option<String> {
-        let node = &self.node;
-        if !self.was_wiped() {
-            return None;
-        }
-        let voters = node.store().status().voters;
-        wiped::catching_up(&node.view(), &voters, node.id(), &node.options().id)
     }
 
     /// Notes whether this node has a former self. Called after registration, when the metadata is current.
@@ -111,13 +104,16 @@ impl Controller {
 impl Startup {
     pub fn start(self) {
         let (controller, node) = (&self.controller, &self.controller.node);
-        let (probed, unreachable) = watch::channel(BTreeSet::new());
+        let (probed, missed) = watch::channel(BTreeMap::new());
         let tasks = node.tasks();
         tasks.spawn("reach", peer_probe::run(node.clone(), probed));
-        tasks.spawn("heartbeat", heartbeat::run(controller.clone(), unreachable));
+        tasks.spawn(
+            "heartbeat",
+            heartbeat::run(controller.clone(), missed.clone()),
+        );
         tasks.spawn(
             "controller",
-            control_loop::run(controller.clone(), self.news),
+            control_loop::run(controller.clone(), self.news, missed),
         );
         tasks.spawn("succession", takeover::watch(node.clone()));
     }

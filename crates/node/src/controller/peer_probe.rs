@@ -6,71 +6,76 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::node::rpc::ask;
 use pilgrimage_core::telemetry::Stats;
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Incarnation, NodeId};
 use pilgrimage_metadata::View;
 
-/// Are you there?
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Greet {}
-
-ask!(Greet, "/cluster/greet", Control, ());
-
-/// How often the nodes that share partitions with this one are greeted, while they are few.
-const EVERY: Duration = Duration::from_millis(500);
-/// With more of them, each is greeted less often: the sum of greetings is bounded.
+/// The shortest interval between two pings of a node.
+const MIN_INTERVAL: Duration = Duration::from_millis(400);
+/// With more nodes than this, each is pinged less often: the sum of pings is bounded.
 const FEW: usize = 8;
-/// Greetings without an answer after which a node counts as out of reach.
-const MISSED: u32 = 2;
+/// Intervals within which a response still counts.
+const LATE: u32 = 4;
 
-/// Greets the neighbours again and again, and shows who does not answer.
-pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<BTreeSet<NodeId>>) {
+/// For each process that was pinged, the intervals in a row in which it did not respond.
+pub(super) type Missed = BTreeMap<(NodeId, Incarnation), u32>;
+
+/// Pings the nodes that share partitions with this one, or all nodes while this one is the controller.
+pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
     let (stop, mut views) = (local.tasks().stopping(), local.store().view());
-    let mut missed: BTreeMap<NodeId, u32> = BTreeMap::new();
-    let mut near = BTreeSet::new();
+    let (mut near, mut pings) = (BTreeSet::new(), JoinSet::new());
     views.mark_changed();
     loop {
-        let pause = EVERY * near.len().div_ceil(FEW).max(1) as u32;
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
-        }
         if views.has_changed().unwrap_or(false) {
             near = neighbours(&views.borrow_and_update(), local.id());
-            missed.retain(|node, _| near.contains(node));
         }
-        let patience = 2 * local.options().cluster.round_trip.get();
-        let mut greetings = JoinSet::new();
-        for node in near.iter().copied() {
+        let (view, is_controller) = (local.view(), local.store().is_leader());
+        let others = view.nodes().filter(|node| node.id != local.id());
+        let targets = others.filter(|node| is_controller || near.contains(&node.id));
+        let mut silent: BTreeSet<_> = targets.map(|node| (node.id, node.incarnation)).collect();
+        shown.send_modify(|missed| missed.retain(|process, _| silent.contains(process)));
+        let interval = MIN_INTERVAL.max(2 * local.options().cluster.round_trip.get())
+            * silent.len().div_ceil(FEW).max(1) as u32;
+        for process in silent.iter().copied() {
             let peering = local.peering().clone();
-            greetings.spawn(async move {
-                let greeting = peering.ask(node, &Greet {}, &[]);
-                let answered = tokio::time::timeout(patience, greeting).await;
-                (node, matches!(answered, Ok(Ok(_))))
+            pings.spawn(async move {
+                peering
+                    .ping(process.0, LATE * interval)
+                    .await
+                    .then_some(process)
             });
         }
-        while let Some(Ok((node, answered))) = greetings.join_next().await {
-            let missed = missed.entry(node).or_default();
-            *missed = if answered {
-                0
-            } else {
-                missed.saturating_add(1)
-            };
+        let end = Instant::now() + interval;
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                Some(responded) = pings.join_next() => if let Ok(Some(process)) = responded {
+                    silent.remove(&process);
+                    shown.send_modify(|missed| *missed.entry(process).or_default() = 0);
+                },
+                () = tokio::time::sleep_until(end) => break,
+            }
         }
-        let unreachable = missed.iter().filter(|(_, missed)| MISSED <= **missed);
-        let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();
-        shown.send_if_modified(|known| {
-            let changed = *known != unreachable;
-            *known = unreachable;
-            changed
+        shown.send_modify(|missed| {
+            for process in silent {
+                let count = missed.entry(process).or_default();
+                *count = count.saturating_add(1);
+            }
         });
     }
+}
+
+/// The live nodes that a heartbeat reports as unreachable (E5).
+pub(super) fn unreachable(missed: &Missed, view: &View) -> BTreeSet<NodeId> {
+    let is_live = |id: &NodeId| view.node(*id).is_some_and(|node| node.status.is_live());
+    let silent = missed.iter().filter(|(_, missed)| 2 <= **missed);
+    silent.map(|((id, _), _)| *id).filter(is_live).collect()
 }
 
 /// Live nodes that hold copies of what this one holds.

@@ -35,6 +35,8 @@ pub struct Desk<'a> {
     pub now: u64,
     /// The wall clock, for what is scheduled or long unused.
     pub wall: Timestamp,
+    /// When a backup was last restored, in milliseconds since 1970; 0 if never.
+    pub restored_at: u64,
 }
 
 impl Desk<'_> {
@@ -109,7 +111,9 @@ pub fn spawn(
 ) -> Coordinator {
     let (mailbox, requests) = mpsc::channel(limits::COORDINATOR_WAITING);
     let (stirring, stirred) = watch::channel(0);
+    let restored_at = views.borrow().catalog.restored_at();
     let owner = Owner {
+        restored_at,
         partition,
         views,
         seen: Arc::default(),
@@ -146,6 +150,7 @@ struct Owner {
     notes: Notes,
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
     shortened_to: u64,
+    restored_at: u64,
 }
 
 /// Changes and answers that wait for the next append.
@@ -523,6 +528,7 @@ impl Owner {
             topics: self.topics.clone(),
             now: self.now(),
             wall: self.clock.now(),
+            restored_at: self.restored_at,
         };
         let release = work(Some(&mut desk));
         let (entries, stirs) = (desk.entries, desk.stirs);

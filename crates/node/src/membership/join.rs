@@ -20,6 +20,7 @@ use pilgrimage_cluster::{Peers, Probe};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{BrokerId, NodeId};
 use pilgrimage_metadata::data_keys::check_master_keys;
+use pilgrimage_metadata::level::Levels;
 use pilgrimage_metadata::{FollowRequest, KEEP_STORAGE, NodeEntry, NodeStatus};
 
 /// A node that wants to be one of the cluster, or is back with another address.
@@ -41,6 +42,9 @@ pub struct Join {
     /// The ids of its master keys.
     #[serde(default)]
     pub(crate) master_keys: Vec<String>,
+    /// The cluster levels that its binary supports.
+    #[serde(default)]
+    pub(crate) levels: Levels,
 }
 
 ask!(Join, "/cluster/join", Control, Joined);
@@ -92,18 +96,20 @@ impl Silence {
 }
 
 /// Finds the cluster that a node with an empty directory shall be part of: that of the nodes it
-/// was told to join, or, if none of them has one and it may, a new one.
+/// was told to join, or, if none of them has one and it may, a new one. Returns whether it is a new one.
 pub(super) async fn enter(
     membership: &Membership,
     join: Join,
     bootstrap_expect: Option<u32>,
-) -> Result<(), OpenError> {
+) -> Result<bool, OpenError> {
     let local = &membership.node;
     let (store, peering, options) = (local.store(), local.peering(), &local.options().cluster);
     let failed = |reason: String| OpenError::Join { reason };
     let begin = async || {
         let begun = store.bootstrap().await;
-        begun.map_err(|error| failed(partition::chain(&error)))
+        begun
+            .map(|()| true)
+            .map_err(|error| failed(partition::chain(&error)))
     };
     let bootstrap_expect = bootstrap_expect.filter(|_| !join.follows);
     // `bootstrap` needs no confirmation but this node's own.
@@ -144,7 +150,7 @@ pub(super) async fn enter(
                         round.uncertain += 1;
                         continue;
                     }
-                    let joined = store.join(cluster).await;
+                    let joined = store.join(cluster).await.map(|()| false);
                     return joined.map_err(|error| failed(partition::chain(&error)));
                 }
                 Ok((node, Joined::NoCluster)) => {
@@ -274,7 +280,9 @@ impl Membership {
             };
         }
         let view = local.view();
-        if let Err(reason) = check_master_keys(&view.catalog, &join.master_keys) {
+        let fits = join.levels.check(view.catalog.level());
+        if let Err(reason) = fits.and_then(|()| check_master_keys(&view.catalog, &join.master_keys))
+        {
             return Joined::Refused(reason);
         }
         let namesake = view.node_by_name(&join.name);

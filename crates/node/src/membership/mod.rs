@@ -6,14 +6,17 @@ mod follow_keys;
 mod founding;
 mod identity;
 mod join;
+pub mod level;
 mod quorum_loss;
 mod registration;
+mod restore;
 mod strangers;
 
 pub use follow::follow_recovered;
 pub use identity::Latest;
 pub use identity::check_identity;
 pub use join::Join;
+pub use restore::prepare_restored;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,6 +30,7 @@ use self::join::enter;
 use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
 use crate::replica::{self, Replicas};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_metadata::level::Levels;
 use pilgrimage_metadata::{FollowRequest, Loss};
 
 /// Takes this node into its cluster and out again, and admits other nodes.
@@ -76,6 +80,7 @@ impl Membership {
     ) -> Result<(), OpenError> {
         let (options, store) = (self.node.options(), self.node.store());
         let identity = store.identity();
+        let mut has_founded = false;
         if !is_member {
             // They are another node's, which the cluster may need: this one would delete them.
             if has_copies(&topics_dir(&options.storage)) && !identity.follows() {
@@ -83,7 +88,7 @@ impl Membership {
             }
             let requested = follow::requested(&options.storage).await;
             let request = self.join_request(identity.disk_id, identity.follows(), requested);
-            enter(self, request, bootstrap_expect).await?;
+            has_founded = enter(self, request, bootstrap_expect).await?;
             options.waits.send_replace(String::new());
             follow::clear(&options.storage).await;
         }
@@ -95,6 +100,7 @@ impl Membership {
         };
         self.register(identity.disk_id, loss).await?;
         logs.loss_is_known(lossy).await;
+        level::raise_if_alone(&self.node, has_founded).await;
         follow_keys::import(&self.node).await?;
         self.node.start_encryption().await?;
         self.activate().await;
@@ -112,6 +118,7 @@ impl Membership {
             origin: requested.map(|request| request.origin),
             target: requested.and_then(|request| request.target),
             master_keys: self.node.keyring().ids(),
+            levels: Levels::OWN,
         }
     }
 

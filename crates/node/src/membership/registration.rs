@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::join::{AGAIN, Joined, ask_to_join};
 use super::{Membership, quorum_loss};
-use crate::node::{Fatal, OpenError, Past, blocking, is_whole, note_boot, note_older};
+use crate::node::{Fatal, OpenError, Past, blocking, copy_marker, is_whole, note_boot, note_older};
 use crate::partition;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::NodeId;
@@ -16,7 +16,7 @@ use pilgrimage_metadata::{Applied, ApplyError, Command, Loss, Registration, Reje
 /// How long a node that leaves for good waits until others vote.
 const HAND_OVER: Duration = Duration::from_secs(10);
 /// How long a node tries to tell the others that it ends.
-const LEAVE: Duration = Duration::from_secs(3);
+const LEAVE: Duration = Duration::from_secs(4);
 /// How long it takes until the others know what was decided: some of Raft's heartbeats.
 const HEARD: Duration = Duration::from_millis(300);
 
@@ -70,6 +70,9 @@ impl Membership {
                         // The others have taken it.
                         if let Some(Err(error)) = secret.map(|secret| secret.keep(&storage)) {
                             tracing::warn!(%error, "cannot store the cluster secret: give --cluster-secret-file again at the next start");
+                        }
+                        if let Err(error) = copy_marker::note_original(&storage) {
+                            tracing::warn!(%error, "cannot mark this directory as the original");
                         }
                         Past::read(&storage).registered(&storage, process, node.incarnation)?;
                         note_boot(&storage)
@@ -159,7 +162,7 @@ impl Membership {
             .await;
         let left = async {
             tokio::select! {
-                told = self.node.store().apply(fence) => told.is_ok(),
+                told = self.node.apply_planned(fence) => told.is_ok(),
                 () = quorum_loss::nobody_decides(&self.node) => false,
             }
         };

@@ -7,19 +7,19 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
-use super::rpc::{Ask, ask};
-use pilgrimage_cluster::PeerError;
+use super::rpc::ask;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{BrokerId, Code};
+use pilgrimage_core::types::Code;
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
 
 /// How long a read waits for metadata that another node may have just changed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longer than the election of a controller takes.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a change is tried while other nodes change the same entries.
 const EDIT_ATTEMPTS: usize = 100;
 
-/// Succeeds on nodes that know the catalog. Those of format 1 have no such path.
+/// Nodes at level 2 send this before they first use the catalog, and take a node without this path for format 1.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct KnowsCatalog {}
 
@@ -30,8 +30,6 @@ ask!(KnowsCatalog, "/cluster/catalog", Control, ());
 pub enum CatalogError {
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    #[error("node {0} runs an older version without this feature; upgrade all nodes first")]
-    OlderNode(BrokerId),
     #[error("too many requests are changing the same metadata at once; try again")]
     Contended,
 }
@@ -40,7 +38,6 @@ impl CatalogError {
     pub fn code(&self) -> Code {
         match self {
             Self::Apply(error) => error.code(),
-            Self::OlderNode(_) => Code::Conflict,
             Self::Contended => Code::Overloaded,
         }
     }
@@ -58,9 +55,27 @@ impl From<CatalogError> for AuthError {
 impl Node {
     /// The catalog with everything that any node has acknowledged; without a quorum, as this node knows it.
     pub async fn latest_catalog(&self) -> Arc<Catalog> {
-        let round = async { self.next_round().await.await };
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, round).await;
+        self.confirm_within(CATCH_UP_TIMEOUT).await;
         self.store.catalog()
+    }
+
+    /// As [`latest_catalog`](Self::latest_catalog), and whether it is confirmed: if not, what it lacks may exist.
+    pub async fn confirmed_catalog(&self) -> (Arc<Catalog>, bool) {
+        let is_confirmed = self.confirm_within(self.confirm_timeout()).await;
+        (self.store.catalog(), is_confirmed)
+    }
+
+    /// How long to wait for a read index before saying that this node cannot tell.
+    pub fn confirm_timeout(&self) -> Duration {
+        match self.contact.is_recent() {
+            true => FAILOVER_TIMEOUT,
+            false => CATCH_UP_TIMEOUT,
+        }
+    }
+
+    async fn confirm_within(&self, timeout: Duration) -> bool {
+        let round = async { self.next_round().await.await };
+        tokio::time::timeout(timeout, round).await == Ok(Ok(()))
     }
 
     /// Stores the writes that `decide` makes of the latest catalog, and starts over if the entry `guard` has
@@ -82,9 +97,6 @@ impl Node {
             if writes.is_empty() {
                 return Ok(result);
             }
-            if catalog.is_empty() {
-                self.refuse_older_nodes().await?;
-            }
             let expected = (guard.to_owned(), catalog.get(guard).cloned());
             let edited = self.store.edit_catalog(CatalogEdit { expected, writes });
             if edited.await.map_err(CatalogError::from)? {
@@ -92,28 +104,5 @@ impl Node {
             }
         }
         Err(CatalogError::Contended.into())
-    }
-
-    /// A node of format 1 cannot read a catalog edit, and would fall out of the cluster without saying why.
-    #[boxed]
-    pub async fn refuse_older_nodes(&self) -> Result<(), CatalogError> {
-        let view = self.view();
-        let others = view
-            .nodes()
-            .filter(|other| other.id != self.id() && other.status.is_live());
-        for other in others {
-            let Some(peer) = self.peering().peer(other.id) else {
-                continue;
-            };
-            let Ok(body) = pilgrimage_cluster::body_of(&KnowsCatalog {}, &[]) else {
-                continue;
-            };
-            let timeout = Duration::from_secs(2);
-            let called = peer.call(KnowsCatalog::LANE, KnowsCatalog::PATH, body, timeout);
-            if let Err(PeerError::Answered { status: 404, .. }) = called.await {
-                return Err(CatalogError::OlderNode(other.name.clone()));
-            }
-        }
-        Ok(())
     }
 }

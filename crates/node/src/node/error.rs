@@ -162,6 +162,7 @@ impl TopicError {
             Self::Settings(_) => Code::InvalidSettings,
             Self::LimitReached(_) => Code::LimitReached,
             Self::BeyondEnd { .. } => Code::OffsetOutOfRange,
+            Self::Maintain(error) if error.is_full() => Code::InsufficientStorage,
             Self::Maintain(_) | Self::Metadata(_) => Code::Internal,
             Self::Apply(error) => error.code(),
             Self::Route(error) => error.code(),

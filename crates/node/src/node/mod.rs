@@ -5,11 +5,14 @@
 mod catalog;
 mod catch_up;
 mod cluster_time;
+mod contact;
+pub(crate) mod copy_marker;
 mod dir_lock;
 mod disk_space;
 mod encryption;
 mod error;
 mod fatal;
+mod handover;
 mod keyring;
 mod open;
 mod options;
@@ -29,8 +32,9 @@ pub use disk_space::kept_free;
 pub use encryption::ListMasterKeys;
 pub use error::{OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
+pub use handover::Handover;
 pub use open::Opened;
-pub(crate) use open::{Endpoint, blocking, has_copies, topics_dir};
+pub(crate) use open::{Endpoint, blocking, has_copies, listen, topics_dir};
 pub use options::{ClusterOptions, ExtraOptions, Options, Scrub};
 pub(crate) use others::is_active;
 pub use others::name_of;
@@ -52,6 +56,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::cluster_time::ClusterTime;
+use self::contact::Contact;
 use self::keyring::Keyring;
 use self::rpc::Peering;
 use pilgrimage_cluster::{Gossip, Hello};
@@ -79,6 +84,7 @@ pub struct Node {
     settled: watch::Receiver<Arc<View>>,
     /// Requests that wait for the next read index round.
     confirms: mpsc::Sender<read_index::Waiting>,
+    contact: Contact,
     space: Arc<Space>,
     leaving: AtomicBool,
     fatal: watch::Sender<Option<Fatal>>,
@@ -145,6 +151,10 @@ impl Node {
     /// None for a node without a peer listener.
     pub fn gossip(&self) -> Option<&Gossip> {
         self.gossip.as_ref()
+    }
+
+    pub fn contact(&self) -> &Contact {
+        &self.contact
     }
 
     pub fn space(&self) -> &Arc<Space> {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster_time::ClusterTime;
+use super::contact::Contact;
 use super::dir_lock::{Claimed, claim};
 use super::disk_space::{self, Space};
 use super::error::OpenError;
@@ -186,6 +187,7 @@ impl Opened {
             topics: Arc::default(),
             settled: settled.subscribe(),
             confirms,
+            contact: Contact::new(),
             space,
             leaving: AtomicBool::new(false),
             fatal: watch::Sender::default(),
@@ -294,7 +296,9 @@ fn is_known(store: &Store) -> bool {
 }
 
 /// Takes the address for other nodes, and says what they are told.
-async fn listen(options: &ClusterOptions) -> Result<(Option<TcpListener>, String), OpenError> {
+pub(crate) async fn listen(
+    options: &ClusterOptions,
+) -> Result<(Option<TcpListener>, String), OpenError> {
     let Some(address) = options.listen else {
         return Ok((None, String::new()));
     };

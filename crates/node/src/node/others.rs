@@ -11,6 +11,17 @@ impl Node {
         name_of(&self.view(), node)
     }
 
+    /// Returns once the node fails a ping.
+    pub async fn unresponsive(&self, node: NodeId) {
+        let round_trip = self.options.cluster.round_trip.get();
+        loop {
+            tokio::time::sleep(round_trip / 4).await;
+            if !self.peering.ping(node, 2 * round_trip).await {
+                return;
+            }
+        }
+    }
+
     /// Whether anybody can change the metadata, as far as this node hears.
     pub fn has_majority(&self) -> bool {
         let leader = *self.store.leader().borrow();

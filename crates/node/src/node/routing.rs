@@ -86,8 +86,11 @@ impl RouteError {
 
 /// How long a request waits for a partition to get a leader.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a node that says it does not lead is believed before it is asked again.
-const AGAIN: Duration = Duration::from_millis(20);
+/// The first and the longest backoff after a node has said that it does not lead.
+const FIRST_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(20);
+/// How long a former leader that responds to pings may take to answer a request.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Where the partition is led, waiting a little while nobody leads it.
@@ -205,6 +208,7 @@ impl Node {
             topic: topic.entry.id,
             partition,
         };
+        let mut backoff = FIRST_BACKOFF;
         loop {
             let name = || topic.name_of(partition);
             let answered = match self.site_until(topic, partition, deadline).await? {
@@ -212,11 +216,19 @@ impl Node {
                 Site::There(node) => {
                     let question = ask(key);
                     let asking = question.at(self.peering(), node, bytes);
+                    let abandoned = async {
+                        self.replaced(topic, partition, node).await;
+                        // After a planned handover its response is on the way.
+                        if !A::REPEATABLE {
+                            let silent = Box::pin(self.unresponsive(node));
+                            let _ = tokio::time::timeout(FORMER_LEADER_TIMEOUT, silent).await;
+                        }
+                    };
                     let asked = tokio::select! {
                         biased;
                         asked = asking => asked,
                         // A node that hangs is replaced long before its connection is given up.
-                        () = self.replaced(topic, partition, node) => {
+                        () = abandoned => {
                             Err(AskError::Lost("another node has become the leader".into()))
                         }
                     };
@@ -256,7 +268,15 @@ impl Node {
                 Err(_) if deadline <= Instant::now() => {
                     return Err(RouteError::NoLeader { partition: name() });
                 }
-                Err(_) => tokio::time::sleep(AGAIN).await,
+                Err(_) => {}
+            }
+            let mut settled = self.settled();
+            settled.mark_unchanged();
+            match tokio::time::timeout(backoff, settled.changed()).await {
+                Ok(Ok(())) => backoff = FIRST_BACKOFF,
+                // The node is closing.
+                Ok(Err(_)) => tokio::time::sleep(MAX_BACKOFF).await,
+                Err(_) => backoff = MAX_BACKOFF.min(2 * backoff),
             }
         }
     }

@@ -155,9 +155,8 @@ impl Node {
         command: Command,
         cleanup: CleanupPatch,
     ) -> Result<Applied, ApplyError> {
-        // Older nodes can read only the plain command.
         let applied = match cleanup == CleanupPatch::default() {
-            true => self.store().apply(command).await,
+            true => self.apply_planned(command).await,
             false => self.store().apply_with(command, cleanup).await,
         };
         // Who is refused is told of what others have changed, and acts on it.

@@ -41,10 +41,13 @@ pub(super) struct Follow {
     moving: bool,
     /// How often in a row what comes next could not be had, or not be kept.
     failures: u32,
+    /// The last wait for a leader that did not know of this epoch.
+    backoff: Duration,
 }
 
 /// How long a follower waits before it asks a leader again that could not answer.
 const RETRY: Duration = Duration::from_millis(50);
+const FIRST_RETRY: Duration = Duration::from_millis(1);
 /// Failures in a row after which it waits longer each time (F6): what is damaged on the leader's
 /// disk is not sound when it is asked for again, but when the leader has mended it.
 const PATIENCE: u32 = 3;
@@ -67,6 +70,7 @@ impl Follow {
             retry_at: None,
             moving: false,
             failures: 0,
+            backoff: Duration::ZERO,
         }
     }
 
@@ -124,6 +128,7 @@ impl Follow {
         self.heard = None;
         self.retry_at = None;
         self.failures = 0;
+        self.backoff = Duration::ZERO;
     }
 
     pub(super) fn heard(&mut self, heard: Heard) {
@@ -176,7 +181,9 @@ impl Follow {
                 Next::Nothing
             }
             (Step::Append | Step::Wait, _) => {
-                self.retry_at = Some(Instant::now() + RETRY);
+                // The leader usually learns of its epoch within a moment of this follower.
+                self.backoff = (2 * self.backoff).clamp(FIRST_RETRY, RETRY);
+                self.retry_at = Some(Instant::now() + self.backoff);
                 Next::Nothing
             }
         };

@@ -1,19 +1,19 @@
 //! The cheap end of a partition: appends go through its mailbox, reads go straight to the log.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
-use super::encrypt::{self, Unmasked};
+use super::encrypt::Unmasked;
 use super::{AppendError, MaintainError};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf};
 use pilgrimage_core::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
 use pilgrimage_core::types::{
-    Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
+    Acks, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition,
 };
 use pilgrimage_storage::{
     Horizon, LogOptions, LogReader, Mended, PartitionLog, ReadError, Recompressed, ReplicaBatches,
@@ -181,6 +181,8 @@ pub(super) enum Message {
     Replicas(oneshot::Sender<Vec<ReplicaProgress>>),
     CopiedSoFar(oneshot::Sender<Option<LogPosition>>),
     EpochBefore(Offset, oneshot::Sender<Option<LeaderEpoch>>),
+    /// Whether no append waits for a commit.
+    IsDrained(oneshot::Sender<bool>),
     /// Readers see more, though nothing was committed.
     Shown,
     SetOptions(LogOptions),
@@ -221,6 +223,8 @@ pub(super) struct Shared {
     pub(super) reader: LogReader,
     pub(super) state: watch::Receiver<State>,
     pub(super) hot: AtomicU64,
+    /// The number of pauses in force.
+    pub(super) pauses: AtomicU32,
 }
 
 impl std::fmt::Debug for PartitionHandle {
@@ -229,8 +233,6 @@ impl std::fmt::Debug for PartitionHandle {
     }
 }
 
-/// A request costs at least this much room, so that tiny ones are bounded in number too.
-const REQUEST_ROOM: usize = 512;
 /// Reads of at most this many bytes of freshly written records are done on the spot.
 const INLINE_READ: usize = 256 * 1024;
 
@@ -349,79 +351,6 @@ impl PartitionHandle {
     /// The published part of the log.
     pub fn reader(&self) -> &LogReader {
         &self.shared.reader
-    }
-
-    /// Appends and waits for the acknowledgement that `acks` and the topic's durability ask for.
-    ///
-    /// # Errors
-    /// See [`AppendError`]; [`AppendError::is_uncertain`] tells whether the records may have been
-    /// appended all the same.
-    pub async fn append(
-        &self,
-        request: AppendRequest,
-        acks: Acks,
-    ) -> Result<Vec<Appended>, AppendError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_append(request, acks, reply)?;
-        match tokio::time::timeout(limits::ACK_WAIT, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AppendError::Closed {
-                partition: self.shared.name.clone(),
-            }),
-            Err(_) => Err(AppendError::AckTimeout {
-                partition: self.shared.name.clone(),
-            }),
-        }
-    }
-
-    /// Hands over the batches without waiting for an acknowledgement.
-    ///
-    /// # Errors
-    /// Only those that are known at once.
-    pub fn append_unacknowledged(&self, request: AppendRequest) -> Result<(), AppendError> {
-        let (reply, _) = oneshot::channel();
-        self.send_append(request, Acks::None, reply)
-    }
-
-    fn send_append(
-        &self,
-        mut request: AppendRequest,
-        acks: Acks,
-        reply: Reply<Vec<Appended>, AppendError>,
-    ) -> Result<(), AppendError> {
-        if let State::Offline(reason) = &*self.shared.state.borrow() {
-            return Err(AppendError::Offline {
-                partition: self.shared.name.clone(),
-                reason: reason.clone(),
-            });
-        }
-        let bytes = request
-            .batches
-            .iter()
-            .map(BytesMut::len)
-            .sum::<usize>()
-            .max(REQUEST_ROOM);
-        // A request larger than the whole queue still gets in when the queue is empty.
-        let bytes = bytes.min(limits::PARTITION_QUEUE_BYTES) as u32;
-        let Ok(room) = self.shared.room.clone().try_acquire_many_owned(bytes) else {
-            return Err(AppendError::Overloaded {
-                partition: self.shared.name.clone(),
-                waiting: limits::PARTITION_QUEUE_BYTES,
-            });
-        };
-        let unmasked = encrypt::early(&self.shared.reader, &mut request, bytes as usize);
-        self.mailbox
-            .send(Box::new(Message::Append {
-                request,
-                unmasked,
-                acks,
-                reply,
-                room,
-            }))
-            .map_err(|_| AppendError::Offline {
-                partition: self.shared.name.clone(),
-                reason: "closing".into(),
-            })
     }
 
     /// These transactions are complete: readers see what the partition has of them, and what was
@@ -568,7 +497,7 @@ impl PartitionHandle {
     }
 
     /// A task that has ended wants no news.
-    fn tell(&self, message: Message) {
+    pub(super) fn tell(&self, message: Message) {
         let _ = self.mailbox.send(Box::new(message));
     }
 

@@ -81,6 +81,11 @@ impl Lead {
         self.core.record().replicas.len() == 1
     }
 
+    /// Whether the log has records that are about to commit.
+    pub(super) fn is_committing(&self) -> bool {
+        self.core.can_append_acks_all() && !self.core.acks_all_done(self.core.log().log_end)
+    }
+
     /// Nothing of what waits can be promised any more.
     pub(super) fn depose(self, shared: &Shared) {
         for written in self.waiting {

@@ -10,6 +10,7 @@
 //! that holds the log meanwhile; the task goes on hearing followers, so that they copy what the
 //! leader is still syncing (PROTOCOL A5).
 
+mod append;
 mod encrypt;
 mod follow;
 mod group_commit;
@@ -17,11 +18,13 @@ mod handle;
 mod job;
 mod lead;
 mod once;
+mod pause;
 mod sought;
 mod task;
 #[cfg(test)]
 mod tests;
 
+pub use append::Reservation;
 pub(crate) use group_commit::GroupCommit;
 pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,
@@ -209,12 +212,23 @@ pub enum MaintainError {
     },
 }
 
+/// The reason of a [`MaintainError::Storage`] on a full disk.
+const NO_SPACE: &str =
+    "not enough free disk space; delete or trim topics, or lower their retention";
+
 impl MaintainError {
-    fn storage(partition: &TopicPartition, error: &StorageError) -> Self {
+    pub(crate) fn storage(partition: &TopicPartition, error: &StorageError) -> Self {
         Self::Storage {
             partition: partition.clone(),
-            reason: chain(error),
+            reason: match error.is_full() {
+                true => NO_SPACE.into(),
+                false => chain(error),
+            },
         }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, Self::Storage { reason, .. } if reason == NO_SPACE)
     }
 }
 

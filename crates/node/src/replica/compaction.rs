@@ -173,6 +173,7 @@ impl Replicas {
         let partition = partition.name().clone();
         Err(match failure {
             ReadError::Closed => MaintainError::Closed(partition),
+            ReadError::Io(error) if error.is_full() => MaintainError::storage(&partition, &error),
             error => MaintainError::Storage {
                 partition,
                 reason: chain(&error),

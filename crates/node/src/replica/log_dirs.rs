@@ -112,8 +112,6 @@ impl Host {
         recovery: Recovery,
     ) -> PartitionHandle {
         log.share_keys(self.keys.clone());
-        // Until maintenance knows better.
-        log.reader().set_has_older_peers(true);
         if let Some(source) = &self.key_source {
             log.set_key_source(source.clone());
         }

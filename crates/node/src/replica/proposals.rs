@@ -27,6 +27,7 @@ pub(super) async fn run(local: Arc<Node>, mut proposals: mpsc::Receiver<Proposal
         };
         let (store, storage) = (local.store().clone(), local.options().storage.clone());
         let (node, incarnation) = (local.id(), local.incarnation());
+        let local = local.clone();
         tasks.spawn("alter-partition", async move {
             match proposal {
                 Proposal::Alter { from, request } => {
@@ -37,7 +38,9 @@ pub(super) async fn run(local: Arc<Node>, mut proposals: mpsc::Receiver<Proposal
                         alter: request,
                     };
                     // No answer is an answer, too: the leader asks again (I4).
-                    if let Ok(Applied::PartitionAltered(answer, _)) = store.apply(command).await {
+                    if let Ok(Applied::PartitionAltered(answer, _)) =
+                        local.apply_planned(command).await
+                    {
                         from.alter_answered(attempt, answer);
                     }
                 }

@@ -14,6 +14,7 @@
 //! | `shape`, hash of the normalized schema, context, id | empty |
 //! | `referrer`, subject, version, context, id | empty |
 //! | `config` or `mode`, scope | JSON |
+//! | `skipped` | the id above which new ones start, after a restore |
 //! | `bytes` | the size of all entries |
 #![allow(missing_docs, reason = "exported only to our other crates")]
 

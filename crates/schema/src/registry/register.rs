@@ -34,6 +34,9 @@ fn not_permitted(message: String) -> RegistryError {
     RegistryError::new(RegistryError::NOT_PERMITTED, message)
 }
 
+/// Ids are signed 32-bit numbers on the wire.
+const MAX_SKIPPED_ID: u32 = 2_000_000_000;
+
 impl Registry<'_> {
     fn candidate_of(self, request: &Requested) -> Result<Candidate, RegistryError> {
         let normalize = request.normalize || self.config(&request.subject).normalize == Some(true);
@@ -209,9 +212,23 @@ impl Registry<'_> {
     fn id_for(self, context: &str, candidate: &Candidate) -> u32 {
         self.ids_of(context, candidate).next().unwrap_or_else(|| {
             let last = self.0.scan(key!("id", context), true).next();
-            last.and_then(|(key, _)| tail(key))
-                .map_or(1, |(_, id)| id + 1)
+            let last = last.and_then(|(key, _)| tail(key));
+            last.map_or(0, |(_, id)| id).max(self.skipped_id()) + 1
         })
+    }
+
+    /// The id up to which none is given out any more.
+    fn skipped_id(self) -> u32 {
+        let skipped = self.0.value(&key!("skipped"));
+        skipped.and_then(|id| id.parse().ok()).unwrap_or(0)
+    }
+
+    /// The write after which `count` ids are skipped in every context. None if that would leave too few.
+    pub fn skip_ids(self, count: u32) -> Option<Write> {
+        let ids = self.tails(key!("id")).map(|(_, id)| id);
+        let skipped = ids.fold(self.skipped_id(), u32::max).checked_add(count)?;
+        let write = (key!("skipped"), Some(skipped.to_string().into()));
+        (skipped < MAX_SKIPPED_ID).then_some(write)
     }
 
     fn check_level(

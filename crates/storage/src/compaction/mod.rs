@@ -177,7 +177,11 @@ impl Compaction {
         while self.pass(rules, owner)? {
             has_worked = true;
         }
-        has_worked |= self.merge(owner)?;
+        has_worked |= match self.merge(owner) {
+            // Merging frees no space, and can wait.
+            Err(ReadError::Io(error)) if error.is_full() => false,
+            merged => merged?,
+        };
         let now = owner.now();
         self.update(|state| {
             if has_worked {
@@ -280,6 +284,7 @@ impl Compaction {
             true => state.first_tombstone,
             false => Offset::ZERO,
         };
+        let (mut no_space, mut has_freed) = (None, false);
         for sealed in self.segments(from..end) {
             if only_purges && survivors.first_tombstone < end {
                 break;
@@ -298,12 +303,27 @@ impl Compaction {
             })?;
             if !is_clean {
                 let group = [sealed];
-                let new = self.rewrite(&group, &mut survivors, owner)?;
+                let new = match self.rewrite(&group, &mut survivors, owner) {
+                    // Later segments may make room for this one. Their tombstones stay, since its values do.
+                    Err(ReadError::Io(error)) if error.is_full() => {
+                        (no_space, survivors.purge_below) = (Some(error), Offset::ZERO);
+                        continue;
+                    }
+                    new => new?,
+                };
+                has_freed |= new.len < group[0].segment.len();
                 self.install(&group, new, owner, |horizon| {
                     horizon.reach = horizon.reach.max(end);
                     horizon.purged = horizon.purged.max(survivors.purged);
                 })?;
             }
+        }
+        if let Some(error) = no_space {
+            return if has_freed {
+                Ok(true)
+            } else {
+                Err(error.into())
+            };
         }
         self.update(|state| {
             state.horizon.compacted = state.horizon.compacted.max(end);

@@ -302,10 +302,6 @@ fn a_log_that_gets_copies_is_copied_across_its_rewritten_segments() {
     assert_eq!(rewritten, 2);
     let begun = leader.recompression_candidate().unwrap();
     leader.set_options(zstd(true));
-    for has_older_peers in [true, false] {
-        leader.reader().set_has_older_peers(has_older_peers);
-        assert_eq!(leader.recompression_candidate().is_none(), has_older_peers);
-    }
     assert_ne!(leader.install(begun.run().unwrap().unwrap()).unwrap(), 0);
 
     let (mut first, _) = open(&disks[1], zstd(true));

@@ -140,6 +140,10 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/metadata/src/raft/snapshot.rs", 1),
     // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
     ("crates/node/src/node/rpc/append_batcher.rs", 1),
+    // What heartbeats have shown: their task writes it, and requests read it.
+    ("crates/node/src/node/contact.rs", 1),
+    // The claims of restored nodes: peers add theirs while this node decides.
+    ("crates/node/src/membership/restore/meeting.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("crates/broker/src/queues/waiters.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.

@@ -35,7 +35,7 @@ impl Broker {
     /// Replaces the autoscaler's policy. The autoscaler itself runs in a server, not in an embedded broker.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for a contradictory policy, or while a node runs an older version.
+    /// [`ClusterError::Refused`] for a contradictory policy.
     pub async fn set_autoscaler(
         &self,
         policy: &AutoscalerPolicy,

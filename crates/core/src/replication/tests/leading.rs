@@ -425,3 +425,36 @@ fn a_deposed_leader_commits_acknowledges_and_answers_nothing() {
         FetchAnswer::NotLeader
     );
 }
+
+#[test]
+fn b4_a_lone_survivor_commits_what_it_has_without_the_minimum() {
+    let mut alone = record(&[A, B, C]);
+    alone.isr = set(&[A]);
+    let mut leader = lead(view(alone, 2), at(5, 5, 2));
+    assert_eq!(done(|e| leader.synced(Offset(5), e)), []);
+
+    let mut restored = record(&[A, B, C]);
+    restore::restore(&mut restored, 100, &set(&[A]));
+    assert!(restore::awaits_election(&restored));
+    assert_eq!(
+        (restored.leader, restored.leader_epoch),
+        (None, LeaderEpoch(101))
+    );
+    (restored.leader, restored.isr) = (Some(A), set(&[A]));
+    let mut leader = lead(view(restored, 2), at(5, 5, 2));
+    assert_eq!(done(|e| leader.synced(Offset(5), e)), hw(5));
+    assert_eq!(done(|e| leader.appended(Offset(7), e)), []);
+    assert_eq!(done(|e| leader.synced(Offset(7), e)), []);
+}
+
+#[test]
+fn b2_a_restored_partition_waits_for_all_replicas_if_those_present_were_behind() {
+    let awaited = |present: &[NodeId]| {
+        let mut restored = record(&[A, B, C]);
+        restored.isr = set(&[A, B]);
+        restore::restore(&mut restored, 100, &set(present));
+        restored.last_known_elr
+    };
+    assert_eq!(awaited(&[B, C]), set(&[B, C]));
+    assert_eq!(awaited(&[C]), set(&[A, B, C]));
+}

@@ -6,6 +6,7 @@
 mod append_batcher;
 mod client;
 mod frames;
+mod ping;
 mod raft;
 mod server;
 
@@ -16,6 +17,7 @@ pub use frames::Messages;
 pub use frames::behind;
 pub use frames::body;
 pub use frames::frame;
+pub use ping::Ping;
 pub use raft::RAFT;
 pub(super) use raft::Wires;
 pub use server::bare;

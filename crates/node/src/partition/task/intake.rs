@@ -3,6 +3,7 @@
 use super::*;
 use crate::partition::follow::Heard;
 use crate::partition::{Ready, Upstream};
+use pilgrimage_core::replication::restore::awaits_election;
 use pilgrimage_core::types::NodeId;
 
 impl Task {
@@ -110,6 +111,10 @@ impl Task {
                 let _ = reply.send(log);
             }
             Message::EpochBefore(at, reply) => drop(reply.send(self.epochs.epoch_before(at))),
+            Message::IsDrained(reply) => {
+                let is_committing = matches!(&self.role, Role::Lead(lead) if lead.is_committing());
+                let _ = reply.send(!is_committing);
+            }
             Message::Shown => self.announce(),
             Message::Close { reply } => self.ending = Some(End::Close(reply)),
             Message::Destroy { reply } => self.ending = Some(End::Destroy(reply)),
@@ -214,7 +219,11 @@ impl Task {
             Role::None => (None, false),
         };
         let followed = self.assignment.as_ref();
-        if stale || followed.is_some_and(|assignment| 1 < assignment.view.record.replicas.len()) {
+        let needs_epochs = followed.is_some_and(|assignment| {
+            let record = &assignment.view.record;
+            1 < record.replicas.len() || awaits_election(record)
+        });
+        if stale || needs_epochs {
             self.epochs = match epochs(log) {
                 Ok(epochs) => epochs,
                 Err(error) => return self.offline(&chain(&error)),

@@ -88,6 +88,7 @@ pub(crate) fn spawn_with(
         reader: log.reader(),
         state: state_seen,
         hot: AtomicU64::new(log.log_end().0),
+        pauses: Default::default(),
     });
     let tasks = hosted.tasks.clone();
     let task = Task {

@@ -1,0 +1,68 @@
+//! The cluster level: showing it, and raising it after a rolling upgrade.
+
+use super::ClusterError;
+use crate::Broker;
+use pilgrimage_api::v1::{ClusterLevel, ClusterLevelFields, NodeLevels, NodeLevelsFields};
+use pilgrimage_core::types::Code;
+use pilgrimage_metadata::level::Levels;
+use pilgrimage_node::membership::level;
+
+/// Why the cluster cannot be raised to this binary's highest level.
+fn obstacle(nodes: &[NodeLevels]) -> Option<String> {
+    let target = Levels::OWN.max;
+    nodes.iter().find_map(|NodeLevels { node, max, .. }| match max {
+        None => Some(format!(
+            "node {node} does not respond, and may run an older version: start it, or replace it if it is lost"
+        )),
+        Some(max) if *max < target => Some(format!(
+            "node {node} supports only up to level {max}: upgrade it before raising the cluster to level {target}"
+        )),
+        Some(_) => None,
+    })
+}
+
+impl Broker {
+    /// The cluster's level, and the levels that its nodes support.
+    pub async fn cluster_level(&self) -> ClusterLevel {
+        let nodes = level::of_nodes(self.node()).await.into_iter();
+        let nodes = nodes.map(|(id, levels)| {
+            NodeLevels::from(NodeLevelsFields {
+                node: self.name_of(id),
+                min: levels.map(|levels| levels.min),
+                max: levels.map(|levels| levels.max),
+            })
+        });
+        let mut nodes: Vec<_> = nodes.collect();
+        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        let level = self.node().store().catalog().level();
+        let is_available = level < Levels::OWN.max && obstacle(&nodes).is_none();
+        ClusterLevel::from(ClusterLevelFields {
+            level,
+            available: is_available.then_some(Levels::OWN.max),
+            nodes,
+        })
+    }
+
+    /// Raises the cluster to the highest level that this version supports. Afterwards no node can go back to a
+    /// version that does not support it. Changes nothing if the cluster is there already.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] unless every node responds and supports that level.
+    pub async fn finalize_upgrade(&self) -> Result<ClusterLevel, ClusterError> {
+        let node = self.node();
+        // A node that has just joined counts too.
+        node.latest_catalog().await;
+        let before = self.cluster_level().await;
+        if Levels::OWN.max <= before.level {
+            return Ok(before);
+        }
+        if let Some(reason) = obstacle(&before.nodes) {
+            return Err(ClusterError::Refused(reason, Code::Conflict));
+        }
+        let raised = level::raise(node).await;
+        raised.map_err(|error| ClusterError::Refused(error.to_string(), error.code()))?;
+        // A node migrates its directory when it applies the level; one that is late does so later.
+        let _ = node.catch_up_all().await;
+        Ok(self.cluster_level().await)
+    }
+}

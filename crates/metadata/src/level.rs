@@ -1,0 +1,84 @@
+//! The cluster level: which formats and messages the nodes may use (PROTOCOL 2.21).
+#![allow(missing_docs, reason = "exported only to our other crates")]
+
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Catalog;
+
+/// The catalog entry that holds the level.
+pub const KEY: &str = "cluster/level";
+
+/// The level of a cluster that has no such entry, and of a node that names none.
+const FIRST: u32 = 2;
+
+/// The levels at which a binary can run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Levels {
+    pub min: u32,
+    pub max: u32,
+}
+
+impl Levels {
+    /// Those of this binary.
+    pub const OWN: Self = Self { min: 2, max: 3 };
+
+    /// # Errors
+    /// Why a node with these levels cannot be in a cluster at `level`.
+    pub fn check(self, level: u32) -> Result<(), String> {
+        let Self { min, max } = self;
+        if max < level {
+            return Err(format!(
+                "the cluster is at level {level}, and this node's version supports only up to level {max}: run a \
+                 newer version"
+            ));
+        }
+        if level < min {
+            return Err(format!(
+                "the cluster is at level {level}, and this node's version needs at least level {min}: run an older \
+                 version, then `pilgrimage cluster finalize`"
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Default for Levels {
+    fn default() -> Self {
+        Self {
+            min: FIRST,
+            max: FIRST,
+        }
+    }
+}
+
+impl Catalog {
+    pub fn level(&self) -> u32 {
+        let level = self.get(KEY).and_then(|level| level.parse().ok());
+        level.unwrap_or(FIRST)
+    }
+}
+
+/// The version of the database's schema at a level. Each level has a migration, so that older binaries refuse it.
+pub(super) fn schema_at(level: u32) -> i64 {
+    match level {
+        ..=2 => 4,
+        3.. => 5,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_both_levels() {
+        assert_eq!(
+            [2, 3].map(|level| Levels::OWN.check(level)),
+            [Ok(()), Ok(())]
+        );
+        let too_old = Levels::default().check(3).unwrap_err();
+        assert!(too_old.contains("at level 3") && too_old.contains("up to level 2"));
+        let too_new = Levels { min: 3, max: 4 }.check(2).unwrap_err();
+        assert!(too_new.contains("at level 2") && too_new.contains("at least level 3"));
+    }
+}

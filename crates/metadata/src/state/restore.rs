@@ -1,0 +1,37 @@
+//! What a recovery or a restore does to the state of the node that goes on (PROTOCOL 2.20).
+
+use std::sync::Arc;
+
+use super::State;
+use crate::restore::{RESTORED_AT, Restore};
+use pilgrimage_core::replication::restore;
+use pilgrimage_core::types::{LeaderEpoch, PartitionRecord};
+
+/// Command numbers that are skipped for each leader epoch. Producer ids and incarnations are such numbers.
+const COMMANDS_PER_EPOCH: u64 = 1 << 16;
+
+impl State {
+    /// Not a command: other nodes get the result as a snapshot.
+    pub(crate) fn restore(&mut self, restore: &Restore) {
+        self.view.applied += u64::from(restore.skip) * COMMANDS_PER_EPOCH;
+        let Some(backup) = &restore.backup else {
+            return self.edit_all(|record| restore::keep_only(record, restore.survivor));
+        };
+        self.fence_all(&mut Vec::new());
+        self.past_epoch = LeaderEpoch(self.past_epoch.0.saturating_add(restore.skip));
+        self.edit_all(|record| restore::restore(record, restore.skip, &backup.present));
+        self.put_entry((RESTORED_AT.into(), Some(backup.at.0.to_string().into())));
+        for entry in &backup.entries {
+            self.put_entry(entry.clone());
+        }
+    }
+
+    fn edit_all(&mut self, edit: impl Fn(&mut PartitionRecord)) {
+        let partitions = self.view.partitions.clone();
+        for (key, record) in partitions.entries() {
+            let mut record = PartitionRecord::clone(record);
+            edit(&mut record);
+            self.insert_partition(*key, Arc::new(record));
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds out which cluster levels the nodes support, and raises the cluster's (PROTOCOL 2.21).
+#![allow(missing_docs, reason = "exported only to our other crates")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::node::rpc::{Ask, ask};
+use crate::node::{CatalogError, Node};
+use pilgrimage_cluster::{PeerError, body_of, decode};
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::Catalog;
+use pilgrimage_metadata::level::{self, Levels};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the levels that a node's binary supports.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct GetLevels {}
+
+ask!(GetLevels, "/cluster/levels", Control, Levels);
+
+/// The levels of each node that may still return; none if it does not respond.
+pub async fn of_nodes(local: &Node) -> Vec<(NodeId, Option<Levels>)> {
+    let view = local.view();
+    let ids = view.nodes().map(|node| node.id);
+    let ids: Vec<_> = ids.filter(|id| !view.is_given_up(*id)).collect();
+    let each = ids
+        .into_iter()
+        .map(|id| async move { (id, of_node(local, id).await) });
+    join_all(each).await
+}
+
+async fn of_node(local: &Node, id: NodeId) -> Option<Levels> {
+    if id == local.id() {
+        return Some(Levels::OWN);
+    }
+    let (peer, body) = (local.peering().peer(id)?, body_of(&GetLevels {}, &[]).ok()?);
+    match peer
+        .call(GetLevels::LANE, GetLevels::PATH, body, REQUEST_TIMEOUT)
+        .await
+    {
+        Ok(response) => Some(decode(response).ok()?.0),
+        Err(PeerError::Answered { status: 404, .. }) => Some(Levels::default()),
+        Err(_) => None,
+    }
+}
+
+/// Raises the cluster to the highest level of this binary. The caller has checked that all nodes support it.
+pub async fn raise(local: &Node) -> Result<(), CatalogError> {
+    let decide = |catalog: Arc<Catalog>| {
+        let write = (
+            level::KEY.to_owned(),
+            Some(Levels::OWN.max.to_string().into()),
+        );
+        let writes = (catalog.level() < Levels::OWN.max).then_some(write);
+        std::future::ready(Ok((Vec::from_iter(writes), ())))
+    };
+    local.edit_catalog(level::KEY, decide).await
+}
+
+/// A new cluster and a cluster of one node need not wait for an operator.
+pub(super) async fn raise_if_alone(local: &Node, has_founded: bool) {
+    let view = local.view();
+    let is_due = view.catalog.level() < Levels::OWN.max && (has_founded || view.nodes().len() == 1);
+    if is_due && let Err(error) = raise(local).await {
+        tracing::warn!(%error, "cannot raise the cluster level: run `pilgrimage cluster finalize`");
+    }
+}

@@ -1,0 +1,122 @@
+//! The first start of a restored copy, or of the survivor of `cluster recover` (PROTOCOL 2.20).
+//!
+//! Copies may be of different times, so Raft must not run on them. The nodes first find the newest, which goes on
+//! as after `cluster recover`; the others follow it with their replicas.
+
+mod choice;
+mod meeting;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use uuid::Uuid;
+
+use self::meeting::Outcome;
+use super::follow;
+use crate::node::{OpenError, Options, blocking, copy_marker};
+use crate::partition;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Clock, NodeId, SystemClock};
+use pilgrimage_metadata::data_keys::check_master_keys;
+use pilgrimage_metadata::restore::{Backup, Restore};
+use pilgrimage_metadata::{Catalog, CatalogEntry, MasterKeys, RECOVERED_MARKER, Store, Survivor};
+
+/// More epochs than a partition goes through in years.
+const MIN_SKIP: u32 = 100_000;
+/// A random part is added, so that two restores of one backup issue different numbers too.
+const RANDOM_SKIP: u32 = 1 << 20;
+
+/// Returns the writes that make the layers above skip so many of the ids that they keep in the catalog.
+type SkipIds = fn(&Catalog, u32) -> Vec<CatalogEntry>;
+
+/// Prepares the metadata of a restored or recovered node for its start. A node that is to follow gets the address
+/// of the newest copy in `options`.
+#[boxed]
+pub async fn prepare_restored(
+    options: &mut Options,
+    master_keys: Option<&MasterKeys>,
+    skip_ids: SkipIds,
+) -> Result<(), OpenError> {
+    let storage = options.storage.clone();
+    let (is_copy, is_recovered) = blocking(move || {
+        let is_recovered = storage.join(RECOVERED_MARKER).exists();
+        Ok((copy_marker::is_copy(&storage), is_recovered))
+    })
+    .await?;
+    if !(is_copy || is_recovered) || follow::requested(&options.storage).await.is_some() {
+        return Ok(());
+    }
+    let path = options.storage.join("metadata.db");
+    let failed = |error: &dyn std::error::Error| OpenError::Metadata {
+        path: path.clone(),
+        reason: partition::chain(error),
+    };
+    // The usual start says what is wrong with a directory that cannot be used.
+    let Ok(survivor) = Survivor::open(&path).await else {
+        return Ok(());
+    };
+    let key_ids = master_keys.map(MasterKeys::ids).unwrap_or_default();
+    let has_keys = check_master_keys(survivor.catalog(), &key_ids).is_ok();
+    let remains = survivor.remains().await.ok();
+    let remains = remains.filter(|remains| has_keys && remains.name.is_some());
+    let Some(remains) = remains else {
+        survivor.close().await;
+        return Ok(());
+    };
+    let (own, view) = (remains.node, survivor.view().clone());
+    let mut present = BTreeSet::from([own]);
+    if is_recovered || view.nodes().all(|node| node.id == own) {
+        survivor.close().await;
+    } else {
+        match meeting::meet(options, &view, &remains).await? {
+            Outcome::Original => {
+                survivor.close().await;
+                return Ok(());
+            }
+            Outcome::Follow(address) => {
+                tracing::warn!(
+                    address,
+                    "this storage is a restored copy: following the newest one"
+                );
+                options.cluster.join.insert(0, address);
+                return survivor.prepare_to_follow().await.map_err(|it| failed(&it));
+            }
+            Outcome::Lead(nodes) => {
+                present = nodes;
+                survivor.go_on_alone().await.map_err(|it| failed(&it))?;
+            }
+        }
+    }
+    let rewritten = rewrite(&path, is_copy.then_some(present), skip_ids).await;
+    rewritten.map_err(|error| failed(&*error))
+}
+
+/// `present` is none unless the storage is a copy.
+async fn rewrite(
+    path: &Path,
+    present: Option<BTreeSet<NodeId>>,
+    skip_ids: SkipIds,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let store = Store::open(path).await?;
+    let skip = MIN_SKIP + Uuid::new_v4().as_fields().0 % RANDOM_SKIP;
+    let backup = present.map(|present| Backup {
+        present,
+        at: SystemClock.now(),
+        entries: skip_ids(&store.catalog(), skip),
+    });
+    if backup.is_some() {
+        tracing::warn!(
+            "this storage is a restored copy: whatever was written after it was taken is lost"
+        );
+    }
+    let survivor = store.node();
+    let restored = store
+        .restore(Restore {
+            survivor,
+            skip,
+            backup,
+        })
+        .await;
+    store.close().await;
+    restored
+}

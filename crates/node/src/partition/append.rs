@@ -1,0 +1,141 @@
+//! How an append enters a partition: it reserves room in the bounded queue, then goes into the mailbox.
+
+use bytes::BytesMut;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+
+use super::handle::{AppendRequest, Appended, Message, PartitionHandle, Reply, State};
+use super::pause::POLL_INTERVAL;
+use super::{AppendError, encrypt};
+use pilgrimage_core::types::{Acks, limits};
+
+/// A request costs at least this much room, so that tiny ones are bounded in number too.
+const REQUEST_ROOM: usize = 512;
+
+/// Room for one append in a partition's queue. A planned handover waits for it.
+#[derive(Debug)]
+pub struct Reservation<'a> {
+    partition: &'a PartitionHandle,
+    room: OwnedSemaphorePermit,
+}
+
+impl PartitionHandle {
+    /// Appends and waits for the acknowledgement that `acks` and the topic's durability ask for.
+    ///
+    /// # Errors
+    /// See [`AppendError`]; [`AppendError::is_uncertain`] tells whether the records may have been
+    /// appended all the same.
+    pub async fn append(
+        &self,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Vec<Appended>, AppendError> {
+        let mut roles = self.roles();
+        roles.mark_unchanged();
+        loop {
+            if let Some(reservation) = self.reserve_unless_paused(&request)? {
+                return reservation.append(request, acks).await;
+            }
+            if tokio::time::timeout(POLL_INTERVAL, roles.changed())
+                .await
+                .is_ok()
+            {
+                return Err(self.not_leader());
+            }
+        }
+    }
+
+    /// Hands over the batches without waiting for an acknowledgement.
+    ///
+    /// # Errors
+    /// Only those that are known at once.
+    pub fn append_unacknowledged(&self, request: AppendRequest) -> Result<(), AppendError> {
+        let reservation = self.reserve_unless_paused(&request)?;
+        let reservation = reservation.ok_or_else(|| self.not_leader())?;
+        reservation.append_unacknowledged(request)
+    }
+
+    /// Reserves room for `request`. None if the leadership is elsewhere or is moving: the caller still has the
+    /// request, and can send it to the next leader.
+    #[doc(hidden)]
+    pub fn reserve(&self, request: &AppendRequest) -> Result<Option<Reservation<'_>>, AppendError> {
+        let reservation = self.reserve_unless_paused(request)?;
+        Ok(reservation.filter(|_| self.role().leads))
+    }
+
+    fn reserve_unless_paused(
+        &self,
+        request: &AppendRequest,
+    ) -> Result<Option<Reservation<'_>>, AppendError> {
+        if let State::Offline(reason) = &*self.shared.state.borrow() {
+            return Err(AppendError::Offline {
+                partition: self.shared.name.clone(),
+                reason: reason.clone(),
+            });
+        }
+        let bytes: usize = request.batches.iter().map(BytesMut::len).sum();
+        // A request larger than the whole queue still gets in when the queue is empty.
+        let bytes = bytes.clamp(REQUEST_ROOM, limits::PARTITION_QUEUE_BYTES) as u32;
+        let Ok(room) = self.shared.room.clone().try_acquire_many_owned(bytes) else {
+            return Err(AppendError::Overloaded {
+                partition: self.shared.name.clone(),
+                waiting: limits::PARTITION_QUEUE_BYTES,
+            });
+        };
+        let partition = self;
+        Ok((!self.is_paused()).then_some(Reservation { partition, room }))
+    }
+
+    fn not_leader(&self) -> AppendError {
+        let partition = self.shared.name.clone();
+        AppendError::NotLeader { partition }
+    }
+}
+
+#[allow(missing_docs, reason = "exported only to our other crates")]
+impl Reservation<'_> {
+    pub async fn append(
+        self,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Vec<Appended>, AppendError> {
+        let name = self.partition.name();
+        let (reply, answer) = oneshot::channel();
+        self.send(request, acks, reply)?;
+        match tokio::time::timeout(limits::ACK_WAIT, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(AppendError::Closed {
+                partition: name.clone(),
+            }),
+            Err(_) => Err(AppendError::AckTimeout {
+                partition: name.clone(),
+            }),
+        }
+    }
+
+    pub fn append_unacknowledged(self, request: AppendRequest) -> Result<(), AppendError> {
+        let (reply, _) = oneshot::channel();
+        self.send(request, Acks::None, reply)
+    }
+
+    fn send(
+        self,
+        mut request: AppendRequest,
+        acks: Acks,
+        reply: Reply<Vec<Appended>, AppendError>,
+    ) -> Result<(), AppendError> {
+        let Self { partition, room } = self;
+        let unmasked = encrypt::early(partition.reader(), &mut request, room.num_permits());
+        let append = Message::Append {
+            request,
+            unmasked,
+            acks,
+            reply,
+            room,
+        };
+        let sent = partition.mailbox.send(Box::new(append));
+        sent.map_err(|_| AppendError::Offline {
+            partition: partition.name().clone(),
+            reason: "closing".into(),
+        })
+    }
+}
