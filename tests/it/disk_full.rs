@@ -5,7 +5,10 @@ use std::io::Write;
 
 use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, Offset, Outcome, Partition, TopicName};
+use serde_json::json;
+use uuid::Uuid;
 
+use crate::auth::caller::Caller;
 use crate::support::{Node, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,4 +79,52 @@ async fn a_full_disk_refuses_records_keeps_reads_and_deletes_and_recovers_by_its
         .iter()
         .map(|record| record.value.as_ref().unwrap().get().to_owned());
     assert_eq!(values.collect::<Vec<_>>(), ["\"before\"", "\"after\""]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_on_a_nearly_full_disk_frees_space_or_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_on_small_disk(dir.path(), "64m").await;
+    let caller = Caller::anonymous(&node);
+    let write = async |topic: &str, key: u32| {
+        let value: String = (0..8192)
+            .map(|_| Uuid::new_v4().simple().to_string())
+            .collect();
+        let records = json!({"records": [{"key": key.to_string(), "value": value}]});
+        caller
+            .post(&format!("/v1/topics/{topic}/records"), records)
+            .await
+            .status
+    };
+    for number in 0..40 {
+        assert_eq!(write("mostly-live", number % 39).await, 200);
+        assert_eq!(write("overwritten", 0).await, 200);
+    }
+    let inside = format!("/proc/{}/root{}", node.pid(), node.storage().display());
+    let mut hog = std::fs::File::create(std::path::Path::new(&inside).join("hog")).unwrap();
+    while hog.write_all(&[1; 4096]).is_ok() {}
+    hog.set_len(hog.metadata().unwrap().len() - (3 << 20))
+        .unwrap();
+    wait_until("writes to be refused", || async {
+        write("overwritten", 0).await == 507
+    })
+    .await;
+
+    let compact = async |topic: &str| {
+        let path = format!("/v1/topics/{topic}");
+        caller
+            .put(&path, json!({"cleanup": "compact"}))
+            .await
+            .success();
+        caller.post(&format!("{path}/compact"), json!({})).await
+    };
+    assert_eq!(
+        compact("mostly-live").await.expect(507).field("code"),
+        "insufficient_storage"
+    );
+    compact("overwritten").await.expect(200);
+    wait_until("writes to be taken", || async {
+        write("overwritten", 0).await == 200
+    })
+    .await;
 }

@@ -200,3 +200,23 @@ async fn the_compose_files_nodes_form_a_healthy_cluster_that_answers_for_its_own
     assert_eq!(answer(format!("broker2:{first}")).await, 200);
     assert_eq!(answer(format!("evil.example:{first}")).await, 403);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probes_pass_with_any_address_as_host_but_not_with_any_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(
+        &dir.path().join("data"),
+        &["--allowed-hosts", "log.example.org"],
+    )
+    .await;
+    for (host, expected) in [
+        ("192.0.2.7:8080", [200, 200, 403]),
+        ("[2001:db8::7]:8080", [200, 200, 403]),
+        ("other.example.org", [403; 3]),
+    ] {
+        let caller = crate::auth::caller::Caller::anonymous(&node).with_header("host", host);
+        for (path, status) in std::iter::zip(["/healthz", "/readyz", "/v1/topics"], expected) {
+            assert_eq!(caller.get(path).await.status, status, "{host}{path}");
+        }
+    }
+}

@@ -117,6 +117,18 @@ impl Node {
         }
     }
 
+    /// As [`Self::start_as`], without waiting until the node is ready. Its peer address stays unknown.
+    pub fn spawn(mut node: Command, storage: &Path, listen: &str) -> Self {
+        node.args(["--listen", listen, "--storage"]).arg(storage);
+        Self {
+            process: node.stdout(Stdio::null()).spawn().unwrap(),
+            url: format!("http://{listen}"),
+            peers: String::new(),
+            storage: storage.to_owned(),
+            _temporary: None,
+        }
+    }
+
     pub fn url(&self) -> String {
         self.url.clone()
     }

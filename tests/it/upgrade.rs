@@ -2,6 +2,7 @@
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
+mod level;
 mod secured;
 
 use std::path::Path;
@@ -58,11 +59,7 @@ async fn single_node_opens(archive: &str) {
 
 async fn cluster_opens(archive: &str) {
     let (dir, expected) = extract(archive, "cluster");
-    // The nodes try the peer addresses in their metadata until gossip gives them the new ones.
-    let mut reserved = Vec::new();
-    for address in list(&expected["peers"]) {
-        reserved.push(reserve(text(address)).await);
-    }
+    let _reserved = reserve_peers(&expected).await;
     let names = ["n1", "n2", "n3"];
     let peers = names.map(|_| format!("127.0.0.1:{}", free_port()));
     let join = peers.join(",");
@@ -82,6 +79,15 @@ fn extract(archive: &str, part: &str) -> (TempDir, Value) {
     assert!(tar.current_dir(&dir).status().unwrap().success());
     let expected = std::fs::read(dir.path().join(expected)).unwrap();
     (dir, serde_json::from_slice(&expected).unwrap())
+}
+
+/// The nodes try the peer addresses in their metadata until gossip gives them the new ones.
+async fn reserve_peers(expected: &Value) -> Vec<(UdpSocket, TcpSocket)> {
+    let mut reserved = Vec::new();
+    for address in list(&expected["peers"]) {
+        reserved.push(reserve(text(address)).await);
+    }
+    reserved
 }
 
 /// Binds `address` without listening, so that no other process gets what is sent there.

@@ -10,12 +10,16 @@ use super::run::{Run, rounds};
 
 pub(super) const TOOLS: &[&str] = &["ip", "iptables-legacy", "tc", "unshare"];
 
-fn host(node: usize) -> String {
+pub(super) fn host(node: usize) -> String {
     format!("10.77.0.{}", node + 1)
 }
 
 /// A bridge, and a machine for each node.
 pub(super) async fn cluster() -> Cluster {
+    cluster_with(|_| {}).await
+}
+
+pub(super) async fn cluster_with(adjust: fn(&mut Seat)) -> Cluster {
     done("ip link add hub type bridge");
     done("ip addr add 10.77.0.254/24 dev hub");
     done("ip link set hub up");
@@ -39,7 +43,8 @@ pub(super) async fn cluster() -> Cluster {
             environment: vec![],
         }
     };
-    let seats = (0..NODES).map(machine).collect();
+    let mut seats: Vec<_> = (0..NODES).map(machine).collect();
+    seats.iter_mut().for_each(adjust);
     Cluster::seated(dir, seats).await
 }
 
@@ -69,7 +74,7 @@ pub(super) fn whole() {
     }
 }
 
-fn others(node: usize) -> [usize; 2] {
+pub(super) fn others(node: usize) -> [usize; 2] {
     [(node + 1) % NODES, (node + 2) % NODES]
 }
 

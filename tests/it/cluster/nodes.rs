@@ -4,22 +4,25 @@
 use std::fs::File;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 
 use pilgrimage::api::v1::{Cluster as Seen, PartitionInfo, PartitionList};
-use pilgrimage::client::{Client, ClientOptions};
+use pilgrimage::client::{Client, ClientOptions, Credentials};
 use pilgrimage::record::partition_for_key;
 use pilgrimage::types::{GroupName, TopicName, TopicPatch, limits};
 use rustix::process::Signal;
 
 use super::PARTITIONS;
 use super::load::REQUEST;
+use crate::auth::caller::Caller;
 use crate::support::{BINARY, Node, wait_for, wait_until};
 
 pub(super) const NAMES: [&str; 3] = ["one", "two", "three"];
 pub(super) const NODES: usize = NAMES.len();
 const CLIENTS: u16 = 8080;
-const PEERS: u16 = 9080;
+pub(super) const PEERS: u16 = 9080;
+const PASSWORD_VARIABLE: &str = "PILGRIMAGE_ADMIN_PASSWORD";
+const PASSWORD: &str = "correct horse battery";
 
 /// Where a node runs, and how it is started.
 #[derive(Debug, Clone)]
@@ -36,12 +39,29 @@ impl Seat {
     pub(super) fn peer(&self) -> String {
         format!("{}:{PEERS}", self.host)
     }
+
+    pub(super) fn require_auth(&mut self) {
+        self.environment.extend([
+            ("PILGRIMAGE_AUTH", "true".into()),
+            (PASSWORD_VARIABLE, PASSWORD.into()),
+        ]);
+    }
+
+    fn requires_auth(&self) -> bool {
+        self.environment
+            .iter()
+            .any(|(name, _)| *name == PASSWORD_VARIABLE)
+    }
 }
 
 pub(super) struct Cluster {
     pub(super) seats: Vec<Seat>,
     /// Whether nodes that start are told where the others are.
     pub(super) joins: bool,
+    /// What each node runs at its next start.
+    pub(super) binaries: Vec<PathBuf>,
+    /// An API key of `admin`, if the nodes require credentials.
+    token: Option<String>,
     nodes: Vec<Option<Node>>,
     /// For what is expected to work.
     clients: Vec<Client>,
@@ -60,6 +80,10 @@ impl Cluster {
 
     /// Three voters, ready when this returns.
     pub(super) async fn seated(dir: tempfile::TempDir, seats: Vec<Seat>) -> Self {
+        Self::running(Path::new(BINARY), dir, seats).await
+    }
+
+    pub(super) async fn running(binary: &Path, dir: tempfile::TempDir, seats: Vec<Seat>) -> Self {
         let options = ClientOptions {
             connect_timeout: REQUEST,
             timeout: REQUEST,
@@ -77,10 +101,23 @@ impl Cluster {
             nodes: seats.iter().map(|_| None).collect(),
             seats,
             joins: true,
+            binaries: vec![binary.to_owned(); NODES],
+            token: None,
             dir,
         };
         // Makes the secret that the others need.
         cluster.run(&[0]).await;
+        if cluster.seats[0].requires_auth() {
+            let (_, admin) = cluster
+                .caller(0)
+                .basic("admin", PASSWORD)
+                .api_key("admin")
+                .await;
+            for client in cluster.clients.iter_mut().chain(&mut cluster.hasty) {
+                *client = client.with_credentials(Credentials::token(admin.token()));
+            }
+            cluster.token = Some(admin.token().to_owned());
+        }
         cluster.run(&[1, 2]).await;
         wait_until("three voters", || async {
             let seen = cluster.hasty[0].cluster().await;
@@ -103,20 +140,41 @@ impl Cluster {
         }
     }
 
+    /// Starts a node that must refuse to run, and returns its log.
+    pub(super) fn refusal(&self, node: usize) -> String {
+        let (mut command, seat) = (self.command(node), &self.seats[node]);
+        command.args(["--listen", &format!("{}:{CLIENTS}", seat.host), "--storage"]);
+        let ended = command
+            .arg(&seat.storage)
+            .stderr(Stdio::piped())
+            .output()
+            .unwrap();
+        assert!(!ended.status.success());
+        String::from_utf8(ended.stderr).unwrap()
+    }
+
+    /// Starts a node without waiting for it.
+    pub(super) fn spawn(&mut self, node: usize) {
+        let (command, seat) = (self.command(node), &self.seats[node]);
+        let listen = format!("{}:{CLIENTS}", seat.host);
+        self.nodes[node] = Some(Node::spawn(command, &seat.storage, &listen));
+    }
+
     fn command(&self, node: usize) -> Command {
-        let seat = &self.seats[node];
+        let (seat, binary) = (&self.seats[node], &self.binaries[node]);
         let mut command = match seat.before.split_first() {
-            None => Command::new(BINARY),
+            None => Command::new(binary),
             Some((first, rest)) => {
                 let mut command = Command::new(first);
-                command.args(rest).arg(BINARY);
+                command.args(rest).arg(binary);
                 command
             }
         };
         let mut said = File::options();
         let said = said.create(true).append(true).open(self.said(node));
         command
-            .args(["start", "--id", NAMES[node], "--allow-anonymous"])
+            .args(["start", "--id", NAMES[node]])
+            .args((!seat.requires_auth()).then_some("--allow-anonymous"))
             .args(["--allowed-hosts", &seat.host])
             .env("PILGRIMAGE_STATE_DIR", self.dir.path().join("state"))
             .env_remove("PILGRIMAGE_URL")
@@ -149,6 +207,14 @@ impl Cluster {
 
     pub(super) fn hasty(&self) -> &[Client] {
         &self.hasty
+    }
+
+    /// Sends plain HTTP to a node that runs, and never retries.
+    pub(super) fn caller(&self, node: usize) -> Caller {
+        let caller = Caller::anonymous(self.nodes[node].as_ref().unwrap());
+        self.token
+            .as_ref()
+            .map_or(caller.clone(), |token| caller.bearer(token))
     }
 
     pub(super) fn pid(&self, node: usize) -> u32 {

@@ -1,0 +1,95 @@
+//! Planned changes fail no request, even of producers that never retry.
+
+use pilgrimage::types::{BrokerId, Partition, TopicName};
+
+use super::PARTITIONS;
+use super::network::others;
+use super::nodes::{Cluster, NAMES, NODES};
+use super::run::rounds;
+use super::strict::{Producers, Sent};
+use crate::auth::caller::Caller;
+use crate::console_cluster::Nodes;
+use crate::support::wait_until;
+use crate::trio::replicated;
+
+fn topic() -> TopicName {
+    "kept".parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moving_leaders_fails_no_request() {
+    let (cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
+    cluster.create(&topic, replicated()).await;
+    let producers = Producers::start((0..NODES).map(|node| cluster.caller(node)), &topic);
+    for round in 0..rounds(2) * 9 {
+        let partition = round as u32 % PARTITIONS;
+        let next = (cluster.leader(&topic, partition).await + 1) % NODES;
+        let next: BrokerId = NAMES[next].parse().unwrap();
+        producers.progress().await;
+        let client = &cluster.clients()[round / 3 % NODES];
+        client
+            .elect(&topic, Partition(partition), &next, false)
+            .await
+            .unwrap();
+    }
+    producers.finish(&mut sent).await;
+    assert_eq!(sent.failures, [""; 0]);
+    sent.assert_stored(&cluster.clients()[0], &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_fails_no_request_at_other_nodes_and_is_ready_only_in_sync() {
+    let (mut cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
+    cluster.create(&topic, replicated()).await;
+    for node in (0..rounds(1)).flat_map(|_| 0..NODES) {
+        let producers = Producers::start(others(node).map(|other| cluster.caller(other)), &topic);
+        producers.progress().await;
+        assert!(cluster.terminate(node).await.success());
+        producers.progress().await;
+        cluster.spawn(node);
+        let client = &cluster.hasty()[node];
+        wait_until("readiness", || async {
+            client
+                .readyz()
+                .await
+                .is_ok_and(|health| health.status == "ok")
+        })
+        .await;
+        for partition in client.partitions(&topic).await.unwrap().partitions {
+            assert!(
+                partition.isr.iter().any(|name| name == NAMES[node]),
+                "{partition:?}"
+            );
+        }
+        producers.finish(&mut sent).await;
+    }
+    assert_eq!(sent.failures, [""; 0]);
+    sent.assert_stored(&cluster.clients()[0], &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joining_and_draining_fail_no_request() {
+    let (mut cluster, topic, mut sent) = (Nodes::start().await, topic(), Sent::default());
+    cluster.topic(topic.as_str(), PARTITIONS).await;
+    let producers = Producers::start(cluster.nodes.iter().map(Caller::anonymous), &topic);
+    producers.progress().await;
+    cluster.add("four", "four").await;
+    let client = cluster.nodes[0].client();
+    client
+        .drain_node(&"two".parse().unwrap(), true)
+        .await
+        .unwrap();
+    wait_until("the drained node to hold no replica", || async {
+        let partitions = client.partitions(&topic).await.unwrap().partitions;
+        partitions.iter().all(|partition| {
+            partition
+                .replicas
+                .iter()
+                .all(|replica| replica.node != "two")
+        })
+    })
+    .await;
+    producers.finish(&mut sent).await;
+    assert_eq!(sent.failures, [""; 0]);
+    sent.assert_stored(&client, &topic).await;
+}

@@ -1,0 +1,71 @@
+//! A cluster of the previous release stays at its level until an operator finalizes the upgrade.
+
+use futures_util::future::join_all;
+
+use super::{Api, extract, reserve_peers};
+use crate::console_cluster::shows;
+use crate::support::{Node, command, free_port};
+use crate::webdriver::Browser;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
+    let (dir, expected) = extract("store-6db1ad5", "cluster");
+    let reserved = reserve_peers(&expected).await;
+    let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let start = async |node: usize| {
+        let (name, join) = (format!("n{}", node + 1), peers.join(","));
+        let arguments = [
+            "--id",
+            &name,
+            "--peer-listen",
+            &peers[node],
+            "--join",
+            &join,
+        ];
+        Node::start_in(&dir.path().join("cluster").join(&name), &arguments).await
+    };
+    let mut nodes = join_all((0..3).map(&start)).await;
+    Api::of(&nodes[0]).wait_in_sync(3).await;
+    drop(reserved);
+    let url = nodes[0].url();
+    let cluster = |action: &str| {
+        let mut command = command(dir.path());
+        let output = command
+            .args(["cluster", action])
+            .env("PILGRIMAGE_URL", &url)
+            .output()
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    };
+    let (_, said) = cluster("status");
+    assert!(
+        said.contains("2; all nodes support 3: run `pilgrimage cluster finalize`"),
+        "{said}"
+    );
+
+    assert!(nodes[2].terminate().success());
+    let (done, said) = cluster("finalize");
+    assert!(!done && said.contains("node n3 does not respond"), "{said}");
+    nodes[2] = start(2).await;
+
+    let browser = Browser::start().await;
+    browser.open(&format!("{url}/#/cluster")).await;
+    shows(&browser, "td[data-label=Levels]", &["2 to 3"; 3]).await;
+    browser.click("p button", Some("Finalize upgrade")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    browser
+        .find("p span", Some("The cluster is at level 3."))
+        .await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+    for node in &nodes {
+        let level = node.client().cluster_level().await.unwrap();
+        assert_eq!((level.level, level.available), (3, None));
+    }
+    assert_eq!(
+        cluster("finalize"),
+        (true, "The cluster is at level 3.\n".into())
+    );
+}
