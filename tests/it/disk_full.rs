@@ -5,10 +5,11 @@ use std::io::Write;
 
 use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, Offset, Outcome, Partition, TopicName};
+use reqwest::Method;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::auth::caller::Caller;
+use crate::auth::caller::{Caller, Reply};
 use crate::support::{Node, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,8 +113,8 @@ async fn compaction_on_a_nearly_full_disk_frees_space_or_is_refused() {
 
     let compact = async |topic: &str| {
         let path = format!("/v1/topics/{topic}");
-        caller
-            .put(&path, json!({"cleanup": "compact"}))
+        let patch = caller.request(Method::PATCH, &path);
+        Reply::to(patch.json(&json!({"cleanup": "compact"})))
             .await
             .success();
         caller.post(&format!("{path}/compact"), json!({})).await

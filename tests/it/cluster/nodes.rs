@@ -43,6 +43,7 @@ impl Seat {
     pub(super) fn require_auth(&mut self) {
         self.environment.extend([
             ("PILGRIMAGE_AUTH", "true".into()),
+            ("PILGRIMAGE_ALLOW_PLAINTEXT", "true".into()),
             (PASSWORD_VARIABLE, PASSWORD.into()),
         ]);
     }

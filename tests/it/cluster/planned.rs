@@ -81,12 +81,9 @@ async fn joining_and_draining_fail_no_request() {
         .unwrap();
     wait_until("the drained node to hold no replica", || async {
         let partitions = client.partitions(&topic).await.unwrap().partitions;
-        partitions.iter().all(|partition| {
-            partition
-                .replicas
-                .iter()
-                .all(|replica| replica.node != "two")
-        })
+        partitions
+            .iter()
+            .all(|partition| partition.replicas.iter().all(|replica| replica != "two"))
     })
     .await;
     producers.finish(&mut sent).await;

@@ -166,7 +166,10 @@ impl Membership {
                 () = quorum_loss::nobody_decides(&self.node) => false,
             }
         };
-        if tokio::time::timeout(LEAVE, left).await != Ok(true) {
+        if tokio::time::timeout(LEAVE, left).await == Ok(true) {
+            // A node that has not heard of it would still forward requests here.
+            let _ = tokio::time::timeout(LEAVE, self.node.catch_up_all()).await;
+        } else {
             tracing::warn!("cannot announce the shutdown; the cluster will detect it");
         }
         if self.node.store().is_leader() {
