@@ -156,7 +156,7 @@ async fn clusters_are_measured_and_give_back_what_they_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: 100,000 members join, which takes minutes"]
+#[ignore = "soak: 2,000 groups form, which takes minutes"]
 async fn consumers_are_measured_and_every_figure_is_one() {
     let shell = Shell::start(&[]).await;
     let line = "bench consumers -n 1000 --duration 100ms --members 4 --partitions 8 -o json";

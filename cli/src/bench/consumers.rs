@@ -187,7 +187,7 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
     figures.extend(run.messages().await?);
     figures.push(run.moves(args.members, args.partitions).await?);
     figures.extend(run.repeatable().await?);
-    figures.extend(run.memory().await?);
+    figures.extend(run.memory(args.records).await?);
     Ok(figures)
 }
 
@@ -485,10 +485,10 @@ impl Run {
         ))
     }
 
-    /// What the node's memory grows by.
-    async fn memory(&self) -> Result<Vec<Figure>, Failure> {
+    /// What the node's memory grows by. A run with few `records` adds fewer members.
+    async fn memory(&self, records: u64) -> Result<Vec<Figure>, Failure> {
         const GROUPS: usize = 2_000;
-        const FURTHER: usize = 50;
+        let further = (records as usize / (2 * GROUPS)).clamp(1, 50);
         let topic = self.topic("memory", 1).await?;
         self.fill(&topic, 20_000).await?;
         let memory = async || Ok::<_, Failure>(self.client.node().await?.memory as f64);
@@ -518,7 +518,7 @@ impl Run {
         let groups = one_more_each().await?;
         // Of few, what one takes is lost in what was free.
         let mut members = groups;
-        for _ in 0..FURTHER {
+        for _ in 0..further {
             members = one_more_each().await?;
         }
         let queue: GroupName = topic.as_str().parse()?;
@@ -544,7 +544,7 @@ impl Run {
             ),
             (
                 "memory of a further member",
-                each(members - groups, FURTHER * GROUPS),
+                each(members - groups, further * GROUPS),
             ),
             (
                 "memory of a message in flight",
