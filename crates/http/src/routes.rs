@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_committed_document_is_the_one_that_is_served() {
+    fn the_committed_openapi_document_is_the_one_that_is_served() {
         let path =
             std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../openapi/openapi.json");
         if std::env::var_os("UPDATE").is_some() {

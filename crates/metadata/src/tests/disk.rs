@@ -218,7 +218,7 @@ async fn a_database_of_a_newer_version_is_refused() {
          VALUES (7, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 4;
+    let known = 5;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
@@ -499,7 +499,8 @@ fn a_migration_never_changes_once_it_is_there() {
             (1, 3_888_106_962),
             (2, 3_202_157_428),
             (3, 3_763_544_646),
-            (4, 4_072_907_902)
+            (4, 4_072_907_902),
+            (5, 1_538_133_442)
         ]
     );
 }

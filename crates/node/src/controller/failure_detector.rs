@@ -547,8 +547,8 @@ mod tests {
         let fence = Act::Fence(NodeId(3), FIRST);
         assert_eq!(tick_with_heartbeats(&mut detector, &nodes, 100), [fence]);
         nodes[2].serving = false;
-        for now in [200, 300] {
-            assert_eq!(tick_with_heartbeats(&mut detector, &nodes, now), []);
+        for time in [200, 300] {
+            assert_eq!(tick_with_heartbeats(&mut detector, &nodes, time), []);
         }
         nodes[2].missed_pings = Some(0);
         let activate = Act::Activate(NodeId(3), FIRST);

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::desk::Desk;
 use super::fold::Subject;
-use super::task::Desk;
 use crate::partition::AppendError;
 
 /// Why a coordinator did not answer.

@@ -11,6 +11,7 @@
 //! and trims what stands before the oldest one that is needed.
 
 mod audit;
+mod desk;
 mod fold;
 mod handle;
 mod notes;
@@ -19,10 +20,11 @@ mod table;
 mod task;
 mod transaction;
 
+pub use desk::Desk;
 pub use fold::{Entry, Held, Subject};
 pub use handle::{Coordinator, Keeping, Lost};
 pub use table::Table;
-pub use task::{DeletesBy, Desk, spawn};
+pub use task::{DeletesBy, spawn};
 pub use transaction::{Transaction, TransactionAppend};
 
 /// The internal topic that holds the state of groups, queues and transactions.

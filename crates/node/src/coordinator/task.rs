@@ -9,91 +9,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::audit::{Audit, Folded};
-use super::fold::{Entry, Fold, Held, Subject, record};
+use super::desk::Desk;
+use super::fold::{Entry, Fold, Subject, record};
 use super::handle::{Coordinator, Lost, Release, Work};
 use super::notes::Notes;
 use super::stopwatch::Stopwatch;
 use super::table::Table;
-use super::transaction::Transaction;
 use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle, Role};
 use pilgrimage_core::group::Topics;
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tasks::Tasks;
-use pilgrimage_core::types::{
-    Acks, Clock, GroupName, LeaderEpoch, Offset, Shape, Timestamp, limits,
-};
+use pilgrimage_core::types::{Acks, Clock, LeaderEpoch, Offset, Shape, Timestamp, limits};
 use pilgrimage_metadata::{TopicEntry, View};
-
-/// The state, for as long as one request looks at it.
-pub struct Desk<'a> {
-    fold: &'a mut Fold,
-    entries: Vec<(Subject, Entry)>,
-    stirs: bool,
-    /// The topics that exist, at least as new as the metadata that gave this node the lead.
-    pub topics: Arc<Topics>,
-    /// Milliseconds of this coordinator's monotonic clock.
-    pub now: u64,
-    /// The wall clock, for what is scheduled or long unused.
-    pub wall: Timestamp,
-    /// When a backup was last restored, in milliseconds since 1970; 0 if never.
-    pub restored_at: u64,
-}
-
-impl Desk<'_> {
-    /// What goes by this name.
-    pub fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
-        self.fold.held(subject)
-    }
-
-    /// The names of the groups and queues here, with what they are.
-    pub fn groups(&self) -> impl Iterator<Item = (&GroupName, &Held)> {
-        self.fold
-            .groups()
-            .filter_map(|(subject, held)| match subject {
-                Subject::Group(name) => Some((name, held)),
-                Subject::Transaction(_) | Subject::Aborted(_) => None,
-            })
-    }
-
-    /// Transactions of which something is still to be done, by the hash of their keys.
-    pub fn unfinished(&self) -> impl Iterator<Item = (u128, &Transaction)> {
-        self.fold.open()
-    }
-
-    /// How many transactions will never be decided though somebody may still want to.
-    pub fn aborted(&self) -> usize {
-        self.fold.aborted().count()
-    }
-
-    /// Has changes written down that the state has already taken in.
-    pub fn write(&mut self, subject: Subject, entry: Entry) {
-        if !entry.is_empty() {
-            self.entries.push((subject, entry));
-        }
-    }
-
-    /// Puts something in place of what went by this name.
-    pub fn put(&mut self, subject: Subject, held: Held) {
-        self.write(subject.clone(), Entry::Whole(held.clone()));
-        self.fold.put(subject, held);
-    }
-
-    /// Forgets what went by this name.
-    pub fn remove(&mut self, subject: Subject) {
-        self.fold.remove(&subject);
-        self.write(subject, Entry::Gone);
-    }
-
-    /// Whether anything is to be written down.
-    pub(super) fn changes(&self) -> bool {
-        !self.entries.is_empty()
-    }
-
-    /// Has everybody who waits ask again, once this is committed.
-    pub fn stir(&mut self) {
-        self.stirs = true;
-    }
-}
 
 /// The time by which something may be forgotten for its age; none while no clock can be believed
 /// (PROTOCOL C3).

@@ -141,9 +141,9 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
     ("crates/node/src/node/rpc/append_batcher.rs", 1),
     // What heartbeats have shown: their task writes it, and requests read it.
-    ("crates/node/src/node/contact.rs", 1),
+    ("crates/node/src/node/contact.rs", 2),
     // The claims of restored nodes: peers add theirs while this node decides.
-    ("crates/node/src/membership/restore/meeting.rs", 1),
+    ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("crates/broker/src/queues/waiters.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.

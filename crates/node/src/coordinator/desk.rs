@@ -1,0 +1,79 @@
+//! A request's access to the coordinator's state.
+
+use std::sync::Arc;
+
+use super::fold::{Entry, Fold, Held, Subject};
+use super::transaction::Transaction;
+use pilgrimage_core::group::Topics;
+use pilgrimage_core::types::{GroupName, Timestamp};
+
+/// The state, for as long as one request looks at it.
+pub struct Desk<'a> {
+    pub(super) fold: &'a mut Fold,
+    pub(super) entries: Vec<(Subject, Entry)>,
+    pub(super) stirs: bool,
+    /// The topics that exist, at least as new as the metadata that gave this node the lead.
+    pub topics: Arc<Topics>,
+    /// Milliseconds of this coordinator's monotonic clock.
+    pub now: u64,
+    /// The wall clock, for what is scheduled or long unused.
+    pub wall: Timestamp,
+    /// When a backup was last restored, in milliseconds since 1970; 0 if never.
+    pub restored_at: u64,
+}
+
+impl Desk<'_> {
+    /// What goes by this name.
+    pub fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
+        self.fold.held(subject)
+    }
+
+    /// The names of the groups and queues here, with what they are.
+    pub fn groups(&self) -> impl Iterator<Item = (&GroupName, &Held)> {
+        self.fold
+            .groups()
+            .filter_map(|(subject, held)| match subject {
+                Subject::Group(name) => Some((name, held)),
+                Subject::Transaction(_) | Subject::Aborted(_) => None,
+            })
+    }
+
+    /// Transactions of which something is still to be done, by the hash of their keys.
+    pub fn unfinished(&self) -> impl Iterator<Item = (u128, &Transaction)> {
+        self.fold.open()
+    }
+
+    /// How many transactions will never be decided though somebody may still want to.
+    pub fn aborted(&self) -> usize {
+        self.fold.aborted().count()
+    }
+
+    /// Has changes written down that the state has already taken in.
+    pub fn write(&mut self, subject: Subject, entry: Entry) {
+        if !entry.is_empty() {
+            self.entries.push((subject, entry));
+        }
+    }
+
+    /// Puts something in place of what went by this name.
+    pub fn put(&mut self, subject: Subject, held: Held) {
+        self.write(subject.clone(), Entry::Whole(held.clone()));
+        self.fold.put(subject, held);
+    }
+
+    /// Forgets what went by this name.
+    pub fn remove(&mut self, subject: Subject) {
+        self.fold.remove(&subject);
+        self.write(subject, Entry::Gone);
+    }
+
+    /// Whether anything is to be written down.
+    pub(super) fn changes(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    /// Has everybody who waits ask again, once this is committed.
+    pub fn stir(&mut self) {
+        self.stirs = true;
+    }
+}
