@@ -225,3 +225,13 @@ async fn the_client_takes_any_subject_and_returns_whole_errors() {
     assert_eq!(error.error_code(), Some(RegistryError::INCOMPATIBLE));
     assert!(error.to_string().contains("note9"), "{error}");
 }
+
+#[tokio::test]
+async fn an_import_keeps_the_guid_that_the_command_names() {
+    let shell = Shell::start(&[]).await;
+    let guid = "01010101-0101-0101-0101-010101010101";
+    shell.schema("mode --set import", "").ok();
+    let line = format!("register orders --id 41 --version 3 --guid {guid}");
+    shell.schema(&line, order("")).ok();
+    assert_eq!(shell.schema("get orders -o json", "").json()["guid"], guid);
+}

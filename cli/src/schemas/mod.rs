@@ -42,6 +42,9 @@ enum Action {
         /// In import mode: the version that it had there.
         #[arg(long, requires = "id")]
         version: Option<u32>,
+        /// In import mode: the GUID that it had there, by which records may name it.
+        #[arg(long, requires = "id")]
+        guid: Option<String>,
     },
     /// Print a schema. `-o json` adds its id, type and references.
     Get {
@@ -148,11 +151,19 @@ pub(crate) async fn run(args: SchemaArgs, target: &Target, output: Output) -> Re
             schema,
             id,
             version,
+            guid,
         } => {
             let schema = schema.read()?;
-            let registered = match id.zip(version) {
-                Some((id, version)) => client.import_schema(&subject, &schema, id, version).await?,
-                None => client.register_schema(&subject, &schema).await?,
+            let registered = match (id.zip(version), guid) {
+                (Some((id, version)), Some(guid)) => {
+                    let import =
+                        client.import_schema_with_guid(&subject, &schema, id, version, &guid);
+                    import.await?
+                }
+                (Some((id, version)), None) => {
+                    client.import_schema(&subject, &schema, id, version).await?
+                }
+                (None, _) => client.register_schema(&subject, &schema).await?,
             };
             output.one(&registered, || label(&registered))
         }

@@ -156,10 +156,37 @@ impl Client {
         id: u32,
         version: u32,
     ) -> Result<SchemaVersion> {
+        self.import(subject, schema, (id, version), None).await
+    }
+
+    /// As [`import_schema`](Self::import_schema), and keeps the GUID by which records may name the schema.
+    ///
+    /// # Errors
+    /// As `import_schema`; [`RegistryError::INVALID_SCHEMA`] if `guid` is not a UUID.
+    pub async fn import_schema_with_guid(
+        &self,
+        subject: &str,
+        schema: &SchemaDefinition,
+        id: u32,
+        version: u32,
+        guid: &str,
+    ) -> Result<SchemaVersion> {
+        self.import(subject, schema, (id, version), Some(guid))
+            .await
+    }
+
+    async fn import(
+        &self,
+        subject: &str,
+        schema: &SchemaDefinition,
+        (id, version): (u32, u32),
+        guid: Option<&str>,
+    ) -> Result<SchemaVersion> {
         let path = format!("/subjects/{}/versions", segment(subject)?);
         let mut body = serde_json::to_value(schema).map_err(ClientError::from)?;
         body["id"] = id.into();
         body["version"] = version.into();
+        body["guid"] = guid.into();
         self.request(Method::POST, &path).submit(&body).await
     }
 

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use rust_embed::EmbeddedFile;
 
 use super::error::ApiError;
-use super::{App, docs};
+use super::{App, docs, registry};
 use pilgrimage_core::types::Code;
 
 /// Looks up a file of the console by its path. The crate above embeds them, so that editing one does not recompile this.
@@ -42,7 +42,10 @@ pub(super) async fn fallback(
     let path = request.uri().path();
     let is_get = matches!(*request.method(), Method::GET | Method::HEAD);
     let (files, headers) = (app.console, request.headers());
-    let page = docs::page(files, path, headers).or_else(|| console(files, path, headers));
+    let page = match path {
+        "/" => root(files, headers),
+        _ => docs::page(files, path, headers).or_else(|| console(files, path, headers)),
+    };
     match page {
         Some(page) if is_get => page,
         Some(_) => {
@@ -55,6 +58,14 @@ pub(super) async fn fallback(
         )
         .into_response(),
     }
+}
+
+/// The console, or for a client of the schema registry, its root.
+fn root(files: Console, headers: &HeaderMap) -> Option<Response<Body>> {
+    let mut page = registry::protocol::root(headers).or_else(|| console(files, "/", headers))?;
+    let accept = HeaderValue::from_static("accept");
+    page.headers_mut().append(header::VARY, accept);
+    Some(page)
 }
 
 /// A file of the console.

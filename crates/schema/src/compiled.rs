@@ -22,10 +22,14 @@ pub enum Compiled {
 
 impl Compiled {
     /// Parses `text`. `imports` has all direct and indirect references, each after those that it uses.
+    /// The result may have flaws, for which only an import takes it.
     pub fn parse(kind: SchemaType, text: &str, imports: &[Import<'_>]) -> Result<Self, String> {
         Ok(match kind {
             SchemaType::Avro => Self::Avro(avro::Schema::parse(text, imports)?),
-            SchemaType::Json => Self::Json(json::Schema::parse(text, imports)?),
+            SchemaType::Json => Self::Json(
+                json::Schema::parse(text, imports)
+                    .or_else(|why| json::Schema::unchecked(text, why))?,
+            ),
             SchemaType::Protobuf => Self::Protobuf(protobuf::Schema::parse(text, imports)?),
         })
     }
@@ -36,6 +40,20 @@ impl Compiled {
             Self::Json(_) => SchemaType::Json,
             Self::Protobuf(_) => SchemaType::Protobuf,
         }
+    }
+
+    /// What makes the schema invalid, although other registries may hold it. The messages are sorted.
+    pub(crate) fn flaws(&self) -> &[String] {
+        match self {
+            Self::Avro(schema) => schema.flaws(),
+            Self::Json(schema) => schema.flaws(),
+            Self::Protobuf(schema) => schema.flaws(),
+        }
+    }
+
+    /// Whether release 6db1ad5 cannot compile the schema.
+    pub(crate) fn needs_level_3(&self) -> bool {
+        !self.flaws().is_empty() || matches!(self, Self::Json(schema) if schema.has_new_patterns())
     }
 
     /// The text to store. It is the same for schemas that are equal once parsed, and parses to this schema.
@@ -86,7 +104,7 @@ impl Compiled {
     /// Checks the payload of the wire format.
     pub(crate) fn check_payload(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Violation> {
         match self {
-            Self::Avro(schema) => schema.check(payload),
+            Self::Avro(schema) => schema.check(&schema.datum(payload)),
             Self::Json(schema) => schema.check(payload),
             Self::Protobuf(schema) => schema.check(indexes, payload),
         }
@@ -95,7 +113,12 @@ impl Compiled {
     /// Checks plain JSON and appends it as a payload. For Protobuf it is the file's first message.
     pub(crate) fn encode(&self, json: &[u8], payload: &mut Vec<u8>) -> Result<(), Violation> {
         match self {
-            Self::Avro(schema) => schema.encode(json, payload),
+            Self::Avro(schema) => {
+                let start = payload.len();
+                schema.encode(json, payload)?;
+                schema.datum_to_payload(payload, start);
+                Ok(())
+            }
             Self::Json(schema) => schema.check(json).map(|()| payload.extend_from_slice(json)),
             Self::Protobuf(schema) => schema.encode(json, payload),
         }
@@ -104,7 +127,7 @@ impl Compiled {
     /// A payload as JSON.
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
         match self {
-            Self::Avro(schema) => schema.decode(payload),
+            Self::Avro(schema) => schema.decode(&schema.datum(payload)),
             Self::Json(_) => json::decode(payload),
             Self::Protobuf(schema) => schema.decode(indexes, payload),
         }

@@ -39,7 +39,7 @@ impl RegistryError {
     pub const INVALID_SCHEMA: u32 = 42201;
     /// The version is not a positive number or `latest`.
     pub const INVALID_VERSION: u32 = 42202;
-    /// There is no such compatibility level.
+    /// There is no such compatibility level or setting.
     pub const INVALID_LEVEL: u32 = 42203;
     /// There is no such mode.
     pub const INVALID_MODE: u32 = 42204;
@@ -47,7 +47,7 @@ impl RegistryError {
     pub const NOT_PERMITTED: u32 = 42205;
     /// Another schema or a topic still uses what was to be deleted.
     pub const REFERENCED: u32 = 42206;
-    /// An imported id belongs to another schema.
+    /// An imported id, version or GUID belongs to another schema.
     pub const ID_DIFFERS: u32 = 42207;
     /// The subject's name is not valid.
     pub const INVALID_SUBJECT: u32 = 42208;

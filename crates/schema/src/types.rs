@@ -150,10 +150,10 @@ pub struct SchemaDefinition {
     /// The registered schemas that it uses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<SchemaReference>,
-    /// Tags and properties, which the registry keeps for clients.
+    /// Tags and properties, which the registry keeps for clients. Without any, a new version inherits them; `{}` removes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Value>,
-    /// Rules, which clients run and the registry only keeps.
+    /// Rules, which clients run and the registry only keeps. They are inherited as metadata is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
 }
@@ -186,7 +186,7 @@ pub struct SchemaVersion {
     pub version: u32,
     /// The schema's id, which is the same in all subjects of a context.
     pub id: u32,
-    /// A hash of the definition, in the form of a UUID.
+    /// A hash of the definition in the form of a UUID, or the GUID that it was imported with.
     pub guid: String,
     /// The schema.
     #[serde(flatten)]

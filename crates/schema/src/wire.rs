@@ -121,6 +121,16 @@ pub fn encode(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violat
     Ok(data)
 }
 
+/// As [`encode`], for a value from cluster level 3 on. Under an Avro `bytes` schema of release 6db1ad5, [`encode`]
+/// writes a length as that release did, so that a key keeps its bytes. A value need not.
+pub fn encode_value(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violation> {
+    let mut data = encode(id, schema, json)?;
+    if let Compiled::Avro(schema) = schema {
+        schema.drop_kept_length(&mut data, 1 + size_of_val(&id));
+    }
+    Ok(data)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -51,3 +51,19 @@ async fn a_subject_is_hidden_from_every_route_without_the_right_to_it() {
         .await
         .success();
 }
+
+#[tokio::test]
+async fn a_resolved_schema_needs_the_right_to_read_its_references() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    admin.register("secret", avro(&["pin:int"])).await.success();
+    let referring = json!({"schema": "\"Order\"", "references": [{"name": "Order", "subject": "secret", "version": 1}]});
+    admin.register("team-a", referring).await.success();
+    let ada = admin.user("ada", &[]).await;
+    admin.acl("ada allow all subject team-*").await;
+    ada.get("/schemas/ids/2").await.expect(200);
+    let resolved = "/schemas/ids/2?format=resolved";
+    let refusal = ada.get(resolved).await.error(403);
+    assert!(refusal.contains("read subject secret"), "{refusal}");
+    assert!(admin.get(resolved).await.field("schema").contains("pin"));
+}

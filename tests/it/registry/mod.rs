@@ -1,6 +1,7 @@
 //! The schema registry's routes, as an HTTP client sees them.
 
 mod cluster;
+mod confluent;
 mod input;
 mod routes;
 

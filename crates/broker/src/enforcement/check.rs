@@ -121,6 +121,9 @@ impl<'a> Rule<'a> {
         let (id, schema) = self.resolver.resolve(schemas, key)?;
         let checked = match framed {
             Some(framed) => framed.check(schema).map(|()| None),
+            None if encode && matches!(self.part, Part::Value) && 3 <= schemas.catalog.level() => {
+                as_json(data, format, |json| wire::encode_value(*id, schema, json)).map(Some)
+            }
             None if encode => {
                 as_json(data, format, |json| wire::encode(*id, schema, json)).map(Some)
             }

@@ -61,8 +61,7 @@ impl SchemaCache {
     ) -> Result<Arc<Compiled>, RegistryError> {
         let guid = registry.guid(context, id).ok_or_else(schema_not_found)?;
         let entry = self.0.get_or_insert_with(guid, || {
-            let (compiled, bytes) =
-                registry.compile(context, &registry.definition(context, id)?)?;
+            let (compiled, bytes) = registry.load(context, id)?;
             Ok::<_, RegistryError>((Arc::new(compiled), bytes))
         });
         Ok(entry?.0)

@@ -55,6 +55,10 @@ impl Entries for Stored<'_> {
             Box::new(self.0.under(prefix))
         }
     }
+
+    fn level(&self) -> u32 {
+        self.0.level()
+    }
 }
 
 /// Whether a topic enforces the subject.

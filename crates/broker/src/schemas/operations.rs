@@ -4,7 +4,7 @@ use super::{Stored, is_bound};
 use crate::Broker;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
-use pilgrimage_schema::registry::{Load, Requested};
+use pilgrimage_schema::registry::{Load, Requested, parse_guid};
 use pilgrimage_schema::{
     CompatibilityReport, RegistryConfig, RegistryError, RegistryMode, SchemaDefinition,
     SchemaVersion, SubjectName, VersionId,
@@ -17,6 +17,7 @@ fn requested(subject: &str, definition: &SchemaDefinition) -> Result<Requested, 
         normalize: false,
         id: None,
         version: None,
+        guid: None,
     })
 }
 
@@ -53,6 +54,27 @@ impl Broker {
         let request = Requested {
             id: Some(id),
             version: Some(version),
+            ..requested(subject, definition)?
+        };
+        self.register_requested(request).await
+    }
+
+    /// As [`import_schema`](Self::import_schema), and keeps the GUID by which records may name the schema.
+    ///
+    /// # Errors
+    /// As `import_schema`; [`RegistryError::INVALID_SCHEMA`] if `guid` is not a UUID.
+    pub async fn import_schema_with_guid(
+        &self,
+        subject: &str,
+        definition: &SchemaDefinition,
+        id: u32,
+        version: u32,
+        guid: &str,
+    ) -> Result<SchemaVersion, RegistryError> {
+        let request = Requested {
+            id: Some(id),
+            version: Some(version),
+            guid: Some(parse_guid(guid)?),
             ..requested(subject, definition)?
         };
         self.register_requested(request).await

@@ -195,14 +195,27 @@ impl Call {
         id: u32,
         definition: &mut SchemaDefinition,
     ) -> Result<(), Refusal> {
-        if definition.schema_type == SchemaType::Protobuf
-            && self.param("format") == Some("serialized")
-        {
-            let context = context.to_owned();
-            let serialized = self
-                .broker()
-                .query_registry(move |_, load| Ok(load(&context, id)?.serialized()));
-            definition.schema = serialized.await?.unwrap_or_default();
+        let context = context.to_owned();
+        let format = self.param("format").map(str::to_ascii_lowercase);
+        match (definition.schema_type, format.as_deref()) {
+            (SchemaType::Protobuf, Some("serialized")) => {
+                let serialized = self
+                    .broker()
+                    .query_registry(move |_, load| Ok(load(&context, id)?.serialized()));
+                definition.schema = serialized.await?.unwrap_or_default();
+            }
+            (SchemaType::Avro, Some("resolved")) if !definition.references.is_empty() => {
+                let resolved = self.broker().query_registry(move |registry, _| {
+                    registry.resolved(&context, &registry.definition(&context, id)?)
+                });
+                let (text, subjects) = resolved.await?;
+                // The text shows the schemas of these subjects.
+                for subject in &subjects {
+                    self.require(Operation::Read, subject).await?;
+                }
+                definition.schema = text;
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -64,7 +64,8 @@ pub(super) struct Normalize {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Format {
-    /// `serialized` returns a Protobuf schema as a `FileDescriptorProto` in base64.
+    /// `serialized` returns a Protobuf schema as a `FileDescriptorProto` in base64. `resolved` returns an Avro
+    /// schema with the types of its references written out.
     format: Option<String>,
 }
 

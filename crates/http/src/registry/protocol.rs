@@ -79,6 +79,13 @@ pub(super) fn response_type(headers: &HeaderMap) -> Result<&'static str, Registr
         .ok_or_else(|| bare(StatusCode::NOT_ACCEPTABLE))
 }
 
+/// The response to `GET /` for a client that prefers JSON to the console. Registry clients test their connection so.
+pub(crate) fn root(headers: &HeaderMap) -> Option<Response<Body>> {
+    let kind = response_type(headers).ok()?;
+    let is_preferred = preference(headers, "text/html") < preference(headers, kind);
+    is_preferred.then(|| ([(header::CONTENT_TYPE, kind)], "{}").into_response())
+}
+
 /// Checks the media type of a body. A form is what `curl -d` sends; the browser guard keeps web pages out.
 pub(super) fn check_body_type(headers: &HeaderMap) -> Result<(), RegistryError> {
     match media_type(headers).as_deref() {

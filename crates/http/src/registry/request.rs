@@ -22,7 +22,7 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::types::Code;
 use pilgrimage_schema::nesting::parse_json;
-use pilgrimage_schema::registry::Requested;
+use pilgrimage_schema::registry::{Requested, parse_guid};
 use pilgrimage_schema::{SubjectName, limits};
 
 /// Room for the largest schema, escaped.
@@ -74,16 +74,18 @@ pub(super) struct SchemaRequest {
     schema_type: Option<String>,
     /// The registered schemas that it uses.
     references: Option<Vec<SchemaReference>>,
-    /// Tags and properties, which the registry keeps for clients.
+    /// Tags and properties, which the registry keeps for clients. Absent means those of the latest version, and `{}` none.
     #[schema(value_type = Option<Value>)]
     metadata: Option<Box<RawValue>>,
-    /// Rules, which clients run and the registry only keeps.
+    /// Rules, which clients run and the registry only keeps. They are inherited as metadata is.
     #[schema(value_type = Option<Value>)]
     rule_set: Option<Box<RawValue>>,
     /// In import mode, the id to give it.
     id: Option<i32>,
     /// In import mode, the version to give it.
     version: Option<i32>,
+    /// In import mode, the GUID to give it.
+    guid: Option<String>,
 }
 
 fn bounded(field: &str, json: Option<Box<RawValue>>) -> Result<Option<Value>, RegistryError> {
@@ -120,12 +122,14 @@ impl SchemaRequest {
         definition.references = references;
         definition.metadata = bounded("metadata", self.metadata)?;
         definition.rule_set = bounded("ruleSet", self.rule_set)?;
+        let guid = self.guid.filter(|guid| !guid.is_empty());
         Ok(Requested {
             subject,
             definition,
             normalize: call.flag("normalize"),
             id: positive(self.id),
             version: positive(self.version),
+            guid: guid.as_deref().map(parse_guid).transpose()?,
         })
     }
 }

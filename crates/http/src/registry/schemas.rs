@@ -18,7 +18,7 @@ use pilgrimage_schema::registry::{Version, schema_not_found};
 /// A schema, whichever subjects have it.
 #[derive(Debug, Serialize, ToSchema)]
 struct RegisteredSchema {
-    /// A hash of the definition, in the form of a UUID.
+    /// A hash of the definition in the form of a UUID, or the GUID that it was imported with.
     guid: String,
     #[serde(flatten)]
     definition: SchemaDefinition,

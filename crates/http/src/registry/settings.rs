@@ -1,5 +1,8 @@
 //! Configuration and modes of the registry, a context or a subject.
 
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -12,7 +15,7 @@ use pilgrimage_api::v1::{
 };
 use pilgrimage_core::auth::Operation::{Alter, Read};
 
-/// The settings to change; the others keep their values.
+/// The settings to change; the others keep their values. A setting that the registry does not have is refused.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ConfigChange {
@@ -27,6 +30,47 @@ pub(super) struct ConfigChange {
     /// Whether schemas are normalized before they are registered or looked up.
     #[serde(skip_serializing_if = "Option::is_none")]
     normalize: Option<bool>,
+}
+
+/// The body of a `PUT`, with the members that are not settings of this registry.
+#[derive(Deserialize)]
+pub(super) struct ConfigBody {
+    #[serde(flatten)]
+    change: ConfigChange,
+    #[serde(flatten)]
+    others: BTreeMap<String, Option<OtherValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum OtherValue {
+    Flag(bool),
+    Text(String),
+    Any(IgnoredAny),
+}
+
+impl ConfigBody {
+    /// Refuses the settings that would have no effect. Clients also send those that they leave off.
+    fn supported(self) -> Result<ConfigChange, RegistryError> {
+        let is_off = |name: &str, value: &Option<OtherValue>| match (name, value) {
+            (_, None) => true,
+            ("validateFields" | "validateRules", Some(OtherValue::Flag(is_on))) => !is_on,
+            (_, Some(OtherValue::Text(text))) => text.is_empty(),
+            _ => false,
+        };
+        let others = self.others.iter();
+        let refused = others.filter(|(name, value)| !is_off(name, value));
+        let names: Vec<_> = refused.map(|(name, _)| name.as_str()).take(20).collect();
+        if names.is_empty() {
+            return Ok(self.change);
+        }
+        let message = format!(
+            "This registry does not support {:.500}, so nothing was changed. Its settings are compatibility, \
+             compatibilityPolicy and normalize",
+            names.join(", ")
+        );
+        Err(RegistryError::new(RegistryError::INVALID_LEVEL, message))
+    }
 }
 
 /// The configuration that was removed.
@@ -74,18 +118,16 @@ pub(super) async fn get_subject_config(call: Call) -> Reply {
 /// Change the registry's configuration.
 #[utoipa::path(put, path = "/config", tag = TAG, request_body = ConfigChange,
     responses((status = 200, body = ConfigChange)))]
-pub(super) async fn put_config(call: Call, change: Json<ConfigChange>) -> Reply {
-    put_subject_config(call, change).await
+pub(super) async fn put_config(call: Call, body: Json<ConfigBody>) -> Reply {
+    put_subject_config(call, body).await
 }
 
 /// Change the configuration of a subject or a context.
 #[utoipa::path(put, path = "/config/{subject}", tag = TAG, params(Subject), request_body = ConfigChange,
     responses((status = 200, body = ConfigChange)))]
-pub(super) async fn put_subject_config(
-    call: Call,
-    Json(change, _share): Json<ConfigChange>,
-) -> Reply {
+pub(super) async fn put_subject_config(call: Call, Json(body, _share): Json<ConfigBody>) -> Reply {
     let scope = call.scope(Alter).await?;
+    let change = body.supported()?;
     let mut config = RegistryConfig::default();
     config.compatibility_level = change.compatibility.map(|text| text.parse()).transpose()?;
     config.compatibility_policy = change

@@ -166,7 +166,8 @@ pub(super) async fn check_schema(call: Call, Json(body, _share): Json<SchemaRequ
 
 /// Check a schema against one version.
 ///
-/// With `latest` and a transitive level, it is checked against all versions.
+/// With `latest` and a transitive level, it is checked against all versions. A subject's first schema is compatible
+/// with `latest`.
 #[utoipa::path(post, path = "/compatibility/subjects/{subject}/versions/{version}", tag = TAG,
     params(Subject, VersionNumber, Normalize, Verbose), request_body = SchemaRequest,
     responses((status = 200, body = CompatibilityReport)))]

@@ -187,10 +187,9 @@ impl<'a, const RENDER: bool> Decoder<'a, RENDER> {
     fn record(&mut self, record: &Record, depth: usize) -> Result<(), Violation> {
         self.write("{");
         for (position, field) in record.fields.iter().enumerate() {
-            // Names have no character that needs an escape.
-            self.write(if position == 0 { "\"" } else { ",\"" });
-            self.write(&field.name);
-            self.write("\":");
+            self.write(if position == 0 { "" } else { "," });
+            self.write_json(&field.name)?;
+            self.write(":");
             self.value(field.type_id, depth)
                 .map_err(|e| within(&field.name, e))?;
         }
@@ -249,7 +248,7 @@ impl<'a, const RENDER: bool> Decoder<'a, RENDER> {
         let (id, start) = (union.branches[position], self.json.len());
         self.value(id, depth)?;
         if RENDER && !self.reads_back(union, position, start) {
-            let label = format!("{{\"{}\":", self.model[id].label());
+            let label = format!("{{{}:", serde_json::Value::from(self.model[id].label()));
             self.json.splice(start..start, label.into_bytes());
             self.write("}");
         }

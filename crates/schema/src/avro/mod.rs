@@ -10,6 +10,8 @@ mod json;
 mod logical;
 mod model;
 mod parse;
+mod payload;
+pub(crate) mod resolved;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -23,6 +25,8 @@ pub struct Schema {
     model: Model,
     text: String,
     normalized: String,
+    /// Whether stored records of a `bytes` schema may have a length.
+    may_have_length: bool,
 }
 
 impl Schema {
@@ -33,7 +37,13 @@ impl Schema {
             model: parse::model(&document, imports)?,
             text: text::compact(text)?,
             normalized: text::normalized(document),
+            may_have_length: false,
         })
+    }
+
+    /// Its own names that are not valid in Avro, as messages.
+    pub(crate) fn flaws(&self) -> &[String] {
+        &self.model.flaws
     }
 
     /// The text to store.

@@ -16,6 +16,8 @@ pub(super) struct Model {
     pub(super) root: TypeId,
     /// The number of fields and union branches, to which work budgets are scaled.
     pub(super) size: usize,
+    /// The invalid names of the schema itself, as sorted messages. Other registries hold such schemas.
+    pub(super) flaws: Vec<String>,
 }
 
 impl Index<TypeId> for Model {

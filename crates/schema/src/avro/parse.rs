@@ -1,6 +1,6 @@
 //! Builds the model from the JSON of a schema and its references.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -39,6 +39,7 @@ pub(super) fn model(schema: &Value, imports: &[Import<'_>]) -> Result<Model, Str
         root: parser.document(schema)?,
         types: parser.types,
         size: parser.size,
+        flaws: parser.flaws.into_iter().collect(),
     })
 }
 
@@ -52,12 +53,25 @@ struct Parser<'a> {
     primitives: HashMap<&'a str, TypeId>,
     /// The first type of the current document. Those before it come from references.
     first_own: TypeId,
+    /// The invalid names of the current document.
+    flaws: BTreeSet<String>,
 }
 
 impl<'a> Parser<'a> {
     fn document(&mut self, schema: &'a Value) -> Result<TypeId, String> {
         self.first_own = self.types.len();
+        self.flaws.clear();
         self.schema(schema, "").map_err(|error| error.to_string())
+    }
+
+    fn check_name(&mut self, what: &str, name: &str) -> Result<(), Violation> {
+        if name.len() > NAME_BYTES {
+            return Err(too_long(what, name));
+        }
+        if !is_identifier(name) {
+            self.flaws.insert(invalid_name(what, name));
+        }
+        Ok(())
     }
 
     fn add(&mut self, kind: Kind, logical: Option<Logical>, name: Option<Name>) -> TypeId {
@@ -158,6 +172,11 @@ impl<'a> Parser<'a> {
                 (false, _) => Err(violation(format!("the type {full} is defined twice"))),
             };
         }
+        let (namespace, short) = split_name(&full);
+        self.check_name("name", short)?;
+        if *full != *short && !namespace.split('.').all(is_identifier) {
+            self.flaws.insert(invalid_name("namespace", namespace));
+        }
         let name = Name {
             full: Arc::clone(&full),
             aliases: aliases(attributes)?,
@@ -166,9 +185,9 @@ impl<'a> Parser<'a> {
         let id = self.add(Kind::Record(Box::default()), None, Some(name));
         self.named.insert(Arc::clone(&full), (id, attributes));
         let kind = match keyword {
-            "enum" => Kind::Enum(Box::new(enumeration(attributes)?)),
+            "enum" => Kind::Enum(Box::new(self.enumeration(attributes)?)),
             "fixed" => Kind::Fixed(fixed_size(attributes)?),
-            _ => Kind::Record(Box::new(self.record(attributes, split_name(&full).0)?)),
+            _ => Kind::Record(Box::new(self.record(attributes, namespace)?)),
         };
         self.types[id].logical = Logical::of(&kind, attributes);
         self.types[id].kind = kind;
@@ -182,7 +201,7 @@ impl<'a> Parser<'a> {
         for (position, field) in fields.ok_or_else(malformed)?.iter().enumerate() {
             let field = field.as_object().ok_or_else(malformed)?;
             let name = string(field, "name")?;
-            check_name("field name", name)?;
+            self.check_name("field name", name)?;
             if record.positions.insert(name.into(), position).is_some() {
                 return Err(violation(format!("the field {name} is defined twice")));
             }
@@ -215,24 +234,24 @@ impl<'a> Parser<'a> {
             default: default.transpose().map_err(|e| violation(e.to_string()))?,
         })
     }
-}
 
-fn enumeration(attributes: &Attributes) -> Result<Enum, Violation> {
-    let symbols = strings(attributes, "symbols")?;
-    let mut positions = HashMap::new();
-    for (position, symbol) in symbols.iter().enumerate() {
-        check_name("symbol", symbol)?;
-        if positions.insert(symbol.clone(), position).is_some() {
-            return Err(violation(format!("the enum has the symbol {symbol} twice")));
+    fn enumeration(&mut self, attributes: &Attributes) -> Result<Enum, Violation> {
+        let symbols = strings(attributes, "symbols")?;
+        let mut positions = HashMap::new();
+        for (position, symbol) in symbols.iter().enumerate() {
+            self.check_name("symbol", symbol)?;
+            if positions.insert(symbol.clone(), position).is_some() {
+                return Err(violation(format!("the enum has the symbol {symbol} twice")));
+            }
         }
+        // A default that is not a symbol is accepted, like an invalid default of a field, and has no effect.
+        let default = attributes.get("default").and_then(Value::as_str);
+        Ok(Enum {
+            has_default: default.is_some_and(|symbol| positions.contains_key(symbol)),
+            symbols,
+            positions,
+        })
     }
-    // A default that is not a symbol is accepted, like an invalid default of a field, and has no effect.
-    let default = attributes.get("default").and_then(Value::as_str);
-    Ok(Enum {
-        has_default: default.is_some_and(|symbol| positions.contains_key(symbol)),
-        symbols,
-        positions,
-    })
 }
 
 fn fixed_size(attributes: &Attributes) -> Result<usize, Violation> {
@@ -254,20 +273,15 @@ pub(super) fn full_name(attributes: &Attributes, enclosing: &str) -> Result<Stri
     if full.len() > NAME_BYTES {
         return Err(too_long("full name", &full));
     }
-    let (namespace, short) = split_name(&full);
-    check_name("name", short)?;
-    if full != short && !namespace.split('.').all(is_identifier) {
-        return Err(invalid_name("namespace", namespace));
-    }
     if Kind::primitive(&full).is_some() {
         return Err(violation(format!(
-            "the name {short} belongs to a primitive type"
+            "the name {full} belongs to a primitive type"
         )));
     }
     Ok(full)
 }
 
-fn qualify(name: &str, namespace: &str) -> String {
+pub(super) fn qualify(name: &str, namespace: &str) -> String {
     if name.contains('.') || namespace.is_empty() {
         name.strip_prefix('.').unwrap_or(name).to_owned()
     } else {
@@ -281,26 +295,16 @@ fn is_identifier(name: &str) -> bool {
         && name.chars().all(|c| c == '_' || c.is_alphanumeric())
 }
 
-fn check_name(what: &str, name: &str) -> Result<(), Violation> {
-    if name.len() > NAME_BYTES {
-        Err(too_long(what, name))
-    } else if is_identifier(name) {
-        Ok(())
-    } else {
-        Err(invalid_name(what, name))
-    }
-}
-
 fn too_long(what: &str, name: &str) -> Violation {
     violation(format!(
         "the {what} \"{name:.40}...\" is longer than {NAME_BYTES} bytes"
     ))
 }
 
-fn invalid_name(what: &str, name: &str) -> Violation {
-    violation(format!(
+fn invalid_name(what: &str, name: &str) -> String {
+    format!(
         "the {what} \"{name:.100}\" is not a valid Avro name: use letters, digits and _, and no digit first"
-    ))
+    )
 }
 
 /// An alias may be any text, so that a schema can correct an invalid name.

@@ -3,6 +3,8 @@
 //! `jsonschema` compiles a `$ref`'s target again for each way to it through other documents, which
 //! can be exponential, and recurses on nesting. This form has one document and little nesting.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
 
 use super::graph::{ANY, Graph, Id, Node, type_names};
@@ -90,11 +92,16 @@ impl Writer<'_> {
         ] {
             rules.map(keyword, schemas.iter().map(|(name, &id)| (name, child(id))));
         }
-        let patterns = node.pattern_properties.iter();
-        rules.map(
-            "patternProperties",
-            patterns.map(|(it, id)| (&it.source, child(*id))),
-        );
+        // Two spellings of a pattern can have the same text, and both subschemas apply.
+        let mut patterns = BTreeMap::<_, Vec<_>>::new();
+        for (pattern, id) in &node.pattern_properties {
+            patterns.entry(&pattern.text).or_default().push(child(*id));
+        }
+        let patterns = patterns.into_iter().map(|(text, mut all)| match all.len() {
+            1 => (text, all.remove(0)),
+            _ => (text, json!({ "allOf": all })),
+        });
+        rules.map("patternProperties", patterns);
         let outcomes = node.conditional.map(|it| it.outcomes).unwrap_or_default();
         for (keyword, id) in [
             ("additionalProperties", node.additional_properties),

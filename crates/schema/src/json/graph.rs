@@ -212,6 +212,14 @@ impl Graph {
             quoted_bytes: builder.quoted_bytes,
         })
     }
+
+    /// The keys of `patternProperties` that have lookarounds or backreferences.
+    pub(super) fn backtracking_names(&self) -> Vec<Arc<Pattern>> {
+        let keys = self.nodes.iter().flat_map(|node| &node.pattern_properties);
+        let keys = keys.filter(|(pattern, _)| pattern.backtracks());
+        let distinct: HashMap<_, _> = keys.map(|(it, _)| (&it.source, Arc::clone(it))).collect();
+        distinct.into_values().collect()
+    }
 }
 
 /// A subschema in its document.
@@ -318,11 +326,6 @@ impl<'r> Builder<'r> {
         }
         for (source, schema) in members("patternProperties") {
             let pattern = self.pattern(source)?;
-            if pattern.backtracks() {
-                return Err(format!(
-                    "patternProperties cannot have lookarounds or backreferences, as in {source:.100}"
-                ));
-            }
             let id = self.child(at, source, schema)?;
             node.pattern_properties.push((pattern, id));
         }

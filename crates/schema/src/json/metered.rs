@@ -6,10 +6,13 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use jsonschema::JsonType;
 use jsonschema::json::{Array, Json, Node, NodeIdentity, Object};
 use serde_json::Value;
+
+use super::pattern::Pattern;
 
 /// The representation that is metered: tokens that point into the record's bytes.
 pub(super) type Text = jsonschema::json::JsonText;
@@ -29,6 +32,8 @@ pub(super) struct Meter {
     pub(super) value_steps: usize,
     /// The price of each byte of a member's name.
     pub(super) name_steps: usize,
+    /// Patterns whose price is known only once they have run. Each name is matched before `jsonschema` sees it.
+    pub(super) name_patterns: Vec<Arc<Pattern>>,
     /// The price of building an error.
     pub(super) error_steps: usize,
 }
@@ -39,6 +44,7 @@ impl Meter {
             left: Cell::new(steps),
             value_steps: 1,
             name_steps: 0,
+            name_patterns: Vec::new(),
             error_steps: 1,
         }
     }
@@ -245,6 +251,11 @@ impl<'a> Iterator for Members<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (name, value) = self.0.inner.next()?;
+        if let Some(meter) = self.0.meter {
+            for pattern in &meter.name_patterns {
+                pattern.matches_name(name.as_ref(), meter);
+            }
+        }
         let value = self.0.visit(value, name.len())?;
         Some((name, value))
     }

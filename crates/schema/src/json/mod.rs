@@ -6,6 +6,7 @@
 mod cost;
 mod diff;
 mod documents;
+mod ecma;
 mod flat;
 mod graph;
 mod keywords;
@@ -29,6 +30,8 @@ pub struct Schema {
     text: String,
     graph: Graph,
     validator: Validator,
+    /// Why the schema could not be compiled. The graph and the validator then mean nothing.
+    flaw: Option<String>,
 }
 
 impl Schema {
@@ -43,7 +46,32 @@ impl Schema {
             text: text::compact(text),
             graph,
             validator,
+            flaw: None,
         })
+    }
+
+    /// A schema that does not compile because of `flaw`. Its records can be decoded, but not checked.
+    pub(crate) fn unchecked(text: &str, flaw: String) -> Result<Self, String> {
+        if documents::parse(text).is_err()
+            || text::check_bounds(text.as_bytes(), limits::SCHEMA_DEPTH).is_err()
+        {
+            return Err(flaw);
+        }
+        Ok(Self {
+            text: text::compact(text),
+            flaw: Some(flaw),
+            ..Self::parse("{}", &[])?
+        })
+    }
+
+    pub(crate) fn flaws(&self) -> &[String] {
+        self.flaw.as_slice()
+    }
+
+    /// Whether it has a pattern that release 6db1ad5 refuses.
+    pub(crate) fn has_new_patterns(&self) -> bool {
+        let mut patterns = self.graph.patterns.values();
+        patterns.any(|pattern| pattern.is_new) || !self.graph.backtracking_names().is_empty()
     }
 
     /// The schema without blanks; with `normalize`, its keys are also sorted.
@@ -57,12 +85,20 @@ impl Schema {
 
     /// Why this schema may refuse data that `writer` accepts. `lenient` waives the rules of open and closed objects.
     pub(crate) fn problems_reading(&self, writer: &Self, lenient: bool) -> Vec<String> {
+        if let Some(flaw) = self.flaw.as_ref().or(writer.flaw.as_ref()) {
+            return vec![format!("an invalid schema cannot be compared: {flaw:.300}")];
+        }
         diff::problems(&self.graph, &writer.graph, lenient)
     }
 
     /// Checks one JSON value.
     pub(crate) fn check(&self, json: &[u8]) -> Result<(), Violation> {
-        self.validator.check(json)
+        match &self.flaw {
+            Some(flaw) => Err(violation(format!(
+                "the imported schema cannot check records: {flaw}"
+            ))),
+            None => self.validator.check(json),
+        }
     }
 }
 

@@ -2,9 +2,10 @@
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::json::Json;
-use jsonschema::{PatternOptions, Regex, Validator};
+use jsonschema::{FancyRegex, PatternOptions, Regex, Validator};
 use serde_json::json;
 
+use super::ecma;
 use super::metered::{Meter, Text, TextNode};
 
 /// The longest pattern.
@@ -14,7 +15,8 @@ const COMPILED_BYTES: usize = 4 << 20;
 /// The cache of a pattern's lazy automaton, for each thread.
 const CACHE_BYTES: usize = 256 << 10;
 /// The backtracking limits of successive attempts. Most matches end within the first and cost little.
-const BACKTRACKS: [usize; 3] = [64, 1024, 16_384];
+const BACKTRACKS: [usize; 3] = [64, 1024, MAX_BACKTRACKS];
+pub(super) const MAX_BACKTRACKS: usize = 16_384;
 
 /// The options of the engine that runs in linear time.
 pub(super) fn linear() -> PatternOptions<Regex> {
@@ -22,9 +24,21 @@ pub(super) fn linear() -> PatternOptions<Regex> {
     options.dfa_size_limit(CACHE_BYTES)
 }
 
+/// The options of the engine for lookarounds and backreferences.
+pub(super) fn backtracking(limit: usize) -> PatternOptions<FancyRegex> {
+    let options = PatternOptions::fancy_regex().backtrack_limit(limit);
+    options
+        .size_limit(COMPILED_BYTES)
+        .dfa_size_limit(CACHE_BYTES)
+}
+
 /// A compiled `pattern`, or a key of `patternProperties`.
 pub(super) struct Pattern {
     pub(super) source: String,
+    /// What the engine has compiled: the source, or the source in strict syntax.
+    pub(super) text: String,
+    /// Whether the source compiles only in strict syntax, so that release 6db1ad5 refuses it.
+    pub(super) is_new: bool,
     /// An estimate of its memory.
     pub(super) memory: usize,
     /// The steps that each byte of a string can cost.
@@ -42,26 +56,38 @@ enum Engine {
 
 impl Pattern {
     pub(super) fn new(source: &str) -> Result<Self, String> {
-        let too_large = || format!("the pattern {source:.100} is not valid, or is too large");
         if SOURCE_BYTES < source.len() {
             return Err(format!("a pattern is longer than {SOURCE_BYTES} bytes"));
         }
-        let size = Size::of(source);
-        let folding = folding_bytes(source);
+        // What the engine takes keeps its meaning, except that `\<` and `\>` are not word boundaries.
+        let written = Self::compile(source, source);
+        let is_new = written.is_err();
+        if !is_new && !source.contains(r"\<") && !source.contains(r"\>") {
+            return written;
+        }
+        let strict = ecma::strict(source).filter(|strict| strict != source);
+        match strict.map(|strict| Self::compile(source, &strict)) {
+            Some(Ok(pattern)) => Ok(Self { is_new, ..pattern }),
+            _ => written,
+        }
+    }
+
+    fn compile(source: &str, text: &str) -> Result<Self, String> {
+        let too_large = || format!("the pattern {source:.100} is not valid, or is too large");
+        let size = Size::of(text);
+        let folding = folding_bytes(text);
         if COMPILED_BYTES < folding {
             return Err(too_large());
         }
-        let schema = json!({ "pattern": source });
+        let schema = json!({ "pattern": text });
         let options = || jsonschema::options_for::<Text>().offline();
         let (engine, memory) = match options().with_pattern_options(linear()).build(&schema) {
             Ok(linear) => (Engine::Linear(linear), size.bytes.min(COMPILED_BYTES)),
             Err(_) if COMPILED_BYTES < size.bytes => return Err(too_large()),
             Err(_) => {
                 let attempt = |&limit| {
-                    let engine = PatternOptions::fancy_regex().backtrack_limit(limit);
-                    let engine = engine.size_limit(COMPILED_BYTES);
-                    let engine = engine.dfa_size_limit(CACHE_BYTES);
-                    options().with_pattern_options(engine).build(&schema).ok()
+                    let options = options().with_pattern_options(backtracking(limit));
+                    options.build(&schema).ok()
                 };
                 let attempts: Option<_> = BACKTRACKS.iter().map(attempt).collect();
                 let engine = Engine::Backtracking(attempts.ok_or_else(too_large)?);
@@ -72,6 +98,8 @@ impl Pattern {
         };
         Ok(Self {
             source: source.to_owned(),
+            text: text.to_owned(),
+            is_new: false,
             memory: memory + folding,
             byte_steps: 1 + size.active / 8,
             rescans: !source.starts_with('^')

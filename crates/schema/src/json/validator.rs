@@ -27,6 +27,7 @@ const ERROR_BYTES: usize = 512;
 pub(super) struct Validator {
     compiled: jsonschema::Validator<MeteredJson>,
     cost: Cost,
+    name_patterns: Vec<Arc<Pattern>>,
     /// Whether the errors of a failed check are sure to fit in [`ERROR_MEMORY`].
     explains: bool,
 }
@@ -34,11 +35,16 @@ pub(super) struct Validator {
 impl Validator {
     pub(super) fn new(graph: &Graph, cost: Cost) -> Result<Self, String> {
         let patterns = graph.patterns.clone();
-        let compiled = jsonschema::options_for::<MeteredJson>()
-            .offline()
+        let name_patterns = graph.backtracking_names();
+        let options = jsonschema::options_for::<MeteredJson>().offline();
+        let options = if name_patterns.is_empty() {
+            options.with_pattern_options(pattern::linear())
+        } else {
+            options.with_pattern_options(pattern::backtracking(pattern::MAX_BACKTRACKS))
+        };
+        let compiled = options
             .with_draft(Draft::Draft202012)
             .should_validate_formats(true)
-            .with_pattern_options(pattern::linear())
             .with_keyword("pattern", move |_, source, _| {
                 let known = source.as_str().and_then(|source| patterns.get(source));
                 let known = known.ok_or_else(|| ValidationError::schema("invalid pattern"))?;
@@ -52,6 +58,7 @@ impl Validator {
         Ok(Self {
             compiled,
             cost,
+            name_patterns,
             explains,
         })
     }
@@ -89,6 +96,7 @@ impl Validator {
         let mut meter = Meter::new(steps);
         meter.value_steps = self.cost.value_steps;
         meter.name_steps = self.cost.name_steps;
+        meter.name_patterns.clone_from(&self.name_patterns);
         meter
     }
 }
@@ -115,6 +123,7 @@ pub(super) fn check_schema(text: &str, draft: Draft) -> Result<(), String> {
                 value_steps: 1,
                 name_steps: 0,
             },
+            name_patterns: Vec::new(),
             explains: true,
         })
     });

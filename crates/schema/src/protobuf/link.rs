@@ -24,6 +24,8 @@ pub(super) struct Linker {
     /// For each file, the files that an import of it makes visible.
     exports: HashMap<String, BTreeSet<String>>,
     references: Vec<String>,
+    /// The flaws of the file that was linked last.
+    pub(super) flaws: Vec<String>,
 }
 
 impl Linker {
@@ -107,6 +109,7 @@ impl Linker {
 
     fn link(&mut self, mut file: File) -> Result<File, String> {
         self.validator.file(&file)?;
+        let flaws = std::mem::take(&mut self.validator.flaws);
         for name in &file.imports {
             if *name == file.name {
                 return Err(format!("\"{name:.200}\" imports itself"));
@@ -117,11 +120,16 @@ impl Linker {
                 self.add(name, built_in?)?;
             }
         }
-        let outline = outline(file.clone(), self.visible(file.imports.iter()))?;
+        let mut outline = outline(file.clone(), self.visible(file.imports.iter()))?;
+        // The pool checks the first value of an enum too, but only in proto3.
+        if !flaws.is_empty() {
+            outline.syntax.clear();
+        }
         self.pool
             .decode_file_descriptor_proto(outline.encode_to_vec().as_slice())
             .map_err(describe)?;
         self.resolve(&mut file)?;
+        self.flaws = flaws.into_iter().collect();
         Ok(file)
     }
 

@@ -37,6 +37,7 @@ pub struct Schema {
     normalized: String,
     descriptor: Vec<u8>,
     types: Types,
+    flaws: Vec<String>,
 }
 
 impl Schema {
@@ -67,7 +68,13 @@ impl Schema {
             normalized: print::print(&file, &names, &options, true)?,
             descriptor: file.encode_to_vec(),
             types: Types::new(&file, linker.files())?,
+            flaws: linker.flaws.clone(),
         })
+    }
+
+    /// The rules of `protoc` that the file breaks, although its records can be read.
+    pub(crate) fn flaws(&self) -> &[String] {
+        &self.flaws
     }
 
     /// The schema as `.proto` text, without comments. `normalize` also sorts imports, fields and enum values,

@@ -2,7 +2,7 @@
 //!
 //! That library stores every full name several times, and searches ranges and extensions linearly.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use super::descriptor::{Enum, Field, File, Message, Range, Type, join};
 
@@ -25,6 +25,9 @@ const NAME_OVERHEAD: usize = 32;
 pub(super) struct Validator {
     name_bytes: usize,
     extensions: usize,
+    /// The rules of `protoc` that a file breaks, although its records can be read. Other registries hold
+    /// such files.
+    pub(super) flaws: BTreeSet<String>,
 }
 
 impl Validator {
@@ -105,11 +108,9 @@ impl Validator {
                     .chain(&message.extension_ranges),
                 0,
             )?;
-            check_reserved(
-                &name,
-                &message.reserved_names,
-                message.fields.iter().map(|field| &field.name),
-            )?;
+            let fields = message.fields.iter().map(|field| &field.name);
+            self.flaws
+                .extend(reserved_use(&name, &message.reserved_names, fields));
             self.scope(
                 file,
                 &name,
@@ -143,7 +144,7 @@ impl Validator {
             return Err(format!("enum {name} has more than {ENUM_VALUES} values"));
         }
         if file.is_proto3() && values.first().is_some_and(|first| first.number != 0) {
-            return Err(format!(
+            self.flaws.insert(format!(
                 "the first value of enum {name} must be 0 in proto3"
             ));
         }
@@ -155,18 +156,17 @@ impl Validator {
                 return Err(format!("enum {name} declares {} twice", value.name));
             }
             if !numbers.insert(value.number) && !aliases {
-                return Err(format!(
+                self.flaws.insert(format!(
                     "enum {name} uses the number {} twice without allow_alias",
                     value.number
                 ));
             }
         }
         check_ranges(&name, declared.reserved_ranges.iter(), 1)?;
-        check_reserved(
-            &name,
-            &declared.reserved_names,
-            values.iter().map(|value| &value.name),
-        )
+        let names = values.iter().map(|value| &value.name);
+        self.flaws
+            .extend(reserved_use(&name, &declared.reserved_names, names));
+        Ok(())
     }
 }
 
@@ -213,14 +213,12 @@ fn check_ranges<'a>(
     Ok(())
 }
 
-fn check_reserved<'a>(
+fn reserved_use<'a>(
     owner: &str,
     reserved: &[String],
     mut names: impl Iterator<Item = &'a String>,
-) -> Result<(), String> {
+) -> Option<String> {
     let reserved: HashSet<_> = reserved.iter().collect();
-    match names.find(|name| reserved.contains(name)) {
-        Some(name) => Err(format!("{owner} uses the reserved name {name}")),
-        None => Ok(()),
-    }
+    let name = names.find(|name| reserved.contains(name))?;
+    Some(format!("{owner} uses the reserved name {name}"))
 }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{Registry, Version};
+use super::{Registry, Version, key};
 use crate::{
-    Compiled, Import, RegistryError, SchemaDefinition, SchemaReference, SubjectName, VersionId,
-    limits,
+    Compiled, Import, RegistryError, SchemaDefinition, SchemaReference, SchemaType, SubjectName,
+    VersionId, avro, limits,
 };
 
 /// A schema that a request has sent.
@@ -23,6 +23,8 @@ pub(super) struct Candidate {
     pub(super) guid: Uuid,
     /// As the GUID, but of the normalized text, and without metadata and rules.
     pub(super) shape: Uuid,
+    /// The hash that all spellings of an Avro schema share.
+    pub(super) resolved: Option<Uuid>,
 }
 
 fn too_large(what: &str, bytes: usize) -> RegistryError {
@@ -42,6 +44,8 @@ struct Resolver<'a> {
     direct: Vec<(String, Version)>,
     seen: BTreeSet<String>,
     imports: Vec<(String, &'a str)>,
+    /// The subjects of the imports.
+    subjects: Vec<SubjectName>,
 }
 
 impl<'a> Resolver<'a> {
@@ -68,11 +72,25 @@ impl<'a> Resolver<'a> {
         }
         let text = registry.text(context, target.id).unwrap_or_default();
         self.imports.push((name.to_owned(), text));
+        self.subjects.push(target.subject.clone());
         Ok(())
+    }
+
+    fn imports(&self) -> Vec<Import<'_>> {
+        let imports = self.imports.iter();
+        imports.map(|(name, text)| Import { name, text }).collect()
+    }
+
+    fn bytes(&self) -> usize {
+        self.imports.iter().map(|(_, text)| text.len()).sum()
     }
 }
 
-impl Registry<'_> {
+fn text_of(definition: &SchemaDefinition) -> &str {
+    definition.schema.trim_start_matches('\u{feff}')
+}
+
+impl<'a> Registry<'a> {
     /// The version that a reference of a schema in `context` names.
     pub(super) fn target(
         self,
@@ -90,38 +108,79 @@ impl Registry<'_> {
         })
     }
 
-    /// Compiles a definition. Also returns the size of all the text that went into it.
-    pub fn compile(
+    fn resolver(
+        self,
+        context: &str,
+        definition: &SchemaDefinition,
+    ) -> Result<Resolver<'a>, String> {
+        let mut resolver = Resolver {
+            registry: self,
+            direct: Vec::new(),
+            seen: BTreeSet::new(),
+            imports: Vec::new(),
+            subjects: Vec::new(),
+        };
+        for reference in &definition.references {
+            let target = self.target(context, reference)?;
+            resolver.direct.push((reference.name.clone(), target));
+        }
+        for (name, target) in resolver.direct.clone() {
+            resolver.add(&name, &target, 1)?;
+        }
+        if limits::IMPORT_BYTES < resolver.bytes() {
+            let max = limits::IMPORT_BYTES >> 20;
+            return Err(format!("the schemas that it uses exceed {max} MiB"));
+        }
+        Ok(resolver)
+    }
+
+    fn compile(
         self,
         context: &str,
         definition: &SchemaDefinition,
     ) -> Result<(Compiled, usize), RegistryError> {
-        let compile = || {
-            let mut resolver = Resolver {
-                registry: self,
-                direct: Vec::new(),
-                seen: BTreeSet::new(),
-                imports: Vec::new(),
-            };
-            for reference in &definition.references {
-                let target = self.target(context, reference)?;
-                resolver.direct.push((reference.name.clone(), target));
-            }
-            for (name, target) in resolver.direct.clone() {
-                resolver.add(&name, &target, 1)?;
-            }
-            let imports = resolver.imports.iter();
-            let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();
-            let bytes: usize = imports.iter().map(|import| import.text.len()).sum();
-            if limits::IMPORT_BYTES < bytes {
-                let max = limits::IMPORT_BYTES >> 20;
-                return Err(format!("the schemas that it uses exceed {max} MiB"));
-            }
-            let text = definition.schema.trim_start_matches('\u{feff}');
-            let compiled = Compiled::parse(definition.schema_type, text, &imports)?;
-            Ok((compiled, bytes + text.len()))
-        };
-        compile().map_err(|why| invalid(definition, &why))
+        let compiled = self.resolver(context, definition).and_then(|resolver| {
+            let text = text_of(definition);
+            let compiled = Compiled::parse(definition.schema_type, text, &resolver.imports())?;
+            Ok((compiled, resolver.bytes() + text.len()))
+        });
+        compiled.map_err(|why| invalid(definition, &why))
+    }
+
+    /// Compiles a stored schema. Also returns the size of all the text that went into it.
+    pub fn load(self, context: &str, id: u32) -> Result<(Compiled, usize), RegistryError> {
+        let (mut compiled, bytes) = self.compile(context, &self.definition(context, id)?)?;
+        let guid = self.guid(context, id).unwrap_or_default();
+        if let Compiled::Avro(schema) = &mut compiled
+            && self.0.value(&key!("bare", guid)).is_none()
+        {
+            schema.allow_length();
+        }
+        Ok((compiled, bytes))
+    }
+
+    /// The text of a valid Avro schema with its references written out, and the subjects that they come from.
+    pub fn resolved(
+        self,
+        context: &str,
+        definition: &SchemaDefinition,
+    ) -> Result<(String, Vec<SubjectName>), RegistryError> {
+        let resolved = self.resolver(context, definition).and_then(|resolver| {
+            let text = avro::resolved::text(text_of(definition), &resolver.imports())?;
+            Ok((text, resolver.subjects))
+        });
+        resolved.map_err(|why| invalid(definition, &why))
+    }
+
+    /// None unless it is an Avro schema that can be written out.
+    pub(super) fn resolved_hash(
+        self,
+        context: &str,
+        definition: &SchemaDefinition,
+    ) -> Option<Uuid> {
+        let is_avro = definition.schema_type == SchemaType::Avro;
+        let (text, _) = is_avro.then(|| self.resolved(context, definition).ok())??;
+        Some(hash(&text.into()))
     }
 
     pub(super) fn candidate(
@@ -167,6 +226,7 @@ impl Registry<'_> {
         Ok(Candidate {
             guid: hash(&json!([definition, references])),
             shape: hash(&json!([given.schema_type, compiled.text(true), sorted])),
+            resolved: self.resolved_hash(context, &definition),
             definition,
             compiled,
             targets,
@@ -174,7 +234,7 @@ impl Registry<'_> {
     }
 }
 
-fn invalid(definition: &SchemaDefinition, why: &str) -> RegistryError {
+pub(super) fn invalid(definition: &SchemaDefinition, why: &str) -> RegistryError {
     let message = format!(
         "Invalid {} schema. Error: {why:.1000}",
         definition.schema_type

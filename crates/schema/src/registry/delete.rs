@@ -141,7 +141,9 @@ impl Registry<'_> {
         let Ok(stored) = self.stored(context, version.id) else {
             return;
         };
-        edit.delete(key!("shape", stored.shape, context, id));
+        for hash in stored.resolved.into_iter().chain([stored.shape]) {
+            edit.delete(key!("shape", hash, context, id));
+        }
         let references = stored.definition.references.iter();
         for target in references.filter_map(|one| self.target(context, one).ok()) {
             edit.delete(key!(

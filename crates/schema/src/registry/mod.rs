@@ -1,17 +1,19 @@
 //! Subjects, versions and ids, over an ordered store of keys and values.
 //!
-//! Every question is a lookup or a short scan, so its cost does not grow with the registry. A change is returned as
-//! writes for the caller to commit. Keys are `schema/` and these parts, each followed by a tab:
+//! Every request is a lookup or a scan of one subject, so its cost does not grow with the registry. A change is
+//! returned as writes for the caller to commit. Keys are `schema/` and these parts, each followed by a tab:
 //!
 //! | Key | Value |
 //! |---|---|
 //! | `version`, subject, version | `[id, deleted]` |
 //! | `use`, context, id, subject, version | empty |
-//! | `id`, context, id | the GUID; it outlives the schema, so that the id is not given to another one |
-//! | `guid`, GUID, context, id | empty |
+//! | `id`, context, id | the computed GUID; it outlives the schema, so that the id is not given to another one |
+//! | `imported`, context, id | the GUID that the schema had in another registry |
+//! | `guid`, either GUID, context, id | empty |
+//! | `bare`, GUID | empty; no record of this Avro `bytes` schema has a length |
 //! | `text`, context, id | the schema's text |
 //! | `definition`, context, id | the rest of its definition, as JSON |
-//! | `shape`, hash of the normalized schema, context, id | empty |
+//! | `shape`, hash of the normalized or the resolved schema, context, id | empty |
 //! | `referrer`, subject, version, context, id | empty |
 //! | `config` or `mode`, scope | JSON |
 //! | `skipped` | the id above which new ones start, after a restore |
@@ -21,6 +23,8 @@
 mod candidate;
 mod delete;
 mod edit;
+mod import;
+mod lookup;
 mod register;
 mod settings;
 #[cfg(test)]
@@ -33,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::edit::Write;
+pub use self::import::parse_guid;
 pub use self::register::Load;
 pub use self::register::Requested;
 use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits};
@@ -66,6 +71,8 @@ pub trait Entries: Sync {
     fn value(&self, key: &str) -> Option<&str>;
     /// The entries whose keys start with `prefix`.
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_>;
+    /// The cluster level. Below 3, release 6db1ad5 may read the entries.
+    fn level(&self) -> u32;
 }
 
 /// The registry at one moment.
@@ -86,6 +93,8 @@ pub struct Version {
 struct StoredDefinition {
     definition: SchemaDefinition,
     shape: Uuid,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resolved: Option<Uuid>,
 }
 
 fn not_found(code: u32, what: impl fmt::Display) -> RegistryError {
@@ -200,7 +209,7 @@ impl<'a> Registry<'a> {
         self.uses_in(subject, id).next().is_some()
     }
 
-    /// The GUID of a schema that has not been deleted permanently.
+    /// The computed GUID of a schema that has not been deleted permanently.
     pub fn guid(self, context: &str, id: u32) -> Option<&'a str> {
         self.text(context, id)?;
         self.0.value(&key!("id", context, Padded(id)))
@@ -236,11 +245,13 @@ impl<'a> Registry<'a> {
     /// A version with its schema.
     pub fn describe(self, version: &Version) -> Result<SchemaVersion, RegistryError> {
         let context = version.subject.context();
+        let guid = self.imported_guid(context, version.id);
+        let guid = guid.or_else(|| self.guid(context, version.id));
         Ok(SchemaVersion {
             subject: version.subject.to_string(),
             version: version.number,
             id: version.id,
-            guid: self.guid(context, version.id).unwrap_or_default().into(),
+            guid: guid.unwrap_or_default().into(),
             definition: self.definition(context, version.id)?,
             deleted: version.deleted,
         })

@@ -1,16 +1,16 @@
-//! Looking a schema up, checking its compatibility, and registering it.
+//! Checking a schema's compatibility, and registering it.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
 
-use super::candidate::Candidate;
+use uuid::Uuid;
+
+use super::candidate::{Candidate, invalid};
 use super::edit::{Edit, Write};
-use super::{
-    Padded, Registry, StoredDefinition, Version, key, schema_not_found, tail, version_not_found,
-};
+use super::{Padded, Registry, StoredDefinition, Version, key, tail, version_not_found};
 use crate::{
     CompatibilityLevel as Level, CompatibilityReport, Compiled, RegistryError, RegistryMode,
-    SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits,
+    SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits,
 };
 
 /// The greatest id or version: clients hold them in 32 signed bits.
@@ -28,6 +28,8 @@ pub struct Requested {
     /// The id to import it under.
     pub id: Option<u32>,
     pub version: Option<u32>,
+    /// The GUID to import it under.
+    pub guid: Option<Uuid>,
 }
 
 fn not_permitted(message: String) -> RegistryError {
@@ -38,51 +40,31 @@ fn not_permitted(message: String) -> RegistryError {
 const MAX_SKIPPED_ID: u32 = 2_000_000_000;
 
 impl Registry<'_> {
-    fn candidate_of(self, request: &Requested) -> Result<Candidate, RegistryError> {
+    /// The candidate for `definition`, which is the request's own or that with what it inherits.
+    pub(super) fn candidate_of(
+        self,
+        request: &Requested,
+        definition: &SchemaDefinition,
+    ) -> Result<Candidate, RegistryError> {
         let normalize = request.normalize || self.config(&request.subject).normalize == Some(true);
-        self.candidate(request.subject.context(), &request.definition, normalize)
+        self.candidate(request.subject.context(), definition, normalize)
     }
 
-    /// The subject's version that has one of these ids; a live one first.
-    fn version_among(
+    /// Refuses a flaw, unless the subject's latest version has it too: an imported subject can still evolve.
+    fn check_flaws(
         self,
         subject: &SubjectName,
-        ids: impl Iterator<Item = u32>,
-        deleted: bool,
-    ) -> Option<Version> {
-        let versions = ids.flat_map(|id| self.uses_in(subject, id));
-        let versions = versions.filter(|version| deleted || !version.deleted);
-        versions.max_by_key(|version| (!version.deleted, version.number))
-    }
-
-    fn ids_of(self, context: &str, candidate: &Candidate) -> impl Iterator<Item = u32> {
-        let ids = self.tails(key!("guid", candidate.guid, context));
-        ids.map(|(_, id)| id)
-    }
-
-    /// The version that has this schema.
-    pub fn find(self, request: &Requested, deleted: bool) -> Result<Version, RegistryError> {
-        let (subject, context) = (&request.subject, request.subject.context());
-        self.versions(subject, deleted).map(drop)?;
-        let candidate = self.candidate_of(request)?;
-        let exact = self.version_among(subject, self.ids_of(context, &candidate), deleted);
-        // The order of a JSON object's members means nothing, and serializers do not know the metadata.
-        let is_alike = |id: &u32| {
-            self.stored(context, *id).is_ok_and(|stored| {
-                let (given, stored) = (&candidate.definition, stored.definition);
-                let is_protobuf = given.schema_type == SchemaType::Protobuf;
-                (request.normalize
-                    || !is_protobuf
-                    || self.text(context, *id) == Some(&given.schema))
-                    && (given.metadata.is_none() || given.metadata == stored.metadata)
-                    && (given.rule_set.is_none() || given.rule_set == stored.rule_set)
-            })
-        };
-        let found = exact.or_else(|| {
-            let ids = self.tails(key!("shape", candidate.shape, context));
-            self.version_among(subject, ids.map(|(_, id)| id).filter(is_alike), deleted)
-        });
-        found.ok_or_else(schema_not_found)
+        candidate: &Candidate,
+        load: Load<'_>,
+    ) -> Result<(), RegistryError> {
+        let flaws = candidate.compiled.flaws();
+        let latest = self.latest_id(subject).filter(|_| !flaws.is_empty());
+        let latest = latest.map(|id| load(subject.context(), id)).transpose()?;
+        let known = latest.as_deref().map(Compiled::flaws).unwrap_or_default();
+        match flaws.iter().find(|flaw| known.binary_search(flaw).is_err()) {
+            Some(flaw) => Err(invalid(&candidate.definition, flaw)),
+            None => Ok(()),
+        }
     }
 
     /// Checks a schema against one version. With `latest` or none, it is the check that registering makes.
@@ -93,14 +75,15 @@ impl Registry<'_> {
         load: Load<'_>,
     ) -> Result<CompatibilityReport, RegistryError> {
         let subject = &request.subject;
-        let named = against.map(|version| {
+        let named = against.filter(|version| *version != VersionId::Latest);
+        let only = named.map(|version| {
             let found = self.version(subject, version, false);
             found.map_err(|_| version_not_found(version))
         });
-        let only = named
-            .transpose()?
-            .filter(|_| against != Some(VersionId::Latest));
-        let messages = self.problems(subject, &self.candidate_of(request)?, only, load)?;
+        let only = only.transpose()?;
+        let candidate = self.candidate_of(request, &request.definition)?;
+        self.check_flaws(subject, &candidate, load)?;
+        let messages = self.problems(subject, &candidate, only, load)?;
         Ok(CompatibilityReport {
             is_compatible: messages.is_empty(),
             messages,
@@ -152,65 +135,107 @@ impl Registry<'_> {
         load: Load<'_>,
     ) -> Result<(Vec<Write>, SchemaVersion), RegistryError> {
         let (subject, context) = (&request.subject, request.subject.context());
-        let candidate = self.candidate_of(request)?;
-        let ids = self.ids_of(context, &candidate);
-        let ids = ids.filter(|id| request.id.is_none_or(|wanted| wanted == *id));
-        let known = ids
-            .flat_map(|id| self.uses_in(subject, id))
-            .filter(|known| {
-                !known.deleted && request.version.is_none_or(|wanted| wanted == known.number)
-            });
-        if let Some(known) = known.last() {
-            return Ok((Vec::new(), self.describe(&known)?));
-        }
-        self.check_writable(subject)?;
-        let next = self
-            .history(subject)
-            .next()
-            .map_or(1, |last| last.number + 1);
-        let version = Version {
-            subject: subject.clone(),
-            number: request.version.unwrap_or(next),
-            id: request
-                .id
-                .unwrap_or_else(|| self.id_for(context, &candidate)),
-            deleted: false,
+        let is_import = self.mode(subject) == RegistryMode::Import;
+        let last = self.history(subject).next();
+        let next = last.map_or(1, |last| last.number + 1);
+        let candidate = if is_import {
+            self.candidate_of(request, &request.definition)?
+        } else {
+            self.candidate_of(request, &self.inheriting(request, next))?
         };
+        let guid = request
+            .guid
+            .filter(|guid| is_import && *guid != candidate.guid);
+        let known = self.known_version(request, &candidate, is_import);
+        let version = match known {
+            Some(known) => {
+                // An import that is repeated may add the GUID.
+                let described = self.describe(&known)?;
+                if guid.is_none_or(|guid| guid.to_string() == described.guid) {
+                    return Ok((Vec::new(), described));
+                }
+                known
+            }
+            None => Version {
+                subject: subject.clone(),
+                number: request.version.unwrap_or(next),
+                id: (request.id).unwrap_or_else(|| self.id_for(context, &candidate)),
+                deleted: false,
+            },
+        };
+        self.check_writable(subject)?;
         let is_valid = |number| (1..=MAX_NUMBER).contains(&number);
         if !is_valid(version.id) || !is_valid(version.number) {
             return Err(not_permitted(format!(
                 "Ids and versions are between 1 and {MAX_NUMBER}"
             )));
         }
-        match (self.mode(subject), request.id) {
-            (RegistryMode::Import, Some(_)) => self.check_import(&version, &candidate)?,
-            (RegistryMode::Import, None) => {
+        match (is_import, request.id) {
+            (true, Some(_)) => self.check_import(&version, &candidate, guid)?,
+            (true, None) => {
                 let message =
                     format!("Subject '{subject}' is in import mode: name the schema's id");
                 return Err(not_permitted(message));
             }
-            (_, None) if version.number == next => self.check_level(subject, &candidate, load)?,
-            _ => {
+            (false, None) if version.number == next => {
+                self.check_flaws(subject, &candidate, load)?;
+                self.check_level(subject, &candidate, load)?;
+            }
+            (false, _) => {
                 return Err(not_permitted(format!(
                     "Subject '{subject}' is not in import mode, so the registry chooses ids and versions"
                 )));
             }
         }
-        let writes = self.add(&version, &candidate).finish(self)?;
-        let registered = SchemaVersion {
+        if self.0.level() < 3 && candidate.compiled.needs_level_3() {
+            let message = "Older nodes cannot read this schema. It needs cluster level 3: run `pilgrimage cluster finalize`";
+            return Err(not_permitted(message.into()));
+        }
+        let mut edit = self.add(&version, &candidate);
+        // The id may be that of another spelling, which is the one that stays.
+        let mut registered = self.describe(&version).unwrap_or_else(|_| SchemaVersion {
             subject: subject.to_string(),
             version: version.number,
             id: version.id,
             guid: candidate.guid.to_string(),
             definition: candidate.definition,
             deleted: false,
+        });
+        if let Some(guid) = guid {
+            self.set_imported_guid(context, version.id, Some(guid), &mut edit);
+            registered.guid = guid.to_string();
+        }
+        Ok((edit.finish(self)?, registered))
+    }
+
+    /// The live version that makes a new one unnecessary. An import keeps spellings apart, as their ids are.
+    fn known_version(
+        self,
+        request: &Requested,
+        candidate: &Candidate,
+        is_import: bool,
+    ) -> Option<Version> {
+        let fits = |known: &Version| {
+            !known.deleted
+                && request.id.is_none_or(|wanted| wanted == known.id)
+                && request.version.is_none_or(|wanted| wanted == known.number)
         };
-        Ok((writes, registered))
+        let ids = self.ids_of(request.subject.context(), candidate);
+        let exact = self
+            .versions_among(&request.subject, ids)
+            .filter(fits)
+            .last();
+        if exact.is_some() || is_import {
+            return exact;
+        }
+        self.equivalents(request, candidate).find(fits)
     }
 
     /// The id that an equal schema has or had, else the next one.
     fn id_for(self, context: &str, candidate: &Candidate) -> u32 {
-        self.ids_of(context, candidate).next().unwrap_or_else(|| {
+        let exact = self.ids_of(context, candidate).first().copied();
+        let known = exact.or_else(|| self.id_of_spelling(context, candidate));
+        known.unwrap_or_else(|| {
             let last = self.0.scan(key!("id", context), true).next();
             let last = last.and_then(|(key, _)| tail(key));
             last.map_or(0, |(_, id)| id).max(self.skipped_id()) + 1
@@ -249,30 +274,6 @@ impl Registry<'_> {
         Err(RegistryError::new(RegistryError::INCOMPATIBLE, message))
     }
 
-    fn check_import(self, version: &Version, candidate: &Candidate) -> Result<(), RegistryError> {
-        let Version {
-            subject,
-            number,
-            id,
-            ..
-        } = version;
-        let guid = self.guid(subject.context(), *id);
-        let taken = self.numbered(subject.as_str(), *number);
-        let message = match (guid, taken) {
-            (Some(guid), _) if guid != candidate.guid.to_string() => {
-                format!("The id {id} belongs to another schema")
-            }
-            (_, Some(taken)) if taken.id != *id => {
-                format!(
-                    "Version {number} of '{subject}' has the id {}, not {id}",
-                    taken.id
-                )
-            }
-            _ => return Ok(()),
-        };
-        Err(RegistryError::new(RegistryError::ID_DIFFERS, message))
-    }
-
     fn add(self, version: &Version, candidate: &Candidate) -> Edit {
         let (subject, context) = (&version.subject, version.subject.context());
         let (id, mut edit) = (Padded(version.id), Edit::default());
@@ -287,10 +288,20 @@ impl Registry<'_> {
         // An import may take the id of a schema that was deleted permanently.
         if let Some(former) = self.0.value(&key!("id", context, id)) {
             edit.delete(key!("guid", former, context, id));
+            self.set_imported_guid(context, version.id, None, &mut edit);
+        }
+        // Under a GUID that was in use before, or that older nodes may use, records can have a length.
+        if matches!(&candidate.compiled, Compiled::Avro(schema) if schema.is_bytes())
+            && 3 <= self.0.level()
+            && self.tails(key!("guid", candidate.guid)).next().is_none()
+        {
+            edit.put(key!("bare", candidate.guid), "");
         }
         edit.put(key!("id", context, id), &candidate.guid.to_string());
         edit.put(key!("guid", candidate.guid, context, id), "");
-        edit.put(key!("shape", candidate.shape, context, id), "");
+        for hash in candidate.resolved.into_iter().chain([candidate.shape]) {
+            edit.put(key!("shape", hash, context, id), "");
+        }
         edit.put(key!("text", context, id), &candidate.definition.schema);
         let stored = StoredDefinition {
             definition: SchemaDefinition {
@@ -298,6 +309,7 @@ impl Registry<'_> {
                 ..candidate.definition.clone()
             },
             shape: candidate.shape,
+            resolved: candidate.resolved,
         };
         edit.put_json(key!("definition", context, id), &stored);
         for target in &candidate.targets {

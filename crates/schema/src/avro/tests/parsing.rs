@@ -7,7 +7,8 @@ fn parse_with(document: &Value, imports: &[Value]) -> Result<Schema, String> {
     let texts: Vec<_> = imports.iter().map(Value::to_string).collect();
     let name = "other.avsc";
     let imports: Vec<_> = texts.iter().map(|text| Import { name, text }).collect();
-    Schema::parse(&document.to_string(), &imports)
+    let schema = Schema::parse(&document.to_string(), &imports)?;
+    schema.flaws().first().cloned().map_or(Ok(schema), Err)
 }
 
 #[test]

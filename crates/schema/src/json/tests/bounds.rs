@@ -173,5 +173,4 @@ fn slow_patterns_end_with_the_budget() {
     assert_eq!(check(&length, &json!(long)), "");
 
     assert_refused(&json!({"pattern": "((ab{99}){99}){999}"}), "too large");
-    assert_refused(&json!({"patternProperties": {"^(?!a)": {}}}), "lookarounds");
 }

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod compatibility;
+mod patterns;
 mod validation;
 
 use serde_json::{Value, json};

@@ -12,7 +12,8 @@ fn parse_with(text: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
         .iter()
         .map(|&(name, text)| Import { name, text })
         .collect();
-    Schema::parse(text, &imports)
+    let schema = Schema::parse(text, &imports)?;
+    schema.flaws().first().cloned().map_or(Ok(schema), Err)
 }
 
 fn proto2(declarations: &str) -> Schema {

@@ -1,13 +1,25 @@
 //! The registry's rules on a plain map.
 
+mod identity;
+mod migration;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::{CompatibilityLevel, RegistryMode, SchemaReference, SchemaType, limits};
+use crate::{CompatibilityLevel, Compiled, RegistryMode, SchemaReference, SchemaType, limits};
 
 #[derive(Default)]
-struct Store(BTreeMap<String, Arc<str>>);
+struct Store(BTreeMap<String, Arc<str>>, Level);
+
+/// The cluster level.
+struct Level(u32);
+
+impl Default for Level {
+    fn default() -> Self {
+        Self(3)
+    }
+}
 
 impl Entries for Store {
     fn value(&self, key: &str) -> Option<&str> {
@@ -25,10 +37,29 @@ impl Entries for Store {
             Box::new(entries)
         }
     }
+
+    fn level(&self) -> u32 {
+        self.1.0
+    }
 }
 
 fn name(subject: &str) -> SubjectName {
     SubjectName::parse_scope("", subject).unwrap()
+}
+
+fn request(subject: &str, definition: SchemaDefinition) -> Requested {
+    Requested {
+        subject: name(subject),
+        definition,
+        normalize: false,
+        id: None,
+        version: None,
+        guid: None,
+    }
+}
+
+fn avro(schema: serde_json::Value) -> SchemaDefinition {
+    SchemaDefinition::new(SchemaType::Avro, schema.to_string())
 }
 
 /// An Avro record with fields of these types.
@@ -37,8 +68,7 @@ fn record(name: &str, types: &[&str]) -> SchemaDefinition {
     let fields: Vec<_> = fields
         .map(|(n, kind)| serde_json::json!({"name": format!("f{n}"), "type": kind}))
         .collect();
-    let schema = serde_json::json!({"type": "record", "name": name, "fields": fields});
-    SchemaDefinition::new(SchemaType::Avro, schema.to_string())
+    avro(serde_json::json!({"type": "record", "name": name, "fields": fields}))
 }
 
 impl Store {
@@ -56,6 +86,13 @@ impl Store {
         Ok(result)
     }
 
+    fn submit(&mut self, request: &Requested) -> Result<SchemaVersion, u32> {
+        self.change(|registry| {
+            let load = |context: &str, id| Ok(Arc::new(registry.load(context, id)?.0));
+            registry.register(request, &load)
+        })
+    }
+
     /// Gives the id and the version.
     fn import(
         &mut self,
@@ -64,22 +101,10 @@ impl Store {
         place: Option<(u32, u32)>,
     ) -> Result<(u32, u32), u32> {
         let (id, version) = place.unzip();
-        let request = Requested {
-            subject: name(subject),
-            definition,
-            normalize: false,
+        let registered = self.submit(&Requested {
             id,
             version,
-        };
-        let registered = self.change(|registry| {
-            let load = |context: &str, id| {
-                Ok(Arc::new(
-                    registry
-                        .compile(context, &registry.definition(context, id)?)?
-                        .0,
-                ))
-            };
-            registry.register(&request, &load)
+            ..request(subject, definition)
         });
         registered.map(|registered| (registered.id, registered.version))
     }
