@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::json::{Json, Member, too_deep};
 use super::logical::{Logical, is_negative, parse_uuid};
 use super::model::{Field, Kind, Model, Record, Type, TypeId, Union};
+use super::number::Number;
 use super::{decode, violation, within};
 use crate::Violation;
 use crate::limits::{DATA_DEPTH, DECODED_BYTES};
@@ -136,7 +137,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn scalar(&mut self, ty: &Type, value: &Json<'_>) -> Result<(), Violation> {
-        if let Json::String(text) = value {
+        if let Json::String(text) | Json::Fraction(_, text) = value {
             self.spend(text.len() / STEP_BYTES)?;
         }
         let logical = ty.logical.filter(|_| !self.in_default);
@@ -347,12 +348,11 @@ fn mismatch(ty: &Type, value: &Json<'_>) -> Violation {
 }
 
 fn integer(ty: &Type, value: &Json<'_>) -> Result<i64, Violation> {
-    /// From here on, an `f64` may be another integer than the one that was written.
-    const INEXACT: f64 = (1u64 << 53) as f64;
     let number = match (value, ty.logical) {
         (&Json::Integer(number), _) => Some(number),
-        (&Json::Fraction(number), _) if number.fract() == 0.0 => {
-            (number.abs() < INEXACT).then_some(number as i128)
+        (Json::Fraction(_, text), _) => {
+            let whole = Number::parse(text).filter(|number| !number.is_finer_than(0));
+            whole.ok_or_else(|| mismatch(ty, value))?.to_integer()
         }
         (Json::String(text), Some(Logical::Temporal(temporal))) => {
             Some(temporal.parse(text).map_err(violation)?)
@@ -368,7 +368,7 @@ fn integer(ty: &Type, value: &Json<'_>) -> Result<i64, Violation> {
 fn float(ty: &Type, value: &Json<'_>) -> Result<f64, Violation> {
     let number = match value {
         &Json::Integer(number) => number as f64,
-        &Json::Fraction(number) => number,
+        &Json::Fraction(number, _) => number,
         Json::String(text) if text == "NaN" => return Ok(f64::NAN),
         Json::String(text) if text == "Infinity" => return Ok(f64::INFINITY),
         Json::String(text) if text == "-Infinity" => return Ok(f64::NEG_INFINITY),

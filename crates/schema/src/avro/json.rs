@@ -1,9 +1,10 @@
 //! A JSON tree that borrows its strings and keeps the order of keys, which `serde_json::Value` does not.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
 use crate::limits::DATA_DEPTH;
@@ -14,7 +15,8 @@ pub(super) enum Json<'a> {
     Null,
     Boolean(bool),
     Integer(i128),
-    Fraction(f64),
+    /// Any other number: the nearest float, and the number as it is written.
+    Fraction(f64, Cow<'a, str>),
     String(Cow<'a, str>),
     Array(Vec<Json<'a>>),
     Object(Vec<Member<'a>>),
@@ -62,7 +64,14 @@ impl<'a> Json<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, String> {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let json = str::from_utf8(json).map_err(|_| "it is not valid JSON: it is not UTF-8")?;
-        serde_json::from_str(json).map_err(|error| match error.to_string() {
+        let numbers = Numbers {
+            rest: Cell::new(json),
+            skipped: Cell::new(0),
+        };
+        let mut parser = serde_json::Deserializer::from_str(json);
+        let parsed = JsonVisitor(Some(&numbers)).deserialize(&mut parser);
+        let parsed = parsed.and_then(|value| parser.end().map(|()| value));
+        parsed.map_err(|error| match error.to_string() {
             error if error.starts_with("recursion limit") => too_deep(),
             error => format!("it is not valid JSON: {error}"),
         })
@@ -73,7 +82,7 @@ impl<'a> Json<'a> {
             Self::Null => Shape::Null,
             Self::Boolean(_) => Shape::Boolean,
             Self::Integer(_) => Shape::Integer,
-            Self::Fraction(_) => Shape::Fraction,
+            Self::Fraction(..) => Shape::Fraction,
             Self::String(_) => Shape::String,
             Self::Array(_) => Shape::Array,
             Self::Object(_) => Shape::Object,
@@ -92,7 +101,7 @@ impl fmt::Display for Json<'_> {
             Self::Null => f.write_str("null"),
             Self::Boolean(value) => write!(f, "{value}"),
             Self::Integer(value) => write!(f, "{value}"),
-            Self::Fraction(value) => write!(f, "{value:?}"),
+            Self::Fraction(_, text) => write!(f, "{text:.50}"),
             Self::String(_) => f.write_str("a string"),
             Self::Array(_) => f.write_str("an array"),
             Self::Object(_) => f.write_str("an object"),
@@ -106,7 +115,7 @@ impl Serialize for Json<'_> {
             Self::Null => serializer.serialize_unit(),
             Self::Boolean(value) => value.serialize(serializer),
             Self::Integer(value) => value.serialize(serializer),
-            Self::Fraction(value) => value.serialize(serializer),
+            Self::Fraction(value, _) => value.serialize(serializer),
             Self::String(value) => value.serialize(serializer),
             Self::Array(items) => items.serialize(serializer),
             Self::Object(members) => serializer.collect_map(members.iter().map(|(k, v)| (k, v))),
@@ -116,17 +125,69 @@ impl Serialize for Json<'_> {
 
 impl<'de> Deserialize<'de> for Json<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonVisitor)
+        JsonVisitor(None).deserialize(deserializer)
     }
 }
 
-struct JsonVisitor;
+/// Finds the text of numbers, of which `serde_json` reports only the value. It visits them in the order of the text.
+struct Numbers<'a> {
+    /// The text after the last number that was found.
+    rest: Cell<&'a str>,
+    /// The integers that were visited since. They are exact, so most documents are never searched.
+    skipped: Cell<usize>,
+}
+
+impl<'a> Numbers<'a> {
+    /// The text of the number that is being visited.
+    fn current(&self) -> Option<&'a str> {
+        for _ in 0..self.skipped.take() {
+            self.advance();
+        }
+        self.advance()
+    }
+
+    fn advance(&self) -> Option<&'a str> {
+        let rest = self.rest.get();
+        let (mut in_string, mut escaped) = (false, false);
+        let start = rest.bytes().position(|byte| {
+            in_string ^= byte == b'"' && !escaped;
+            escaped = byte == b'\\' && !escaped;
+            !in_string && (byte == b'-' || byte.is_ascii_digit())
+        })?;
+        let is_part = |byte: &u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
+        let len = rest[start..].bytes().take_while(is_part).count();
+        let (number, after) = rest[start..].split_at(len);
+        self.rest.set(after);
+        Some(number)
+    }
+}
+
+/// Builds the tree. It has no [`Numbers`] if the source is not text.
+#[derive(Clone, Copy)]
+struct JsonVisitor<'n, 'de>(Option<&'n Numbers<'de>>);
+
+impl<'de> JsonVisitor<'_, 'de> {
+    fn integer(self, value: i128) -> Json<'de> {
+        if let Some(numbers) = self.0 {
+            numbers.skipped.set(numbers.skipped.get() + 1);
+        }
+        Json::Integer(value)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for JsonVisitor<'_, 'de> {
+    type Value = Json<'de>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Json<'de>, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
 
 #[derive(serde::Deserialize)]
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de> Visitor<'de> for JsonVisitor {
+impl<'de> Visitor<'de> for JsonVisitor<'_, 'de> {
     type Value = Json<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -142,15 +203,17 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_i64<E>(self, value: i64) -> Result<Json<'de>, E> {
-        Ok(Json::Integer(value.into()))
+        Ok(self.integer(value.into()))
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Json<'de>, E> {
-        Ok(Json::Integer(value.into()))
+        Ok(self.integer(value.into()))
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Json<'de>, E> {
-        Ok(Json::Fraction(value))
+        let written = self.0.and_then(Numbers::current);
+        let text = written.map_or_else(|| format!("{value:?}").into(), Cow::Borrowed);
+        Ok(Json::Fraction(value, text))
     }
 
     fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Json<'de>, E> {
@@ -163,7 +226,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json<'de>, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element()? {
+        while let Some(item) = access.next_element_seed(self)? {
             items.push(item);
         }
         Ok(Json::Array(items))
@@ -171,8 +234,8 @@ impl<'de> Visitor<'de> for JsonVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Json<'de>, A::Error> {
         let mut members = Vec::new();
-        while let Some((Key(key), value)) = access.next_entry()? {
-            members.push((key, value));
+        while let Some(Key(key)) = access.next_key()? {
+            members.push((key, access.next_value_seed(self)?));
         }
         Ok(Json::Object(members))
     }

@@ -1,21 +1,22 @@
 //! Logical types: decimals, UUIDs, dates and times.
 
-use jiff::civil::{Date, DateTime, Time};
-use jiff::{SignedDuration, Timestamp};
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
 use serde_json::{Map, Value};
 
 use super::json::Json;
 use super::model::Kind;
+use super::number::Number;
 
 /// The greatest precision of a decimal. Conversion takes time quadratic in it.
 const DECIMAL_DIGITS: u64 = 1000;
-/// The decimal digits that always survive parsing as `f64`.
-const EXACT_DIGITS: usize = 15;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const MICROSECOND: i64 = 1000;
 const MILLISECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400_000 * MILLISECOND;
+/// The days of 400 years, after which the calendar repeats.
+const CYCLE_DAYS: i128 = 146_097;
 
 #[derive(Clone, Copy)]
 pub(super) enum Logical {
@@ -76,7 +77,7 @@ pub(super) fn parse_uuid(text: &str) -> Result<uuid::Uuid, &'static str> {
 impl Temporal {
     /// The number of units that ISO 8601 text stands for.
     pub(super) fn parse(self, text: &str) -> Result<i128, String> {
-        let Some(elapsed) = self.elapsed(text) else {
+        let Some(nanos) = self.nanos(text) else {
             let example = match self.notation {
                 Notation::Date => "2024-05-31",
                 Notation::Time => "13:45:00",
@@ -85,34 +86,47 @@ impl Temporal {
             };
             return Err(format!("expected an integer or text like \"{example}\""));
         };
-        let (nanos, unit) = (elapsed.as_nanos(), i128::from(self.unit_nanos));
+        let unit = i128::from(self.unit_nanos);
         if nanos % unit != 0 {
             return Err("the seconds have more decimal places than the type stores".into());
         }
         Ok(nanos / unit)
     }
 
-    /// The guards refuse text of which `jiff` would ignore a part, such as an offset.
-    fn elapsed(self, text: &str) -> Option<SignedDuration> {
+    /// Refuses text of which a part would be ignored, such as the offset of a local time.
+    fn nanos(self, text: &str) -> Option<i128> {
         let has_only = |marks: &str| {
             text.chars()
                 .all(|c| c.is_ascii_digit() || marks.contains(c))
         };
-        let timestamp = || text.parse::<Timestamp>().ok();
-        Some(match self.notation {
-            Notation::Date if has_only("-") && text.contains('-') => {
-                text.parse::<Date>().ok()?.duration_since(EPOCH.date())
-            }
-            Notation::Time if has_only(":.") && text.contains(':') => {
-                text.parse::<Time>().ok()?.duration_since(Time::midnight())
-            }
-            Notation::Timestamp => timestamp()?.as_duration(),
-            Notation::LocalTimestamp if has_only("-:.Tt ") && timestamp().is_none() => {
-                text.parse::<DateTime>().ok()?.duration_since(EPOCH)
-            }
+        if let Notation::Time = self.notation {
+            let time = text.parse::<Time>().ok();
+            let time = time.filter(|_| has_only(":.") && text.contains(':'))?;
+            return Some(time.duration_since(Time::midnight()).as_nanos());
+        }
+        // `jiff` has no years beyond 9999, and its `Timestamp` ends a day before that year does.
+        let (cycles, shifted) = without_cycles(text).unwrap_or_else(|| (0, text.to_owned()));
+        let pieces = Pieces::parse(&shifted).ok()?;
+        let (time, offset) = match (self.notation, pieces.time(), pieces.to_numeric_offset()) {
+            (Notation::Date, None, None) if has_only("+-") && text.contains('-') => (None, 0),
+            (Notation::Timestamp, Some(time), Some(offset)) => (Some(time), offset.seconds()),
+            (Notation::LocalTimestamp, time, None) if has_only("+-:.Tt ") => (time, 0),
             _ => return None,
-        })
+        };
+        let local = pieces.date().to_datetime(time.unwrap_or(Time::midnight()));
+        let nanos = local.duration_since(EPOCH).as_nanos() - i128::from(offset) * 1_000_000_000;
+        Some(nanos + cycles * CYCLE_DAYS * i128::from(DAY))
     }
+}
+
+/// Moves a year that is written with a sign, such as `+10000`, by whole cycles of the calendar to 2000 or soon after.
+/// Returns the cycles that it has taken away, and the new text.
+fn without_cycles(text: &str) -> Option<(i128, String)> {
+    let digits = text.strip_prefix(['+', '-'])?.find('-')?;
+    let (year, rest) = text.split_at(1 + digits);
+    let years = i128::from(year.parse::<i32>().ok().filter(|_| 4 <= digits)?) - 2000;
+    let shifted = format!("{}{rest}", 2000 + years.rem_euclid(400));
+    Some((years.div_euclid(400), shifted))
 }
 
 impl Decimal {
@@ -133,40 +147,22 @@ impl Decimal {
 
     /// A JSON number or string as the shortest big-endian two's complement of its unscaled value.
     pub(super) fn to_bytes(self, value: &Json<'_>) -> Result<Vec<u8>, String> {
-        let text = match value {
-            Json::String(text) => text.to_string(),
-            Json::Integer(number) => number.to_string(),
-            Json::Fraction(number) => number.to_string(),
+        let number = match value {
+            Json::String(text) | Json::Fraction(_, text) => Number::parse(text),
+            Json::Integer(number) => Number::parse(&number.to_string()),
             other => return Err(format!("expected a decimal, found {other}")),
         };
-        let negative = text.starts_with('-');
-        let unsigned = text.strip_prefix(['-', '+']).unwrap_or(&text);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
-        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
-        if !is_digits(whole) || !is_digits(fraction) {
-            return Err("expected a decimal like \"-12.5\"".into());
-        }
-        let (whole, fraction) = (
-            whole.trim_start_matches('0'),
-            fraction.trim_end_matches('0'),
-        );
+        let number = number.ok_or("expected a decimal like \"-12.5\"")?;
         let scale = self.scale;
-        if fraction.len() > scale {
+        if number.is_finer_than(scale) {
             return Err(format!("it has more than {scale} decimal places"));
         }
-        if whole.len() + scale > self.precision {
-            return Err(self.too_many_digits());
-        }
-        // Parsing may have rounded such a number, even to one that looks short.
-        if matches!(value, Json::Fraction(_)) && whole.len() + fraction.len() > EXACT_DIGITS {
-            return Err(format!(
-                "write a decimal of more than {EXACT_DIGITS} digits as a string"
-            ));
-        }
+        let unscaled = number.unscaled(scale, self.precision);
+        let unscaled = unscaled.ok_or_else(|| self.too_many_digits())?;
 
         // Little-endian, and the last byte stays zero to leave room for the sign.
         let mut bytes = vec![0u8];
-        for digits in format!("{whole}{fraction:0<scale$}").as_bytes().chunks(9) {
+        for digits in unscaled.as_bytes().chunks(9) {
             let factor = 10u64.pow(digits.len() as u32);
             let mut carry = digits.iter().fold(0, |n, d| n * 10 + u64::from(d - b'0'));
             bytes.extend([0; 4]);
@@ -177,7 +173,7 @@ impl Decimal {
             }
         }
         bytes.reverse();
-        if negative {
+        if number.is_negative {
             negate(&mut bytes);
         }
         Ok(without_padding(&bytes).to_vec())

@@ -9,6 +9,7 @@ mod encode;
 mod json;
 mod logical;
 mod model;
+mod number;
 mod parse;
 mod payload;
 pub(crate) mod resolved;

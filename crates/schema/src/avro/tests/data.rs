@@ -268,8 +268,65 @@ fn decimals_are_exact() {
     assert_refused(&decimal(4, 2), "1.234", "more than 2 decimal places");
     assert_refused(&decimal(4, 2), "100", "precision 4 and scale 2");
     assert_refused(&decimal(4, 2), "\"1,5\"", "expected a decimal like");
-    assert_refused(&decimal(30, 2), "12345678901234567.89", "as a string");
-    assert_refused(&decimal(30, 2), "100000000000000000.01", "as a string");
+}
+
+#[test]
+fn numbers_never_pass_through_a_float() {
+    for (written, stored) in [
+        ("1.000000000000000001", "1.000000000000000001"),
+        ("-2.499999999999999999", "-2.499999999999999999"),
+        (
+            "99999999999999999999",
+            "99999999999999999999.000000000000000000",
+        ),
+        ("1e-18", "0.000000000000000001"),
+        ("\"12.5E+1\"", "125.000000000000000000"),
+        ("-0", "0.000000000000000000"),
+    ] {
+        let decoded = convert(&decimal(38, 18), written).1;
+        assert_eq!(decoded, format!("\"{stored}\""));
+    }
+    assert_refused(&decimal(4, 2), "1.0000000000000000001", "decimal places");
+    assert_refused(&decimal(4, 2), "1e-400", "decimal places");
+    assert_refused(&decimal(4, 2), "\"1e2000000000\"", "precision 4");
+    assert_refused(&json!("int"), "1.0000000000000000001", "expected int");
+    let odd = convert(&json!("long"), "9007199254740993.0").1;
+    assert_eq!(odd, "9007199254740993");
+
+    // Digits in strings, and integers, come before the number.
+    let values = map(json!(["boolean", "long", "string", decimal(20, 19)]));
+    let json = r#"{"1\"2":-3,"4\\":true,"s":"5.5","d":0.1000000000000000005,"e":6}"#;
+    let labelled = r#"{"bytes":"0.1000000000000000005"}"#;
+    let wanted = json.replace("0.1000000000000000005", labelled);
+    assert_eq!(convert(&values, json).1, wanted);
+}
+
+#[test]
+fn dates_and_times_are_taken_to_the_ends_of_their_ranges() {
+    let (date, millis) = (logical("int", "date"), logical("long", "timestamp-millis"));
+    let nanos = logical("long", "timestamp-nanos");
+    let local = logical("long", "local-timestamp-millis");
+    for (document, text, number) in [
+        (&date, "9999-12-31", 2_932_896),
+        (&date, "+5881580-07-11", i64::from(i32::MAX)),
+        (&date, "-5877641-06-23", i64::from(i32::MIN)),
+        (&millis, "0001-01-01T00:00:00Z", -62_135_596_800_000),
+        (&millis, "9999-12-31T23:59:59.999Z", 253_402_300_799_999),
+        (
+            &millis,
+            "9999-12-31T23:59:59.999-01:00",
+            253_402_304_399_999,
+        ),
+        (&millis, "+292278994-08-17T07:12:55.807Z", i64::MAX),
+        (&nanos, "1677-09-21T00:12:43.145224192Z", i64::MIN),
+        (&nanos, "2262-04-11T23:47:16.854775807Z", i64::MAX),
+        (&local, "9999-12-31T23:59:59.999", 253_402_300_799_999),
+    ] {
+        let decoded = convert(document, &format!("\"{text}\"")).1;
+        assert_eq!(decoded, number.to_string(), "{text}");
+    }
+    assert_refused(&date, "\"+5881580-07-12\"", "out of range");
+    assert_refused(&local, "\"9999-12-31T23:59:59-05:00\"", "text like");
 }
 
 #[test]
