@@ -1,7 +1,8 @@
 //! From a payload to JSON.
 //!
 //! The form is Protobuf's JSON mapping, except that fields have their declared names and 64-bit integers are
-//! numbers. Fields that are not set, and unknown fields, are left out.
+//! numbers. A field without presence is always there, because its zero value is not on the wire. Other fields that
+//! are not set, and unknown fields, are left out.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,7 +16,10 @@ use super::{
     wire::{Raw, Reader, WireType, check_depth},
     within,
 };
-use crate::{Violation, limits::DECODED_BYTES};
+use crate::{
+    Violation,
+    limits::{DATA_DEPTH, DECODED_BYTES},
+};
 
 /// The encoded fields of one record. Each takes memory while its message is sorted.
 const FIELDS: usize = 1 << 20;
@@ -143,17 +147,37 @@ impl Decoder<'_> {
         parts: &[Occurrence<'_>],
         depth: usize,
     ) -> Result<(), Violation> {
+        let mut implied = message.without_presence.iter().copied().peekable();
         for values in self.gather(message, parts)?.chunk_by(|a, b| a.0 == b.0) {
-            let field = &message.fields[values[0].0];
-            // Names need no escapes.
-            for part in ["\"", &field.name, "\":"] {
-                self.out.extend_from_slice(part.as_bytes());
+            let index = values[0].0;
+            while let Some(earlier) = implied.next_if(|&other| other <= index) {
+                if earlier < index {
+                    self.member(&message.fields[earlier], &[], depth)?;
+                }
             }
-            self.field(field, values, depth)
-                .map_err(|error| within(&field.name, error))?;
-            self.out.push(b',');
+            self.member(&message.fields[index], values, depth)?;
         }
-        Ok(())
+        implied.try_for_each(|index| self.member(&message.fields[index], &[], depth))
+    }
+
+    fn member(
+        &mut self,
+        field: &Field,
+        values: &[Occurrence<'_>],
+        depth: usize,
+    ) -> Result<(), Violation> {
+        // At the greatest depth, even an empty list would make JSON that cannot be encoded again.
+        if values.is_empty() && field.is_repeated() && DATA_DEPTH <= depth {
+            return Ok(());
+        }
+        // Names need no escapes.
+        for part in ["\"", &field.name, "\":"] {
+            self.out.extend_from_slice(part.as_bytes());
+        }
+        self.field(field, values, depth)
+            .map_err(|error| within(&field.name, error))?;
+        self.out.push(b',');
+        self.check_size()
     }
 
     fn field(

@@ -32,6 +32,8 @@ pub(super) struct Message {
     /// The index of each field, by declared name and by JSON name.
     pub(super) by_name: HashMap<String, usize, foldhash::fast::RandomState>,
     pub(super) oneofs: Vec<String>,
+    /// The indexes of the fields whose zero value cannot be told from their absence, in order.
+    pub(super) without_presence: Vec<usize>,
     /// The number of required fields.
     pub(super) required: usize,
     /// Whether this is the entry type of a map, with exactly a key and a value field.
@@ -174,6 +176,7 @@ impl Types {
                     .iter()
                     .map(|oneof| oneof.name.clone())
                     .collect(),
+                without_presence: Vec::new(),
                 required: 0,
                 is_entry: message.map_entry().is_some() && message.extension_ranges.is_empty(),
                 well_known: None,
@@ -262,6 +265,9 @@ impl Types {
         message
             .by_name
             .insert(added.name.clone(), message.fields.len());
+        if added.omits_zero || (repeated && !is_extension) {
+            message.without_presence.push(message.fields.len());
+        }
         message.required += usize::from(label == Label::Required);
         message.fields.push(added);
         Ok(())

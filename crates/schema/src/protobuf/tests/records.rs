@@ -1,6 +1,7 @@
 //! Checking payloads, and converting them to and from JSON.
 
 use prost_reflect::{DescriptorPool, DynamicMessage, prost::Message as _};
+use serde_json::Value;
 
 use super::{proto2, proto3};
 use crate::{
@@ -59,6 +60,25 @@ fn round_trip(schema: &Schema, json: &str) -> String {
     schema.decode(&[0], &encode(schema, json).unwrap()).unwrap()
 }
 
+/// Asserts that `decoded` is `wanted`, with no other members than those that have no bytes on the wire.
+#[track_caller]
+fn assert_same(schema: &Schema, decoded: &str, wanted: &str) {
+    fn includes(all: &Value, part: &Value) -> bool {
+        match (all, part) {
+            (Value::Object(all), Value::Object(part)) => part
+                .iter()
+                .all(|(name, part)| all.get(name).is_some_and(|all| includes(all, part))),
+            (Value::Array(all), Value::Array(part)) => {
+                all.len() == part.len() && all.iter().zip(part).all(|(a, b)| includes(a, b))
+            }
+            _ => all == part,
+        }
+    }
+    let parse = |json| serde_json::from_str::<Value>(json).unwrap();
+    assert!(includes(&parse(decoded), &parse(wanted)), "{decoded}");
+    assert_eq!(encode(schema, decoded), encode(schema, wanted));
+}
+
 fn delimited(number: u32, content: &[u8]) -> Vec<u8> {
     let mut field = Vec::new();
     wire::put_tag(&mut field, number, wire::WireType::Delimited);
@@ -80,7 +100,7 @@ fn json_comes_back_and_has_the_bytes_of_a_library() {
         (proto3(ALL), &long),
         (proto2(LEGACY), legacy),
     ] {
-        assert_eq!(round_trip(&schema, json), json);
+        assert_same(&schema, &round_trip(&schema, json), json);
         let mut pool = DescriptorPool::new();
         pool.decode_file_descriptor_proto(schema.descriptor.as_slice())
             .unwrap();
@@ -95,13 +115,28 @@ fn json_comes_back_and_has_the_bytes_of_a_library() {
 }
 
 #[test]
+fn fields_without_presence_are_decoded_with_their_zero_values() {
+    let schema = proto3(
+        "message M { bool a = 1; int32 b = 2; E c = 3; string d = 4; bytes e = 5; double f = 6; repeated int32 g = 7;
+         map<string, M> h = 8; M i = 9; optional int32 j = 10; oneof o { bool k = 11; } enum E { OPEN = 0; } }",
+    );
+    let zeros = r#"{"a":false,"b":0,"c":"OPEN","d":"","e":"","f":0,"g":[],"h":{}}"#;
+    assert_eq!(schema.decode(&[0], &[]).unwrap(), zeros);
+    let nested = zeros.replace(r#""b":0"#, r#""b":1"#);
+    let nested = nested.replace("{}}", &format!(r#"{{}},"i":{zeros}}}"#));
+    assert_eq!(round_trip(&schema, r#"{"b":1,"i":{}}"#), nested);
+    let legacy = proto2("message M { optional bool a = 1; }");
+    assert_eq!(legacy.decode(&[0], &[]).unwrap(), "{}");
+}
+
+#[test]
 fn other_spellings_in_json_give_the_same_bytes() {
     let schema = proto3(ALL);
     let loose =
         r#"{"color":1,"o":"_w","someText":"t","b":"5","a":1e2,"c":0,"y":null,"x":"","numbers":[]}"#;
     let plain = r#"{"a":100,"b":5,"some_text":"t","o":"/w==","color":"BLUE","x":""}"#;
     assert_eq!(encode(&schema, loose), encode(&schema, plain));
-    assert_eq!(round_trip(&schema, loose), plain);
+    assert_same(&schema, &round_trip(&schema, loose), plain);
 }
 
 #[test]
@@ -113,10 +148,10 @@ fn well_known_types_have_their_json_forms() {
         r#"{"@type":"t/google.protobuf.test.M","count":1},{"@type":"t/google.protobuf.Duration","value":"0s"},"#,
         r#"{"@type":"t/other.Type","value":"CAE="}]}"#
     );
-    assert_eq!(round_trip(&schema, json), json);
+    assert_same(&schema, &round_trip(&schema, json), json);
     assert_eq!(
         round_trip(&schema, r#"{"time":"2026-01-31T12:00:00+01:00"}"#),
-        r#"{"time":"2026-01-31T11:00:00Z"}"#
+        r#"{"time":"2026-01-31T11:00:00Z","any":[]}"#
     );
 }
 
@@ -269,9 +304,10 @@ fn concatenated_payloads_merge() {
     let mut payload = parts.map(|json| encode(&schema, json).unwrap()).concat();
     // An unpacked item, and an unknown field.
     payload.extend([0x88, 1, 6, 0xf8, 1, 1]);
-    assert_eq!(
-        schema.decode(&[0], &payload).unwrap(),
-        r#"{"a":2,"numbers":[1,2,3],"by_id":{"1":{"b":2}},"y":{"a":1,"b":2}}"#
+    assert_same(
+        &schema,
+        &schema.decode(&[0], &payload).unwrap(),
+        r#"{"a":2,"numbers":[1,2,3],"by_id":{"1":{"b":2}},"y":{"a":1,"b":2}}"#,
     );
 }
 
@@ -304,7 +340,7 @@ fn nesting_has_one_bound_in_both_directions() {
     };
     for (schema, open) in [(&all, r#"{"y":"#), (&known, r#"{"value":"#)] {
         let deepest = nested(open, DATA_DEPTH);
-        assert_eq!(round_trip(schema, &deepest), deepest);
+        assert_same(schema, &round_trip(schema, &deepest), &deepest);
         assert!(
             encode(schema, &nested(open, DATA_DEPTH + 1))
                 .unwrap_err()
