@@ -15,17 +15,20 @@ pub(crate) fn attribute_out(value: &[u8]) -> String {
     percent_encode(value, &ENCODED).to_string()
 }
 
-/// The content type that the record was produced with, or else that of its format.
-pub fn content_type(headers: &[(String, Bytes)], format: Format) -> HeaderValue {
+/// The content type that the record was produced with, or else that of its format. A CloudEvent gains none, since
+/// the content type is one of its attributes; only JSON data in structured mode implies one.
+pub fn content_type(headers: &[(String, Bytes)], format: Format) -> Option<HeaderValue> {
     let own = headers
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
     let own = own.and_then(|(_, kind)| HeaderValue::from_bytes(kind).ok());
-    own.unwrap_or(HeaderValue::from_static(match format {
+    let implied = match format {
         Format::Json => "application/json",
+        _ if headers.iter().any(|(name, _)| name == "ce-specversion") => return own,
         Format::Text => "text/plain; charset=utf-8",
         Format::Binary => "application/octet-stream",
-    }))
+    };
+    own.or(Some(HeaderValue::from_static(implied)))
 }
 
 /// Gives record headers back under names that mean nothing to HTTP; those that cannot be written

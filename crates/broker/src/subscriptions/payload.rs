@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use serde_json::value::RawValue;
 
 use crate::render::headers::{attribute_out, content_type, put_record_headers};
 use crate::render::json_out::{Layout, put, put_base64, put_stored};
@@ -47,9 +48,9 @@ pub fn is_event(record: &Record) -> bool {
 }
 
 impl Payload {
-    fn new(id: String, kind: HeaderValue, attempt: u32, body: Bytes) -> Self {
+    fn new(id: String, kind: Option<HeaderValue>, attempt: u32, body: Bytes) -> Self {
         let mut headers = HeaderMap::with_capacity(16);
-        headers.insert(CONTENT_TYPE, kind);
+        headers.extend(kind.map(|kind| (CONTENT_TYPE, kind)));
         headers.insert(HEADER_ATTEMPT, attempt.into());
         Self { id, headers, body }
     }
@@ -98,14 +99,14 @@ impl Payload {
         }
         out.extend_from_slice(end.as_bytes());
         let attempt = messages.iter().map(|it| it.attempt).max().unwrap_or(1);
-        Self::new(id_of(&ids.concat()), kind, attempt, out.into())
+        Self::new(id_of(&ids.concat()), Some(kind), attempt, out.into())
     }
 
     /// A delivery without a record. `nonce` makes its id.
     pub(super) fn test(subscription: &GroupName, nonce: &str) -> Self {
         // A name has neither quotes nor backslashes.
         let body = format!(r#"{{"type":"test","subscription":"{subscription}"}}"#);
-        let mut payload = Self::new(id_of(nonce), JSON, 1, body.into());
+        let mut payload = Self::new(id_of(nonce), Some(JSON), 1, body.into());
         payload.headers.insert(HEADER_TEST, TRUE);
         payload
     }
@@ -144,7 +145,13 @@ fn put_event(out: &mut Vec<u8>, record: &Record) {
     };
     // The object has `specversion` at least, so a comma can replace its brace.
     out.pop();
-    match (record.format, std::str::from_utf8(data)) {
+    // Without a content type, `data` is read as JSON, so JSON from binary mode must not become a string.
+    let is_json = || serde_json::from_slice::<&RawValue>(data).is_ok();
+    let format = match content_type(&record.headers, record.format) {
+        None if record.format == Format::Text && is_json() => Format::Json,
+        _ => record.format,
+    };
+    match (format, std::str::from_utf8(data)) {
         (Format::Json, Ok(_)) => {
             out.extend_from_slice(b",\"data\":");
             out.extend_from_slice(data);
@@ -160,4 +167,20 @@ fn put_event(out: &mut Vec<u8>, record: &Record) {
         }
     }
     out.push(b'}');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_without_a_content_type_keeps_its_data_in_a_batch() {
+        for (data, written) in [(r#"{"a": 1}"#, r#"{"a": 1}"#), ("word", r#""word""#)] {
+            let event = Record::text(data).with_header("ce-specversion", "1.0");
+            let mut out = Vec::new();
+            put_event(&mut out, &event);
+            let wanted = format!(r#"{{"specversion":"1.0","data":{written}}}"#);
+            assert_eq!(String::from_utf8(out).unwrap(), wanted);
+        }
+    }
 }

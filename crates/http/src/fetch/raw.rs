@@ -233,7 +233,7 @@ pub(super) fn raw(found: Found, desk: &Desk, room: Share) -> Result<Response, Ap
         Some(_) => content_type(&[], record.format),
         None => content_type(&record.headers, record.format),
     };
-    headers.insert(header::CONTENT_TYPE, kind);
+    headers.extend(kind.map(|kind| (header::CONTENT_TYPE, kind)));
     headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
     headers.insert(
         header::CONTENT_DISPOSITION,
