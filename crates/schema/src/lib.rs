@@ -18,6 +18,8 @@ mod compiled;
 #[cfg(feature = "engine")]
 mod json;
 #[cfg(feature = "engine")]
+pub mod key_form;
+#[cfg(feature = "engine")]
 pub mod limits;
 #[cfg(feature = "engine")]
 pub mod nesting;

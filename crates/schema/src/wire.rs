@@ -74,7 +74,7 @@ impl<'a> Framed<'a> {
     }
 
     /// The message indexes and the payload.
-    fn split(&self, kind: SchemaType) -> Result<(Vec<usize>, &'a [u8]), Violation> {
+    pub(crate) fn split(&self, kind: SchemaType) -> Result<(Vec<usize>, &'a [u8]), Violation> {
         let mut rest = self.rest;
         let indexes = match kind {
             SchemaType::Protobuf if self.bare.is_some() && rest.is_empty() => vec![0],

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Part;
+use super::key_forms::form_entry;
 use crate::Broker;
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use pilgrimage_core::types::{Code, TopicId, TopicName};
@@ -131,7 +132,12 @@ impl Broker {
                 return Ok(Vec::new());
             }
             let revision = Some(Uuid::new_v4().to_string().into());
-            Ok(vec![(key, entry), (REVISION.to_owned(), revision)])
+            let mut writes = vec![(key, entry), (REVISION.to_owned(), revision)];
+            // Without a key subject, keys of any form can be written.
+            if schema.is_none_or(|schema| schema.key.is_none()) {
+                writes.extend([true, false].map(|compacted| (form_entry(id, compacted), None)));
+            }
+            Ok(writes)
         };
         let decide =
             |catalog: Arc<Catalog>| std::future::ready(writes(&catalog).map(|writes| (writes, ())));

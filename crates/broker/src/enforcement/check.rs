@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::binding::{binding, subject};
-use super::keys::{key_refusal, missing_key};
+use super::key_forms::{Key, Keys, TopicKeys};
+use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
 use crate::schemas::Stored;
@@ -21,7 +22,7 @@ use pilgrimage_schema::wire::{self, Framed, SchemaKey};
 use pilgrimage_schema::{SubjectName, TopicSchema, Violation};
 
 /// Bytes and records of a request up to which it is checked on the async thread.
-const INLINE_BYTES: usize = 4096;
+pub(super) const INLINE_BYTES: usize = 4096;
 const INLINE_RECORDS: usize = 4;
 
 /// The records of a request after the check.
@@ -163,7 +164,7 @@ impl<'a> Rule<'a> {
 type Encoded = Result<Vec<(usize, Bytes)>, ProduceError>;
 
 /// Calls `check` with the JSON that `data` stands for. Text can be JSON (`curl -d`) or a string (`"value":"a"`).
-fn as_json<T>(
+pub(super) fn as_json<T>(
     data: &[u8],
     format: Format,
     check: impl Fn(&[u8]) -> Result<T, Violation>,
@@ -219,11 +220,11 @@ fn check_parts(
 }
 
 /// Puts the encoded keys and values into their records.
-fn assemble(mut records: Vec<Addressed>, [keys, values]: [Encoded; 2], encode: bool) -> Checked {
+fn assemble(mut records: Vec<Addressed>, keys: Keys, values: Encoded, encode: bool) -> Checked {
     for (index, key) in keys.iter().flatten() {
-        records[*index].1.key = Some(key.clone());
+        key.put_into(&mut records[*index].1);
     }
-    // With the encoded keys, which choose the partitions: under another key schema it is another request.
+    // With the stored keys, which choose the partitions: under another key schema it is another request.
     let fingerprint = encode.then(|| {
         let mut sum = Fingerprint::default();
         for (partition, record) in &records {
@@ -255,24 +256,29 @@ fn set_encoded(record: &mut Record, value: Bytes) {
         .retain(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
 }
 
-/// Checks the records of batches. The index of a record counts through all of them.
+/// Checks the records of batches. The index of a record counts through all of them. Returns their partition as far
+/// as it is known, and for a compacted topic their first key.
 fn check_in_batches(
     schemas: &mut Schemas,
     topic: &Topic,
     batches: &[Batch],
-) -> Result<(), ProduceError> {
+    named: Option<Partition>,
+) -> Result<(Option<Partition>, Option<Key>), ProduceError> {
     let bound = binding(&schemas.catalog, topic.entry.id);
     let mut rules =
         [Part::Key, Part::Value].map(|part| Rule::new(schemas, &topic.entry.name, &bound, part));
-    let mut count = 0;
+    let (mut count, mut partition, mut first) = (0, BatchPartition::new(named), None);
     for (index, batch) in batches.iter().enumerate() {
         let malformed = |source| ProduceError::Batch { index, source };
         batch.verify().map_err(malformed)?;
         let unpacked = batch.unpack().map_err(malformed)?;
         for record in unpacked.records() {
             let record = record.map_err(malformed)?;
-            if record.key.is_none() && topic.cleanup.compacts() {
-                return Err(key_refusal(topic, count));
+            if topic.cleanup.compacts() {
+                let key = record.key.ok_or_else(|| key_refusal(topic, count))?;
+                let placed = partition.check(topic, batch, key);
+                placed.map_err(|message| refusal(count, message))?;
+                first = first.or_else(|| Key::in_batch(&record));
             }
             for rule in rules.iter_mut().flatten() {
                 let parts = (record.key, record.value, record.format);
@@ -282,7 +288,7 @@ fn check_in_batches(
             count += 1;
         }
     }
-    Ok(())
+    Ok((partition.chosen, first))
 }
 
 impl Broker {
@@ -298,8 +304,7 @@ impl Broker {
         match self.node().known_topic(name).await? {
             Some(topic) if encode || self.has_schema(topic.entry.id) => {
                 // Boxed, so that topics without a schema have a small future.
-                let mut checked =
-                    Box::pin(self.check_bound(topic.entry.clone(), records, encode)).await?;
+                let mut checked = Box::pin(self.check_bound(&topic, records, encode)).await?;
                 checked.refusal = checked
                     .refusal
                     .or_else(|| missing_key(&topic, &checked.records));
@@ -319,32 +324,60 @@ impl Broker {
 
     async fn check_bound(
         &self,
-        topic: Arc<TopicEntry>,
+        topic: &Topic,
         records: Vec<Addressed>,
         encode: bool,
     ) -> Result<Checked, ProduceError> {
         let sizes = records.iter().map(|(_, record)| record.size());
         let is_small = records.len() <= INLINE_RECORDS && sizes.sum::<usize>() <= INLINE_BYTES;
         let records = Arc::new(records);
-        let shared = records.clone();
-        let pass = move |schemas: &mut Schemas| check_parts(schemas, &topic, &shared, encode);
-        let parts = self.with_schemas(is_small, pass).await?;
-        Ok(assemble(Arc::unwrap_or_clone(records), parts, encode))
+        let (entry, shared) = (topic.entry.clone(), records.clone());
+        let pass = move |schemas: &mut Schemas| check_parts(schemas, &entry, &shared, encode);
+        let [keys, values] = self.with_schemas(is_small, pass).await?;
+        let keys = keys.map(|keys| {
+            let keys = keys.into_iter();
+            keys.map(|(index, key)| (index, Key::new(key, None)))
+                .collect()
+        });
+        let is_converted = encode || topic.cleanup.compacts();
+        let stored = is_converted.then(|| TopicKeys::of(self, topic)).flatten();
+        let keys = match (keys, stored) {
+            (Ok(keys), Some(stored)) => {
+                let request = (values.is_ok(), is_small);
+                stored.for_records(&records, keys, request).await?
+            }
+            (keys, _) => keys,
+        };
+        Ok(assemble(
+            Arc::unwrap_or_clone(records),
+            keys,
+            values,
+            encode,
+        ))
     }
 
-    /// Why the records of a client's batches must not be appended, as in [`Checked::refusal`].
+    /// The partition of a client's batches, if they have one: the `named` one, or that of their keys in a compacted
+    /// topic. The inner error says why they must not be appended, as in [`Checked::refusal`].
     pub(crate) async fn check_batches(
         &self,
         topic: Arc<Topic>,
         batches: Vec<Batch>,
-    ) -> Result<Option<ProduceError>, ProduceError> {
+        named: Option<Partition>,
+    ) -> Result<Result<Option<Partition>, ProduceError>, ProduceError> {
         let is_small = matches!(&batches[..], [batch]
             if batch.header.record_count as usize <= INLINE_RECORDS
                 && batch.bytes().len().max(batch.header.unpacked_len as usize) <= INLINE_BYTES);
-        let pass = move |schemas: &mut Schemas| check_in_batches(schemas, &topic, &batches);
-        match self.with_schemas(is_small, pass).await? {
-            Err(refusal @ ProduceError::Record { .. }) => Ok(Some(refusal)),
-            checked => checked.map(|()| None),
-        }
+        let (shared, sent) = (topic.clone(), batches.clone());
+        let pass = move |schemas: &mut Schemas| check_in_batches(schemas, &shared, &sent, named);
+        let (partition, first) = match self.with_schemas(is_small, pass).await? {
+            Err(refusal @ ProduceError::Record { .. }) => return Ok(Err(refusal)),
+            checked => checked?,
+        };
+        let Some((first, keys)) = first.and_then(|key| Some((key, TopicKeys::of(self, &topic)?)))
+        else {
+            return Ok(Ok(partition));
+        };
+        let checked = keys.check_batches(first, batches, is_small).await?;
+        Ok(checked.map(|()| partition))
     }
 }

@@ -1,9 +1,12 @@
-//! A compacted topic takes only records with a key.
+//! The keys of a compacted topic: every record has one, and is written and looked up where that key belongs.
 
 use super::check::refusal;
-use crate::ProduceError;
+use super::key_forms::TopicKeys;
+use crate::{Broker, FetchError, LookupError, ProduceError};
 use pilgrimage_api::v1::Addressed;
-use pilgrimage_node::node::Topic;
+use pilgrimage_core::record::{Batch, StoredRecord, partition_for_key};
+use pilgrimage_core::types::{Partition, Timestamp, TopicName};
+use pilgrimage_node::node::{Topic, TopicError};
 
 /// The refusal of the first record without a key, if the topic is compacted.
 pub(crate) fn missing_key(topic: &Topic, records: &[Addressed]) -> Option<ProduceError> {
@@ -18,4 +21,81 @@ pub(super) fn key_refusal(topic: &Topic, index: usize) -> ProduceError {
     let name = &topic.entry.name;
     let message = format!("topic {name} is compacted, so every record needs a key");
     refusal(index, message)
+}
+
+/// The partition of a request's batches, which are not split by key.
+pub(super) struct BatchPartition {
+    /// The one that the request names, or else that of its first key.
+    pub(super) chosen: Option<Partition>,
+    is_named: bool,
+}
+
+impl BatchPartition {
+    pub(super) fn new(named: Option<Partition>) -> Self {
+        Self {
+            chosen: named,
+            is_named: named.is_some(),
+        }
+    }
+
+    /// Refuses a key of another partition, unless the client has built the batch and chosen its partition.
+    pub(super) fn check(&mut self, topic: &Topic, batch: &Batch, key: &[u8]) -> Result<(), String> {
+        let is_copy = batch.header.append_time != Timestamp(0);
+        if self.is_named && !is_copy {
+            return Ok(());
+        }
+        let own = Partition(partition_for_key(key, topic.entry.settings.partitions));
+        let chosen = *self.chosen.get_or_insert(own);
+        if own == chosen {
+            return Ok(());
+        }
+        Err(format!(
+            "topic {} is compacted and the key belongs in partition {own}, but the batches go to partition {chosen}; \
+             send the records as JSON, or in batches by partition",
+            topic.entry.name
+        ))
+    }
+}
+
+impl Broker {
+    /// Whether the topic exists and is compacted.
+    #[doc(hidden)]
+    pub async fn is_compacted(&self, topic: &TopicName) -> Result<bool, TopicError> {
+        let found = self.node().known_topic(topic).await?;
+        Ok(found.is_some_and(|topic| topic.cleanup.compacts()))
+    }
+
+    /// The latest committed record with this key in a compacted topic, and its partition. None if there is no
+    /// such record, or if it is a tombstone. If the topic has a key subject, the key may be JSON or encoded.
+    ///
+    /// Without `partition`, the key's hash chooses it, as for a record that names none. If the key has no record
+    /// there and the topic has grown, the partitions that it had before are searched too.
+    ///
+    /// # Errors
+    /// See [`LookupError`].
+    pub async fn latest_value(
+        &self,
+        topic: &TopicName,
+        key: &[u8],
+        partition: Option<Partition>,
+    ) -> Result<Option<(Partition, StoredRecord)>, LookupError> {
+        let found = self.compacted_topic(topic).await?;
+        let converted = match TopicKeys::of(self, &found) {
+            Some(keys) => Box::pin(keys.for_lookup(key)).await,
+            None => Ok(None),
+        };
+        let converted = converted.map_err(|error| match error {
+            TopicError::Route(error) => FetchError::Route(error),
+            TopicError::Closing => FetchError::Closing,
+            _ => FetchError::TopicUnknown(topic.clone()),
+        })?;
+        // The bytes as given find records from before the topic had one form for its keys.
+        let converted = converted.as_deref().filter(|converted| *converted != key);
+        for key in [converted, Some(key)].into_iter().flatten() {
+            if let Some(last) = self.last_of_key(&found, key, partition).await? {
+                return Ok(Some(last).filter(|(_, stored)| stored.record.value.is_some()));
+            }
+        }
+        Ok(None)
+    }
 }

@@ -1,9 +1,10 @@
 //! The schemas of topics: binding a topic to subjects, checking and encoding its records, and decoding them.
-//! Also the rule that a compacted topic needs keys.
+//! Also the rules for the keys of compacted topics.
 
 mod binding;
 mod check;
 mod decode;
+mod key_forms;
 mod keys;
 mod lookup;
 

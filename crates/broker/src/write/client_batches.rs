@@ -73,9 +73,15 @@ impl Broker {
         let has_rules =
             |topic: &&Arc<Topic>| topic.cleanup.compacts() || self.has_schema(topic.entry.id);
         let unchecked = found.is_none().then(|| batches.clone());
-        let refusal = match found.as_ref().filter(has_rules) {
-            Some(topic) => Box::pin(self.check_batches(topic.clone(), batches.clone())).await?,
-            None => None,
+        let checked = match found.as_ref().filter(has_rules) {
+            Some(topic) => {
+                Box::pin(self.check_batches(topic.clone(), batches.clone(), partition)).await?
+            }
+            None => Ok(partition),
+        };
+        let (mut chosen, refusal) = match checked {
+            Ok(chosen) => (chosen, None),
+            Err(refusal) => (partition, Some(refusal)),
         };
         let may_be_retry = (marked || keyless.is_some()) && acks != Acks::None;
         if let Some(refusal) = refusal.as_ref().filter(|_| !may_be_retry) {
@@ -115,10 +121,8 @@ impl Broker {
         }
         let topic = self.topic_for_produce(name).await?;
         // Another request may have created it meanwhile, as a compacted topic.
-        if let Some(sent) = unchecked.filter(|_| topic.cleanup.compacts())
-            && let Some(refusal) = Box::pin(self.check_batches(topic.clone(), sent)).await?
-        {
-            return Err(refusal);
+        if let Some(sent) = unchecked.filter(|_| topic.cleanup.compacts()) {
+            chosen = Box::pin(self.check_batches(topic.clone(), sent, partition)).await??;
         }
         if let (Some(name), None) = (keyless, partition)
             && let Some(appended) = self.find_batch(&topic, name, key).await?
@@ -126,7 +130,7 @@ impl Broker {
             return Ok(appended);
         }
         let partitions = topic.entry.settings.partitions;
-        let partition = partition.unwrap_or_else(|| {
+        let partition = chosen.unwrap_or_else(|| {
             Partition(match keyless {
                 Some(key) => partition_for_key(key, partitions),
                 None => topic.sticky.choose(bytes, partitions),

@@ -139,9 +139,11 @@ impl Broker {
         requests
     }
 
-    /// A partition for records that may go into any, if they go there together.
+    /// A partition for records that may go into any, if they go there together. None for a compacted topic, where
+    /// their keys choose.
     pub fn any_partition(&self, topic: &TopicName, bytes: usize) -> Option<Partition> {
-        let topic = self.node().find_topic(topic)?;
+        let topic = self.node().find_topic(topic);
+        let topic = topic.filter(|topic| !topic.cleanup.compacts())?;
         let partitions = topic.entry.settings.partitions;
         Some(Partition(topic.sticky.choose(bytes, partitions)))
     }

@@ -51,6 +51,7 @@ pub(crate) struct KeyParams {
 /// The latest value of a key in a compacted topic, exactly as it was sent.
 ///
 /// The headers `pilgrimage-partition`, `pilgrimage-offset` and `pilgrimage-timestamp` describe its record.
+/// If the topic has a key subject, the key may be given as JSON or in the wire format.
 #[utoipa::path(get, path = "/v1/topics/{topic}/keys/{*key}", tag = "Records",
     params(
         ("topic" = String, Path, description = "Name of the topic"),

@@ -118,6 +118,11 @@ pub(super) fn decode(payload: &[u8]) -> Result<String, Violation> {
     })
 }
 
+/// Valid JSON of bounded depth, without blanks and with sorted keys.
+pub(super) fn canonical(json: &str) -> String {
+    text::sorted(&text::compact(json))
+}
+
 /// A violation by the whole value.
 fn violation(reason: String) -> Violation {
     let path = String::new();

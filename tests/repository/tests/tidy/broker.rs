@@ -11,15 +11,15 @@ const ROWS: &[(&str, u8)] = &[
     ("error", 0),
     ("coordinators", 1),
     ("schemas", 1),
-    ("enforcement", 2),
     ("topics", 2),
     ("read", 3),
-    ("render", 3),
-    ("write", 3),
-    ("groups", 4),
-    ("queues", 5),
-    ("transactions", 6),
-    ("admin", 7),
+    ("enforcement", 4),
+    ("render", 5),
+    ("write", 5),
+    ("groups", 6),
+    ("queues", 7),
+    ("transactions", 8),
+    ("admin", 9),
     ("auth", TOP),
     ("brokers", TOP),
     ("compaction", TOP),
@@ -32,7 +32,7 @@ const ROWS: &[(&str, u8)] = &[
     ("subscriptions", TOP),
     ("topic_health", TOP),
 ];
-const TOP: u8 = 8;
+const TOP: u8 = 10;
 
 fn row(part: &str) -> Option<u8> {
     let found = ROWS.iter().find(|(name, _)| *name == part);
@@ -132,7 +132,10 @@ fn imports_re_exports_and_calls_that_point_up_or_sideways_are_found() {
             "read/mod",
             "use super::{Poll, topics};\nimpl Broker {\n fn fetch() {}\n}",
         ),
-        ("write/a", "use crate::read::X;\nfn f() { broker\n.poll() }"),
+        (
+            "write/a",
+            "use crate::render::X;\nfn f() { broker\n.poll() }",
+        ),
         ("other", "fn f() {}"),
     ];
     let sources =
@@ -141,7 +144,7 @@ fn imports_re_exports_and_calls_that_point_up_or_sideways_are_found() {
         violations(&sources),
         [
             "crates/broker/src/read/mod.rs:1: read may not use Poll of groups",
-            "crates/broker/src/write/a.rs:1: write may not use read of read",
+            "crates/broker/src/write/a.rs:1: write may not use render of render",
             "crates/broker/src/write/a.rs:2: write may not use poll of groups",
             "crates/broker/src/other.rs: other has no row",
         ]

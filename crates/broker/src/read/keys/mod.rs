@@ -170,24 +170,15 @@ fn partitions_of(topic: &Topic, key: &[u8]) -> Vec<Partition> {
 }
 
 impl Broker {
-    /// The latest committed record with this key in a compacted topic, and its partition. None if there is no
-    /// such record, or if it is a tombstone.
-    ///
-    /// Without `partition`, the key's hash chooses it, as for a record that names none. If the key has no record
-    /// there and the topic has grown, the partitions that it had before are searched too.
-    ///
-    /// # Errors
-    /// See [`LookupError`].
-    pub async fn latest_value(
+    /// The last committed record with exactly this key, which may be a tombstone, and its partition.
+    pub(crate) async fn last_of_key(
         &self,
-        topic: &TopicName,
+        topic: &Arc<Topic>,
         key: &[u8],
         partition: Option<Partition>,
-    ) -> Result<Option<(Partition, StoredRecord)>, LookupError> {
-        let found = self.compacted_topic(topic).await?;
-        let partitions = partition.map_or_else(|| partitions_of(&found, key), |one| vec![one]);
-        let latest = self.last_among(&found, &partitions, key).await?;
-        Ok(latest.filter(|(_, stored)| stored.record.value.is_some()))
+    ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
+        let partitions = partition.map_or_else(|| partitions_of(topic, key), |one| vec![one]);
+        self.last_among(topic, &partitions, key).await
     }
 
     /// Whether the record at this partition and offset is still the last one with its key.
@@ -230,7 +221,10 @@ impl Broker {
         Ok(latest)
     }
 
-    async fn compacted_topic(&self, name: &TopicName) -> Result<Arc<Topic>, LookupError> {
+    pub(crate) async fn compacted_topic(
+        &self,
+        name: &TopicName,
+    ) -> Result<Arc<Topic>, LookupError> {
         let mut topic = self.fetch_topic(name).await?;
         if !topic.cleanup.compacts() {
             // Another node may have changed the policy a moment ago.
