@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use pilgrimage_core::record::{Format, Record, check_json};
+use pilgrimage_core::record::{Format, Record, check_json, check_millis};
 use pilgrimage_core::types::{Partition, Timestamp, limits, parse_date};
 
 /// A record and the partition that it asks for.
@@ -33,8 +33,8 @@ pub struct WireRecord<'a> {
     #[serde(default)]
     partition: Option<u32>,
     /// Where a record stood that somebody has read, and sends on.
-    #[serde(default, rename = "offset")]
-    _offset: Option<IgnoredAny>,
+    #[serde(default)]
+    offset: Option<IgnoredAny>,
     #[serde(default, rename = "topic")]
     _topic: Option<IgnoredAny>,
     /// The delivery of a queue's message that is sent on.
@@ -62,33 +62,40 @@ fn present<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Option<&'a RawV
 }
 
 /// Milliseconds since the epoch, or a date.
-struct WireTime(Timestamp);
+enum WireTime {
+    Millis(Timestamp),
+    Date(Timestamp),
+}
 
 impl<'de> Deserialize<'de> for WireTime {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct AsTime;
         impl Visitor<'_> for AsTime {
-            type Value = Timestamp;
+            type Value = WireTime;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("milliseconds since the epoch, or an RFC 3339 time")
+                f.write_str(
+                    "milliseconds since the epoch (multiply seconds by 1000), or an RFC 3339 time",
+                )
             }
 
-            fn visit_i64<E: de::Error>(self, millis: i64) -> Result<Timestamp, E> {
-                Ok(Timestamp(millis))
+            fn visit_i64<E: de::Error>(self, millis: i64) -> Result<WireTime, E> {
+                Ok(WireTime::Millis(Timestamp(millis)))
             }
 
-            fn visit_u64<E: de::Error>(self, millis: u64) -> Result<Timestamp, E> {
+            fn visit_u64<E: de::Error>(self, millis: u64) -> Result<WireTime, E> {
                 let too_large = |_| E::invalid_value(de::Unexpected::Unsigned(millis), &self);
-                millis.try_into().map(Timestamp).map_err(too_large)
+                let millis = millis.try_into().map_err(too_large)?;
+                Ok(WireTime::Millis(Timestamp(millis)))
             }
 
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Timestamp, E> {
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<WireTime, E> {
                 parse_date(text)
+                    .map(WireTime::Date)
                     .ok_or_else(|| E::invalid_value(de::Unexpected::Other("string"), &self))
             }
         }
-        from.deserialize_any(AsTime).map(Self)
+        from.deserialize_any(AsTime)
     }
 }
 
@@ -304,12 +311,18 @@ impl WireRecord<'_> {
                 value = Some(verbatim);
             }
         }
+        // A record from a read keeps the time that is stored, whatever it looks like.
+        if let (Some(WireTime::Millis(time)), None) = (&self.timestamp, self.offset) {
+            check_millis(*time)?;
+        }
         let record = Record {
             key,
             value,
             format,
             headers: self.headers.map(|headers| headers.0).unwrap_or_default(),
-            timestamp: self.timestamp.map(|time| time.0),
+            timestamp: self
+                .timestamp
+                .map(|(WireTime::Millis(time) | WireTime::Date(time))| time),
         };
         Ok((self.partition.map(Partition), record))
     }

@@ -38,7 +38,7 @@ pub struct NewRecord {
     /// matters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headers: Option<Headers>,
-    /// Milliseconds since the epoch; absent = time of arrival.
+    /// Milliseconds since the epoch; absent = time of arrival. Ten digits are refused: they are almost always seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<i64>,
     /// Target partition; absent = chosen by key, or any.

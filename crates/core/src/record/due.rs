@@ -2,7 +2,8 @@
 
 use super::InvalidRecord;
 use crate::types::{
-    Timestamp, TimestampType, TopicSettings, looks_like_seconds, parse_span, parse_time,
+    EPOCH_SECONDS, Timestamp, TimestampType, TopicSettings, looks_like_seconds, parse_span,
+    parse_time,
 };
 
 /// The header of a record that says when it is to be delivered at the earliest: milliseconds since
@@ -73,6 +74,14 @@ pub(super) fn check_due<'a>(
         }
     }
     Ok(())
+}
+
+/// Refuses a record's timestamp that looks like seconds since the epoch, with the message of `deliver-at`.
+pub fn check_millis(timestamp: Timestamp) -> Result<(), String> {
+    match EPOCH_SECONDS.contains(&timestamp.0) {
+        true => Err(format!("timestamp must be {}", expected_due(DELIVER_AT))),
+        false => Ok(()),
+    }
 }
 
 /// The values that a header accepts, for an error message.

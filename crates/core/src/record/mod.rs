@@ -24,6 +24,7 @@ pub use batch::Unpacked;
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};
 pub use builder::Outline;
 pub use builder::{BatchBuilder, Producer};
+pub use due::check_millis;
 pub use due::due;
 pub use due::says_when;
 pub use due::{DELIVER_AFTER, DELIVER_AT};

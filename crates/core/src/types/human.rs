@@ -78,10 +78,13 @@ pub fn parse_date(text: &str) -> Option<Timestamp> {
     Some(Timestamp(time.as_millisecond()))
 }
 
-/// Whether a number is more likely seconds since the epoch (2001 to 2286) than milliseconds (early 1970).
+/// The numbers that are more likely seconds since the epoch (2001 to 2286) than milliseconds (early 1970).
+pub(crate) const EPOCH_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+
+/// Whether a number is one of [`EPOCH_SECONDS`].
 pub(crate) fn looks_like_seconds(text: &str) -> bool {
-    let number = text.parse::<u64>();
-    number.is_ok_and(|number| (1_000_000_000..10_000_000_000).contains(&number))
+    let number = text.parse::<i64>();
+    number.is_ok_and(|number| EPOCH_SECONDS.contains(&number))
 }
 
 /// The time at which a read starts: a date, a duration before `now` such as `-1h`, or one of these or

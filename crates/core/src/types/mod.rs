@@ -23,10 +23,10 @@ pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica,
 pub use code::GoesOn;
 pub use code::{Code, Outcome};
 pub use human::epoch_hint;
-pub(crate) use human::looks_like_seconds;
 pub use human::parse_date;
 pub use human::parse_time;
 pub use human::why_no_position;
+pub(crate) use human::{EPOCH_SECONDS, looks_like_seconds};
 pub use human::{parse_size, parse_span};
 pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{

@@ -15,6 +15,7 @@ use crate::auth::caller::Caller;
 use crate::codec::body::read_whole;
 use crate::error::ApiError;
 use crate::extract::expect_json;
+use crate::produce::headers::CommonHeaders;
 use crate::produce::idempotency::once;
 use pilgrimage_api::v1::{
     BrokerRef, ConsumeMessage, DEFAULT_GROUP, DEFAULT_TOPIC, SendMessage, StartBroker,
@@ -171,6 +172,7 @@ pub(crate) async fn send(
         once: once(request.headers(), None).map_err(Failed::Problem)?,
         ..Produce::default()
     };
+    let common = CommonHeaders::without_event(request.headers()).map_err(Failed::Problem)?;
     let wanted: SendMessage = body(request).await?;
     let (_, broker) = find(&app, &wanted.id)?;
     let topic = topic_of(wanted.topic.as_deref())?;
@@ -180,6 +182,7 @@ pub(crate) async fn send(
         .map_err(Failed::Problem)?;
     let mut record = Record::text(wanted.message);
     record.key = wanted.key.map(Into::into);
+    common.add_to(&mut record);
     let sent = broker
         .produce_once(&topic, vec![(None, record)], &how)
         .await;

@@ -21,6 +21,8 @@ use crate::codec::body::read_admitted;
 use crate::codec::json_in::{Listed, record_of_line, too_many};
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse};
+use crate::produce::copies::place_by_key;
+use crate::produce::headers::CommonHeaders;
 use crate::produce::idempotency::{once, put_replayed};
 use pilgrimage_api::v1::{
     Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
@@ -83,7 +85,8 @@ fn each_once<'de, D: Deserializer<'de>>(
 ///
 /// This gives exactly-once consume-process-produce. A retry with the same `Idempotency-Key` is applied
 /// once; a key is scoped to transactions of the same group and queue. After a 503 or 504 the outcome is
-/// unknown: retry with the same key.
+/// unknown: retry with the same key. The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at`
+/// are added to every record.
 #[utoipa::path(post, path = "/v1/transactions", tag = "Records",
     params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's idempotency key, 1 to 255 characters"), TransactionParams),
     request_body(content = TransactionRequest),
@@ -119,9 +122,10 @@ pub(crate) async fn transact(
             ));
         }
     };
+    let common = CommonHeaders::without_event(&parts.headers)?;
     let asked = broker::TransactionRequest {
         key,
-        records: records(&wire.records)?,
+        records: records(&app, &wire.records, &common).await?,
         offsets: wire.group.map(offsets).transpose()?,
         messages: wire.queue.map(messages).transpose()?,
     };
@@ -168,12 +172,26 @@ type Records = Vec<(
     pilgrimage_core::record::Record,
 )>;
 
-fn records(topics: &BTreeMap<String, Listed<'_>>) -> Result<Records, ApiError> {
+async fn records(
+    app: &App,
+    topics: &BTreeMap<String, Listed<'_>>,
+    common: &CommonHeaders,
+) -> Result<Records, ApiError> {
+    common.check_size(topics.values().map(|listed| listed.0.len()).sum())?;
     let mut records = Records::new();
     for (name, of_topic) in topics {
         let topic = TopicName::try_from(name.as_str())?;
+        let mut is_compacted = None;
         for raw in &of_topic.0 {
-            let record = record_of_line(&Bytes::copy_from_slice(raw.get().as_bytes()))?;
+            let json = Bytes::copy_from_slice(raw.get().as_bytes());
+            let mut record = record_of_line(&json)?;
+            if record.0.is_some() && is_compacted.is_none() {
+                is_compacted = Some(app.broker.is_compacted(&topic).await?);
+            }
+            if is_compacted == Some(true) {
+                place_by_key(&mut record, &json);
+            }
+            common.add_to(&mut record.1);
             records.push((topic.clone(), record.0, record.1));
         }
     }

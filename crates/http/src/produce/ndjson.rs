@@ -17,6 +17,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 
+use super::copies::place_by_key;
+use super::headers::CommonHeaders;
 use super::idempotency::put_replayed;
 use super::publish::{acknowledge, position, proof};
 use super::records::{ProduceParams, address};
@@ -151,6 +153,8 @@ struct Intake {
     app: Arc<App>,
     topic: TopicName,
     params: ProduceParams,
+    common: CommonHeaders,
+    is_compacted: bool,
     /// The idempotency key.
     key: Option<String>,
     lines: Lines,
@@ -248,8 +252,12 @@ impl Intake {
                         true => value_of_line(&line),
                         false => record_of_line(&line),
                     };
-                    let record = record.map_err(|error| (error, Some(self.line)))?;
-                    self.group.bytes += line.len();
+                    let mut record = record.map_err(|error| (error, Some(self.line)))?;
+                    if self.is_compacted {
+                        place_by_key(&mut record, &line);
+                    }
+                    self.common.add_to(&mut record.1);
+                    self.group.bytes += line.len() + self.common.size();
                     self.group.records.push(record);
                     self.group.lines.push(self.line);
                 }
@@ -424,6 +432,8 @@ pub(crate) async fn produce(
     }
     let lines = Lines::new(Pieces::of_text(headers, body)?);
     let mut intake = Intake {
+        common: CommonHeaders::without_event(headers)?,
+        is_compacted: app.broker.is_compacted(&topic).await?,
         app,
         topic,
         key,

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
+use super::headers::CommonHeaders;
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::App;
 use crate::codec::body::read_admitted;
@@ -23,11 +24,10 @@ use crate::extract::{Params, Topic, media_type};
 use crate::redirect::Direct;
 use crate::schemas::{Accepted, Binary, CloudEvent, CloudEventBatch};
 use pilgrimage_api::v1::{
-    Ack, Addressed, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, HEADER_PREFIX, Position,
-    Problem, Published,
+    Ack, Addressed, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, Position, Problem, Published,
 };
 use pilgrimage_broker::{Acks, Placed, Produce, Produced};
-use pilgrimage_core::record::{Format, Record, says_when};
+use pilgrimage_core::record::{Format, Record, check_millis};
 use pilgrimage_core::types::{
     Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date,
 };
@@ -199,14 +199,15 @@ pub(crate) async fn publish(
     };
     let is_structured = matches!(kind.as_deref(), Some(CLOUDEVENT | CLOUDEVENT_BATCH));
     let (headers, timestamp) = (
-        record_headers(&parts.headers, !is_structured)?,
+        CommonHeaders::of(&parts.headers, !is_structured)?,
         timestamp(&params)?,
     );
+    headers.check_size(records.len())?;
     let records = records
         .into_iter()
         .map(|mut record| {
             record.key = key.clone().or(record.key);
-            record.headers.extend_from_slice(&headers);
+            headers.add_to(&mut record);
             record.timestamp = timestamp;
             (params.partition.map(Partition), record)
         })
@@ -242,15 +243,11 @@ fn key(request: &Request<Body>, params: &PublishParams) -> Result<Option<Bytes>,
 }
 
 fn timestamp(params: &PublishParams) -> Result<Option<Timestamp>, ApiError> {
-    let parse = |text: &str| {
-        let time = text
-            .parse()
-            .ok()
-            .map(Timestamp)
-            .or_else(|| parse_date(text));
-        time.ok_or_else(|| {
+    let parse = |text: &str| match text.parse().map(Timestamp) {
+        Ok(time) => check_millis(time).map(|()| time).map_err(ApiError::invalid),
+        Err(_) => parse_date(text).ok_or_else(|| {
             ApiError::invalid("query parameter timestamp: neither milliseconds nor RFC 3339")
-        })
+        }),
     };
     params.timestamp.as_deref().map(parse).transpose()
 }
@@ -279,27 +276,6 @@ fn record(headers: &HeaderMap, kind: Option<&str>, body: Bytes) -> Result<Record
         headers: kept,
         ..Record::default()
     })
-}
-
-/// The request headers that become headers of every record. `ce-` headers count only `in_binary_mode`.
-fn record_headers(
-    headers: &HeaderMap,
-    in_binary_mode: bool,
-) -> Result<Vec<(String, Bytes)>, ApiError> {
-    let mut kept = Vec::new();
-    for (name, value) in headers {
-        let name = name.as_str();
-        let (name, value) = match name.strip_prefix(HEADER_PREFIX) {
-            Some(rest) => (rest, Bytes::copy_from_slice(value.as_bytes())),
-            None if in_binary_mode && name.starts_with("ce-") => {
-                (name, cloudevents::attribute_in(name, value)?)
-            }
-            None if says_when(name) => (name, Bytes::copy_from_slice(value.as_bytes())),
-            None => continue,
-        };
-        kept.push((name.to_owned(), value));
-    }
-    Ok(kept)
 }
 
 /// What the value is, and whether its content type says anything about it.

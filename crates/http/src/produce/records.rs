@@ -11,7 +11,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::copies::place_list_by_key;
 use super::forward::{Unnamed, pass_on};
+use super::headers::CommonHeaders;
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, append, position, proof};
@@ -64,6 +66,9 @@ pub(crate) struct ProduceParams {
 /// has no length limit and is acknowledged at its end; with `Accept: application/x-ndjson`, also chunk by
 /// chunk while it arrives. CloudEvents come singly or in batches. `application/vnd.pilgrimage.batches` is
 /// binary batches in the log's format.
+///
+/// The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at` are added to every record. With binary
+/// batches they are refused.
 ///
 /// A retry with the same `Idempotency-Key`, or the same producer and sequence, gets the original response
 /// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
@@ -142,7 +147,8 @@ pub(crate) async fn produce(
         }
         Some(CLOUDEVENT) => {
             let (bytes, _share) = whole(&app, headers, body).await?;
-            let record = cloudevents::event_of(&bytes)?;
+            let mut record = cloudevents::event_of(&bytes)?;
+            CommonHeaders::of(headers, false)?.add_to(&mut record);
             let once = once(headers, None)?;
             produce_records(&app, &topic, &params, vec![(None, record)], once).await
         }
@@ -193,7 +199,12 @@ async fn produce_list(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
+    let common = match form {
+        Form::Records => CommonHeaders::without_event(headers)?,
+        Form::Events => CommonHeaders::of(headers, false)?,
+    };
     if may_be_long(headers)
+        && common.is_empty()
         && !params.encode
         && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
     {
@@ -204,7 +215,16 @@ async fn produce_list(
         return answer(app, topic, params, &produced);
     }
     let (bytes, _share) = whole(app, headers, body).await?;
-    let (records, stamp) = form.whole(&bytes)?;
+    let (mut records, stamp) = form.whole(&bytes)?;
+    place_list_by_key(app, topic, &mut records, &bytes).await?;
+    common.check_size(records.len())?;
+    let _added = match common.size() * records.len() {
+        0 => None,
+        added => Some(app.budgets.requests.try_take(added)?),
+    };
+    for (_, record) in &mut records {
+        common.add_to(record);
+    }
     produce_records(app, topic, params, records, once(headers, stamp)?).await
 }
 
@@ -270,6 +290,11 @@ async fn produce_batches(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
+    if !CommonHeaders::without_event(headers)?.is_empty() {
+        return Err(ApiError::invalid(
+            "binary batches are stored as they are: put deliver-after, deliver-at and Pilgrimage-Header-* into their records",
+        ));
+    }
     let (bytes, _share) = read_admitted(
         headers,
         body,

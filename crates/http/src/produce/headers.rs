@@ -1,0 +1,76 @@
+//! The request headers that become headers of every record of the request.
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+
+use crate::codec::cloudevents;
+use crate::error::ApiError;
+use pilgrimage_api::v1::HEADER_PREFIX;
+use pilgrimage_core::record::{Record, says_when};
+use pilgrimage_core::types::{Code, limits};
+
+/// The memory of a record's header besides its name and value.
+const OVERHEAD_BYTES: usize = 64;
+
+/// `Pilgrimage-Header-*`, `deliver-after` and `deliver-at`.
+#[derive(Debug)]
+pub(crate) struct CommonHeaders(Vec<(String, Bytes)>);
+
+impl CommonHeaders {
+    /// Takes them from a request. `ce-` headers count only `in_binary_mode`.
+    pub(crate) fn of(headers: &HeaderMap, in_binary_mode: bool) -> Result<Self, ApiError> {
+        let mut kept = Vec::new();
+        for (name, value) in headers {
+            let name = name.as_str();
+            let (name, value) = match name.strip_prefix(HEADER_PREFIX) {
+                Some(rest) => (rest, Bytes::copy_from_slice(value.as_bytes())),
+                None if in_binary_mode && name.starts_with("ce-") => {
+                    (name, cloudevents::attribute_in(name, value)?)
+                }
+                None if says_when(name) => (name, Bytes::copy_from_slice(value.as_bytes())),
+                None => continue,
+            };
+            kept.push((name.to_owned(), value));
+        }
+        Ok(Self(kept))
+    }
+
+    /// For a body that is not a CloudEvent, where `ce-` headers would be dropped.
+    pub(crate) fn without_event(headers: &HeaderMap) -> Result<Self, ApiError> {
+        if headers.keys().any(|name| name.as_str().starts_with("ce-")) {
+            return Err(ApiError::invalid(
+                "ce- headers describe one CloudEvent in binary mode: send it to /publish",
+            ));
+        }
+        Self::of(headers, false)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The memory that they add to a record.
+    pub(crate) fn size(&self) -> usize {
+        let sizes = self.0.iter();
+        sizes
+            .map(|(name, value)| name.len() + value.len() + OVERHEAD_BYTES)
+            .sum()
+    }
+
+    /// Refuses a request that they would make larger than a body may be.
+    pub(crate) fn check_size(&self, records: usize) -> Result<(), ApiError> {
+        if limits::JSON_BODY_BYTES < self.size().saturating_mul(records) {
+            let detail = format!(
+                "the request's headers would add more than {} bytes to its {records} records; send fewer at once",
+                limits::JSON_BODY_BYTES
+            );
+            return Err(ApiError::new(Code::TooLarge, detail));
+        }
+        Ok(())
+    }
+
+    /// Appends them to the record's own headers.
+    pub(crate) fn add_to(&self, record: &mut Record) {
+        record.headers.extend_from_slice(&self.0);
+    }
+}
