@@ -30,7 +30,7 @@ Three forms:
                                     by message from the queue of that name.
 
 `--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given.
-`--format text` escapes control characters on a terminal.
+`--format text` escapes control characters on a terminal, and shows a tombstone as (tombstone).
 
 `--format ndjson` writes one line per record, from which `pilgrimage produce --format ndjson` stores
 the same value. It adds two fields where \"value\" alone is not enough:
@@ -118,15 +118,16 @@ pub(crate) enum RecordFormat {
 }
 
 impl RecordFormat {
-    /// A client that returns what this format needs: three of them preserve values byte for byte.
+    /// A client that returns what this format needs: three of them preserve values byte for byte, and text
+    /// tells a tombstone from `null`.
     fn client(self, target: &Target, decode: bool) -> Result<Client, Failure> {
         let client = match decode {
             true => target.client()?.with_decoding(),
             false => target.client()?,
         };
         Ok(match self {
-            Self::Ndjson | Self::Raw | Self::Hex => client.with_exact_values(),
-            Self::Text | Self::Json | Self::Yaml => client,
+            Self::Text | Self::Ndjson | Self::Raw | Self::Hex => client.with_exact_values(),
+            Self::Json | Self::Yaml => client,
         })
     }
 }

@@ -458,7 +458,7 @@ fn put_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<()
                 "  {}  {time}  {}  {}",
                 dumped.offset,
                 show(key),
-                show(value)
+                show(value.or_else(|| Some(crate::printer::TOMBSTONE.into())))
             )?;
         } else {
             put_one(out, &dumped, output)?;

@@ -255,6 +255,8 @@ async fn unless_told(work: impl Future<Output = Result<(), Failure>>) -> Result<
 pub(crate) const LAST: Duration = Duration::from_secs(1);
 /// Bytes that are worth a write of their own.
 const MUCH: usize = 256 * 1024;
+/// What text output shows in place of the value of a tombstone.
+pub(crate) const TOMBSTONE: &str = "(tombstone)";
 const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 fn decode(base64: &str) -> Result<Vec<u8>, Failure> {
@@ -283,20 +285,28 @@ fn value_of(record: &v1::Record) -> Result<Option<Cow<'_, [u8]>>, Failure> {
     if let Some(base64) = &record.value_base64 {
         return Ok(Some(Cow::Owned(decode(base64)?)));
     }
-    let is_tombstone = record.value.as_ref().is_none_or(|raw| raw.get() == "null");
-    Ok((!is_tombstone).then(|| text_of(record)))
+    Ok((!is_tombstone(record)).then(|| text_of(record)))
+}
+
+/// With exact values, the JSON value `null` also has `value_base64`.
+fn is_tombstone(record: &v1::Record) -> bool {
+    record.value_base64.is_none() && record.value.as_ref().is_none_or(|raw| raw.get() == "null")
 }
 
 /// A record's value as people read it.
 fn text_of(record: &v1::Record) -> Cow<'_, [u8]> {
     match (&record.value, &record.value_base64) {
-        (Some(raw), _) if !raw.get().starts_with('"') => Cow::Borrowed(raw.get().as_bytes()),
-        (Some(raw), _) => match serde_json::from_str::<String>(raw.get()) {
-            Ok(text) => Cow::Owned(text.into_bytes()),
-            Err(_) => Cow::Borrowed(raw.get().as_bytes()),
-        },
         (None, Some(base64)) => Cow::Owned(format!("base64:{base64}").into_bytes()),
-        (None, None) => Cow::Borrowed(b"null"),
+        (Some(raw), _) if !is_tombstone(record) && !raw.get().starts_with('"') => {
+            Cow::Borrowed(raw.get().as_bytes())
+        }
+        (Some(raw), _) if !is_tombstone(record) => {
+            match serde_json::from_str::<String>(raw.get()) {
+                Ok(text) => Cow::Owned(text.into_bytes()),
+                Err(_) => Cow::Borrowed(raw.get().as_bytes()),
+            }
+        }
+        _ => Cow::Borrowed(TOMBSTONE.as_bytes()),
     }
 }
 
@@ -341,7 +351,8 @@ mod tests {
         for (field, text) in [
             (r#""value":"a\"b""#, &b"a\"b"[..]),
             (r#""value":{"a": 1}"#, br#"{"a": 1}"#),
-            (r#""value":null"#, b"null"),
+            (r#""value":null"#, b"(tombstone)"),
+            (r#""value":null,"value_base64":"bnVsbA==""#, b"null"),
             (r#""value_base64":"/w==""#, b"base64:/w=="),
         ] {
             let record = record(&format!(

@@ -35,6 +35,7 @@ mod crash;
 mod disk_full;
 mod downstream;
 mod encryption;
+mod exact_input;
 mod faces;
 mod followers;
 mod idempotence;

@@ -1,4 +1,4 @@
-//! `--encode`: sends records as JSON for the node to encode, since it stores binary batches as they are.
+//! Sends records as JSON for the node to encode or to convert their keys, since it stores binary batches as they are.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -39,6 +39,8 @@ struct JsonRecord {
     format: Option<Format>,
     headers: Vec<(String, String)>,
     timestamp: i64,
+    /// Marks a record from a read, whose timestamp is taken as it is. The input has been checked already.
+    offset: u64,
 }
 
 impl JsonRecord {
@@ -49,7 +51,11 @@ impl JsonRecord {
             (Format::Json, Some(json)) => (Some(serde_json::from_str(&json)?), Some(Format::Json)),
             (_, text) => (Some(serde_json::value::to_raw_value(&text)?), None),
         };
-        let binary = record.value.filter(|_| value.is_none());
+        // `value` loses the white space around JSON.
+        let is_padded = |bytes: &[u8]| format.is_some() && bytes.trim_ascii().len() < bytes.len();
+        let binary = record
+            .value
+            .filter(|bytes| value.is_none() || is_padded(bytes));
         let headers = record.headers().map(|(name, value)| {
             let value = STANDARD.encode(value);
             (format!("{name};base64"), format!("base64:{value}"))
@@ -61,6 +67,7 @@ impl JsonRecord {
             format,
             headers: headers.collect(),
             timestamp: record.timestamp.0,
+            offset: 0,
         })
     }
 }
@@ -81,7 +88,7 @@ pub(super) async fn produce(
         records.push(JsonRecord::of(&record.map_err(malformed)?)?);
     }
     options.partition.take_if(|named| named.0 == BY_ENCODED_KEY);
-    let (client, body) = (client.with_encoding(), serde_json::to_vec(&records)?);
+    let body = serde_json::to_vec(&records)?;
     let produced = client.produce_json(topic, body.into(), &options).await?;
     let batches = produced.records.iter().map(|at| BatchPosition {
         partition: at.partition,

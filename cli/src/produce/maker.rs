@@ -22,8 +22,9 @@ pub(super) struct Maker {
     pub(super) separator: Option<Vec<u8>>,
     pub(super) headers: Vec<(String, Bytes)>,
     pub(super) format: InputFormat,
-    /// The node encodes keys, so only it knows their partitions.
+    /// The node encodes or converts keys, so only it knows their partitions.
     pub(super) encodes_keys: bool,
+    pub(super) is_compacted: bool,
 }
 
 impl Maker {
@@ -40,6 +41,14 @@ impl Maker {
                     "--format ndjson takes records such as {\"value\":1}; for bare values, use --format json or json-array",
                 )
             })?;
+            // A record from a read has the partition of its source, where lookups and tombstones may not look.
+            let is_copy = || {
+                json::members(&value).is_ok_and(|all| {
+                    all.get("offset")
+                        .is_some_and(|offset| offset.get() != "null")
+                })
+            };
+            let partition = partition.filter(|_| !(self.is_compacted && is_copy()));
             return self.place(record, partition.map(|partition| partition.0), number);
         }
         let mut key = self.key.clone();
@@ -116,7 +125,20 @@ impl Maker {
 /// The member `name` of a JSON object as a key: a string's text, or a number or boolean as written.
 fn key_of(object: &[u8], name: &str) -> Result<Bytes, String> {
     let members = json::members(object).map_err(|_| "--key-field needs a JSON object")?;
-    let Some(text) = members.get(name).map(|raw| raw.get()) else {
+    let mut found = members.get(name);
+    if found.is_none() {
+        let wanted = name.to_lowercase();
+        let mut alike = members
+            .iter()
+            .filter(|(other, _)| other.to_lowercase() == wanted);
+        found = alike.next().map(|(_, raw)| raw);
+        if alike.next().is_some() {
+            return Err(format!(
+                "several fields differ from the key field {name:?} only in case; name one exactly"
+            ));
+        }
+    }
+    let Some(text) = found.map(|raw| raw.get()) else {
         let names: Vec<_> = members.keys().take(20).collect();
         return Err(format!("there is no key field {name:?} among {names:?}"));
     };
@@ -147,6 +169,7 @@ mod tests {
             headers: Vec::new(),
             format: InputFormat::Lines,
             encodes_keys: false,
+            is_compacted: false,
         }
     }
 
@@ -197,6 +220,14 @@ mod tests {
             ..maker()
         };
         assert!(json.record(b"{".to_vec(), 1).is_err());
+    }
+
+    #[test]
+    fn a_key_field_ignores_case_unless_that_is_ambiguous() {
+        assert_eq!(key_of(r#"{"GRÜN":1}"#.as_bytes(), "grün").unwrap(), "1");
+        let both = br#"{"ID":1,"id":2}"#;
+        assert_eq!(key_of(both, "id").unwrap(), "2");
+        assert!(key_of(both, "Id").unwrap_err().contains("only in case"));
     }
 
     #[test]

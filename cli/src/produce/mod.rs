@@ -10,6 +10,7 @@ mod maker;
 mod sender;
 mod split;
 
+use std::collections::BTreeSet;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
-use pilgrimage::api::v1::ProduceRequest;
+use pilgrimage::api::v1::{ProduceRequest, TopicSchema, VersionId};
 use pilgrimage::client::{Acks, Client, ClientOptions, ProduceOptions};
 use pilgrimage::record::Codec;
 use pilgrimage::types::{Code, TopicName, limits};
@@ -26,9 +27,9 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 use crate::failure::{Exit, Failure};
 use crate::input;
-use crate::output::Output;
+use crate::output::{self, Output};
 use crate::target::{self, Target};
-use csv::Csv;
+use csv::{Csv, FieldTypes};
 use encoding::Decoder;
 use json_array::JsonArray;
 use lines::{JsonLines, Lines};
@@ -49,6 +50,8 @@ UTF-16, and input that looks like JSON or CSV.
 
 The format csv detects the separator (comma, semicolon, tab or |) and a title above the header from
 the first 50 lines. With both --separator and --header-line it does not wait for those lines.
+A file without a header needs --no-header or --columns. If the topic has a schema, cells become the
+numbers, booleans and nulls that its fields take.
 A row of empty values is a record; at the end of the input, such rows are skipped with a warning.";
 
 /// Write records into a topic: each VALUE, or each line of stdin or of a file.
@@ -75,7 +78,8 @@ pub(crate) struct ProduceArgs {
     /// Split each line into key and value at the first occurrence of this separator.
     #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
-    /// Take each record's key from this CSV column, or from this member of a JSON object.
+    /// Take each record's key from this CSV column, or from this member of a JSON object. Case is ignored
+    /// unless a name matches exactly.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["key", "key_separator"])]
     key_field: Option<String>,
     /// Separator of CSV fields: one character, or `tab` [default: detected].
@@ -84,6 +88,13 @@ pub(crate) struct ProduceArgs {
     /// Line of the CSV header; the lines above it are skipped [default: detected].
     #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
     header_line: Option<u64>,
+    /// The CSV input has no header. Its columns are called column_1, column_2 and so on, or as in --columns.
+    #[arg(long, conflicts_with = "header_line")]
+    no_header: bool,
+    /// Names of the CSV columns, separated by commas. The input has no header, unless --header-line names one to
+    /// skip.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = csv::column)]
+    columns: Vec<String>,
     /// Header of every record; may be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = input::pair)]
     headers: Vec<(String, String)>,
@@ -119,7 +130,7 @@ enum InputFormat {
     JsonArray,
     /// Each line is one whole record in JSON: {"key":..,"value":..,"headers":..}.
     Ndjson,
-    /// CSV with a header row; each row is one JSON object of strings.
+    /// CSV; each row is one JSON object.
     Csv,
     /// The whole file is one value.
     BinaryFile,
@@ -230,6 +241,10 @@ fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
 fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
     use InputFormat::{Csv, Json, JsonArray, Ndjson};
     let has_key = args.key.is_some() || args.key_separator.is_some() || args.key_field.is_some();
+    let is_for_csv = args.separator.is_some()
+        || args.header_line.is_some()
+        || args.no_header
+        || !args.columns.is_empty();
     let why = match args.format {
         Ndjson if has_key || !args.headers.is_empty() => {
             "with --format ndjson each line has its own key and headers"
@@ -240,8 +255,11 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
         format if args.key_field.is_some() && !matches!(format, Csv | Json | JsonArray) => {
             "--key-field needs --format csv, json or json-array"
         }
-        format if format != Csv && (args.separator.is_some() || args.header_line.is_some()) => {
-            "--separator and --header-line need --format csv"
+        format if format != Csv && is_for_csv => {
+            "--separator, --header-line, --no-header and --columns need --format csv"
+        }
+        _ if BTreeSet::from_iter(&args.columns).len() < args.columns.len() => {
+            "--columns names a column twice"
         }
         _ => return Ok(()),
     };
@@ -250,16 +268,29 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
 
 async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<Summary, Failure> {
     let encodes_keys = args.encode && encoded::binds_keys(client, &args.topic).await?;
-    let topic = match client.topic(&args.topic).await {
+    let details = match client.topic_details(&args.topic).await {
         Err(error) if error.code() == Some(Code::TopicNotFound) => {
             // Whether topics come into being by being written to is for the node to say.
             let nothing = ProduceRequest::default();
             let options = ProduceOptions::default();
             client.produce(&args.topic, &nothing, &options).await?;
-            client.topic(&args.topic).await?
+            client.topic_details(&args.topic).await?
         }
         other => other?,
     };
+    let (topic, is_compacted) = (details.topic, details.cleanup.compacts());
+    let is_csv = args.format == InputFormat::Csv;
+    // Older nodes have no schemas. A node refuses what it cannot take, so a failure here does no harm.
+    let schema = match is_compacted || is_csv {
+        true => client.topic_schema(&args.topic).await.unwrap_or_default(),
+        false => TopicSchema::default(),
+    };
+    let types = match schema.value.filter(|_| is_csv) {
+        Some(bound) => field_types(client, &bound.subject).await,
+        None => FieldTypes::default(),
+    };
+    // Only batches are compressed, and their keys must already have the form that the topic stores.
+    let converts_keys = is_compacted && schema.key.is_some() && !args.compress;
     let codec = if args.compress {
         Codec::Zstd
     } else {
@@ -267,8 +298,8 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
     };
     let batch = args.batch as usize;
     let mut sender = Sender::new(sending, args.topic.clone(), args.acks.into(), codec, batch);
-    if args.encode {
-        sender.encode();
+    if args.encode || converts_keys {
+        sender.send_as_json(args.encode);
     }
     let made = Maker {
         partitions: topic.partitions,
@@ -285,10 +316,11 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
             .map(|(name, value)| (name.clone(), Bytes::from(value.clone())))
             .collect(),
         format: args.format,
-        encodes_keys,
+        encodes_keys: encodes_keys || converts_keys,
+        is_compacted,
     };
     let result = tokio::select! {
-        result = feed(args, &made, &mut sender) => result,
+        result = feed(args, &made, types, &mut sender) => result,
         _ = tokio::signal::ctrl_c() => Err(Failure::failed("interrupted")),
     };
     sender.bar.finish_and_clear();
@@ -325,7 +357,25 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
     }
 }
 
-async fn feed(args: &ProduceArgs, made: &Maker, sender: &mut Sender) -> Result<(), Failure> {
+/// The types of the fields in the latest version of a subject.
+async fn field_types(client: &Client, subject: &str) -> FieldTypes {
+    match client.schema_version(subject, VersionId::Latest).await {
+        Ok(latest) => FieldTypes::of(latest.definition.schema_type, &latest.definition.schema),
+        Err(error) => {
+            output::warn(&format!(
+                "cells are sent as strings, because subject {subject:?} cannot be read: {error}"
+            ));
+            FieldTypes::default()
+        }
+    }
+}
+
+async fn feed(
+    args: &ProduceArgs,
+    made: &Maker,
+    types: FieldTypes,
+    sender: &mut Sender,
+) -> Result<(), Failure> {
     if args.tombstone {
         sender.push(made.tombstone()?).await?;
         return sender.finish().await;
@@ -345,10 +395,15 @@ async fn feed(args: &ProduceArgs, made: &Maker, sender: &mut Sender) -> Result<(
         InputFormat::Json => Box::new(JsonLines(lines)),
         InputFormat::Ndjson => Box::new(JsonLines(Lines::new(JSON_BYTES_MAX))),
         InputFormat::JsonArray => Box::new(JsonArray::new(JSON_BYTES_MAX)),
-        InputFormat::Csv => Box::new(Csv::new(csv::Given {
-            separator: args.separator,
-            header_line: args.header_line,
-        })),
+        InputFormat::Csv => {
+            let given = csv::Given {
+                separator: args.separator,
+                header_line: args.header_line,
+                no_header: args.no_header
+                    || (!args.columns.is_empty() && args.header_line.is_none()),
+            };
+            Box::new(Csv::new(given, args.columns.clone(), types))
+        }
         InputFormat::BinaryFile => {
             let mut value = Vec::new();
             let mut input = tokio::io::AsyncReadExt::take(input, LINE_BYTES_MAX as u64);

@@ -110,7 +110,8 @@ pub(super) struct Sender {
     topic: TopicName,
     acks: Acks,
     codec: Codec,
-    encodes: bool,
+    /// Records go as JSON, so that the node can change them.
+    is_json: bool,
     max_records: usize,
     lanes: BTreeMap<u32, BatchBuilder>,
     /// Who sends, so that what has to be sent twice is appended once; none with acks=none.
@@ -147,7 +148,7 @@ impl Sender {
             topic,
             acks,
             codec,
-            encodes: false,
+            is_json: false,
             max_records,
             lanes: BTreeMap::new(),
             producer: None,
@@ -161,9 +162,12 @@ impl Sender {
         }
     }
 
-    /// Has the node encode the records.
-    pub(super) fn encode(&mut self) {
-        self.encodes = true;
+    /// Sends records as JSON, so that the node can convert their keys, and `encode` them.
+    pub(super) fn send_as_json(&mut self, encode: bool) {
+        self.is_json = true;
+        if encode {
+            self.client = self.client.clone().with_encoding();
+        }
         self.max_records = self.max_records.min(limits::JSON_RECORDS);
     }
 
@@ -210,9 +214,9 @@ impl Sender {
             ..ProduceOptions::default()
         };
         self.busy.push(partition);
-        let encodes = self.encodes;
+        let is_json = self.is_json;
         self.in_flight.spawn(async move {
-            let result = match encodes {
+            let result = match is_json {
                 true => encoded::produce(client, &topic, &batch, options).await,
                 false => client.produce_batches(&topic, &[batch], &options).await,
             };
@@ -228,7 +232,7 @@ impl Sender {
 
     /// The place of the next `records` records among all that go to `partition`.
     async fn stamp(&mut self, partition: u32, records: u32) -> Result<Producer, Failure> {
-        if self.acks == Acks::None || self.encodes {
+        if self.acks == Acks::None || self.is_json {
             return Ok(Producer::default());
         }
         let producer = match self.producer {

@@ -1,5 +1,6 @@
 //! Key compaction: settings, writes, rewrites and readers.
 
+mod copies;
 mod interfaces;
 mod keys;
 mod readers;

@@ -4,6 +4,7 @@ mod checking;
 mod cluster;
 mod coding;
 mod interfaces;
+mod keys;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::header::{FirstRow, classify};
 use super::rows::{Row, Rows};
 use crate::failure::Failure;
 use crate::produce::split::at_line;
@@ -13,12 +14,20 @@ const SEPARATORS: &[u8] = b",;\t|";
 pub(in crate::produce) struct Given {
     pub(in crate::produce) separator: Option<u8>,
     pub(in crate::produce) header_line: Option<u64>,
+    /// The first row is data.
+    pub(in crate::produce) no_header: bool,
+}
+
+impl Given {
+    pub(super) fn detects_header(self) -> bool {
+        self.header_line.is_none() && !self.no_header
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Layout {
     pub(super) separator: u8,
-    /// The header is the first row on or after this line.
+    /// The header, or without one the data, starts with the first row on or after this line.
     pub(super) header_line: u64,
 }
 
@@ -60,7 +69,7 @@ impl Candidate {
 }
 
 /// The rows of `sample` that have a value.
-fn filled_rows(mut sample: &[u8], separator: u8) -> Vec<Row> {
+pub(super) fn filled_rows(mut sample: &[u8], separator: u8) -> Vec<Row> {
     let (mut parser, mut rows) = (Rows::new(separator), Vec::new());
     while let Ok(Some(row)) = parser.next(&mut sample) {
         if row.width() != 0 {
@@ -71,12 +80,15 @@ fn filled_rows(mut sample: &[u8], separator: u8) -> Vec<Row> {
 }
 
 /// Detects what was not given. Only the complete lines of `sample` count.
-pub(super) fn detect(sample: &[u8], given: Given) -> Result<Layout, Failure> {
+pub(super) fn detect(sample: &[u8], mut given: Given) -> Result<Layout, Failure> {
     // Excel's way to name the separator.
     let declared = match sample {
         [b's', b'e', b'p', b'=', separator, b'\r' | b'\n', ..] => Some(*separator),
         _ => None,
     };
+    if given.no_header {
+        given.header_line = Some(1 + u64::from(declared.is_some()));
+    }
     let known = given.separator.or(declared);
     let mut candidates: Vec<_> = known
         .as_ref()
@@ -93,7 +105,10 @@ pub(super) fn detect(sample: &[u8], given: Given) -> Result<Layout, Failure> {
         }
         [best, ..] => Ok(Layout {
             separator: best.separator,
-            header_line: best.header.line,
+            header_line: given
+                .header_line
+                .filter(|_| given.no_header)
+                .unwrap_or(best.header.line),
         }),
         [] => {
             let separator = known.unwrap_or(b',');
@@ -108,6 +123,13 @@ pub(super) fn detect(sample: &[u8], given: Given) -> Result<Layout, Failure> {
             })
         }
     }
+}
+
+/// What the row that `layout` takes for the header looks like.
+pub(super) fn first_row(sample: &[u8], layout: Layout) -> FirstRow {
+    let mut rows = filled_rows(sample, layout.separator);
+    rows.retain(|row| layout.header_line <= row.line);
+    classify(&rows)
 }
 
 /// Whether a blank line sets the first row apart from a row that can be a header. In double-spaced input
@@ -159,7 +181,7 @@ fn has_number(row: &Row) -> bool {
 }
 
 /// Whether a field looks like a number, a date or a time.
-fn is_number(field: &[u8]) -> bool {
+pub(super) fn is_number(field: &[u8]) -> bool {
     let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.,:/ ".contains(byte);
     field.iter().any(u8::is_ascii_digit) && field.iter().all(is_numeric)
 }

@@ -1,7 +1,9 @@
-//! CSV input: each row becomes a JSON object of strings, named by the header row.
+//! CSV input: each row becomes a JSON object, whose members are named by the header row or by `--columns`.
 
+mod header;
 mod layout;
 mod rows;
+mod types;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,12 +11,17 @@ use std::ops::Range;
 use super::split::{Item, Split, at_line, utf8};
 use crate::failure::Failure;
 use crate::output;
+use header::FirstRow;
 pub(super) use layout::{Given, looks_like_csv};
 use rows::{LineEnds, Row, Rows};
+use types::Cell;
+pub(super) use types::FieldTypes;
 
 /// Most lines and bytes from which the layout is detected.
 const SAMPLE_LINES: u64 = 50;
 const SAMPLE_BYTES: usize = 1024 * 1024;
+
+const HEADER_HINT: &str = "if the file has no header, use --no-header or --columns; if it has one, name its line with --header-line";
 
 /// Parses the value of `--separator`.
 pub(super) fn separator(text: &str) -> Result<u8, String> {
@@ -25,10 +32,21 @@ pub(super) fn separator(text: &str) -> Result<u8, String> {
     }
 }
 
+/// Parses one name of `--columns`.
+pub(super) fn column(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("every column needs a name".to_owned()),
+        name => Ok(name.to_owned()),
+    }
+}
+
 /// Buffers the first lines to detect the layout, then streams the rows.
 #[derive(Debug, Default)]
 pub(super) struct Csv {
     given: Given,
+    /// The names from `--columns`.
+    columns: Vec<String>,
+    types: FieldTypes,
     sample: Vec<u8>,
     sample_lines: LineEnds,
     /// Bytes of the sample that `table` has consumed.
@@ -37,16 +55,18 @@ pub(super) struct Csv {
 }
 
 impl Csv {
-    pub(super) fn new(given: Given) -> Self {
+    pub(super) fn new(given: Given, columns: Vec<String>, types: FieldTypes) -> Self {
         Self {
             given,
+            columns,
+            types,
             ..Self::default()
         }
     }
 
     fn has_sample(&self) -> bool {
         let lines = SAMPLE_LINES.saturating_add(self.given.header_line.unwrap_or(0));
-        (self.given.separator.is_some() && self.given.header_line.is_some())
+        (self.given.separator.is_some() && !self.given.detects_header())
             || lines <= self.sample_lines.count
             || SAMPLE_BYTES <= self.sample.len()
     }
@@ -54,10 +74,19 @@ impl Csv {
     fn start(&mut self, is_end: bool) -> Result<(), Failure> {
         // At the end of the input, a last line without a line ending is complete.
         let ending: &[u8] = if is_end { b"\n" } else { b"" };
-        let layout = layout::detect(&[&self.sample[..], ending].concat(), self.given)?;
+        let sample = [&self.sample[..], ending].concat();
+        let layout = layout::detect(&sample, self.given)?;
+        let first_row = match self.given.detects_header() {
+            true => layout::first_row(&sample, layout),
+            false => FirstRow::Header,
+        };
         self.table = Some(Table {
             rows: Rows::new(layout.separator),
             layout,
+            first_row,
+            has_header: !self.given.no_header,
+            given_names: std::mem::take(&mut self.columns),
+            types: std::mem::take(&mut self.types),
             names: Vec::new(),
             columns: 0,
             empty_rows: 0..0,
@@ -114,7 +143,12 @@ impl Split for Csv {
 struct Table {
     rows: Rows,
     layout: layout::Layout,
-    /// The column names; empty until the header is read.
+    /// What the row that is taken for the header looks like.
+    first_row: FirstRow,
+    has_header: bool,
+    given_names: Vec<String>,
+    types: FieldTypes,
+    /// The column names; empty until the first row is read.
     names: Vec<String>,
     /// The columns in use. Unnamed ones at the end of the header count from their first value on.
     columns: usize,
@@ -148,7 +182,7 @@ impl Table {
                 std::mem::take(&mut self.empty_rows).start
             ));
         }
-        if self.has_title && self.names.is_empty() {
+        if self.has_header && self.has_title && self.names.is_empty() {
             let why = "the input ends before this line, which should be the header";
             return Err(at_line(self.layout.header_line, why));
         }
@@ -156,7 +190,7 @@ impl Table {
     }
 
     fn take(&mut self, row: Row) -> Result<Option<Item>, Failure> {
-        if self.names.is_empty() && row.width() == 0 {
+        if self.has_header && self.names.is_empty() && row.width() == 0 {
             return Ok(None);
         }
         if row.line < self.layout.header_line {
@@ -170,6 +204,23 @@ impl Table {
         if !self.names.is_empty() {
             return self.data(row);
         }
+        if !self.has_header || !self.given_names.is_empty() {
+            self.names = match self.given_names.is_empty() {
+                true => names(&Row::empty(row.line, row.fields.len()))?,
+                false => std::mem::take(&mut self.given_names),
+            };
+            self.columns = self.names.len();
+            return if self.has_header {
+                Ok(None)
+            } else {
+                self.data(row)
+            };
+        }
+        if self.first_row == FirstRow::Data {
+            return Err(
+                at_line(row.line, "this row looks like data, not like a header").hint(HEADER_HINT),
+            );
+        }
         self.names = names(&row)?;
         self.columns = row.width();
         if row.fields[..row.width()]
@@ -179,6 +230,12 @@ impl Table {
             output::warn(&format!(
                 "the header in line {} has columns without a name, which are called column_N; if \
                  the names are in another line, use --header-line",
+                row.line
+            ));
+        }
+        if self.first_row == FirstRow::Unclear {
+            output::warn(&format!(
+                "line {} is taken as the header and not stored; {HEADER_HINT}",
                 row.line
             ));
         }
@@ -192,7 +249,7 @@ impl Table {
         Ok(None)
     }
 
-    /// Takes a row below the header.
+    /// Takes a row of data.
     fn data(&mut self, row: Row) -> Result<Option<Item>, Failure> {
         if row.fields.iter().all(Vec::is_empty) {
             if self.empty_rows.is_empty() {
@@ -220,22 +277,31 @@ impl Table {
         let columns = self.columns;
         if !row.fits(columns) {
             let why = format!(
-                "expected {columns} fields as in the header, found {}",
+                "expected {columns} fields, one for each column, found {}",
                 row.fields.len()
             );
             return Err(at_line(row.line, why).hint(format!(
-                "the separator is taken to be {:?} and the header to be line {}; --separator and \
+                "the separator is taken to be {:?} and the first row to be line {}; --separator and \
                  --header-line set them",
                 self.layout.separator as char, self.layout.header_line
             )));
         }
-        let mut object = Vec::new();
+        let mut object = vec![b'{'];
         for (name, field) in self.names[..columns].iter().zip(&row.fields) {
-            object.push(if object.is_empty() { b'{' } else { b',' });
+            let text = utf8(field, row.line)?;
+            let cell = self.types.cell(name, text);
+            if cell == Cell::Absent {
+                continue;
+            }
             serde_json::to_writer(&mut object, name)?;
             object.push(b':');
-            serde_json::to_writer(&mut object, utf8(field, row.line)?)?;
+            match cell {
+                Cell::Json(json) => object.extend_from_slice(json.as_bytes()),
+                _ => serde_json::to_writer(&mut object, text)?,
+            }
+            object.push(b',');
         }
+        object.pop_if(|last| *last == b',');
         object.push(b'}');
         Ok(Item {
             line: row.line,
@@ -282,6 +348,28 @@ mod tests {
             let last = r#"{"column_1":"x\n\"y","b":" z"}"#;
             assert_eq!(items[60], (62, last.to_owned()));
         }
+    }
+
+    #[test]
+    fn without_a_header_every_row_is_a_record() {
+        let given = Given {
+            no_header: true,
+            ..Given::default()
+        };
+        let objects = |columns: &[&str], input: &str| {
+            let columns = columns.iter().map(|name| (*name).to_owned()).collect();
+            let items = all(
+                Csv::new(given, columns, FieldTypes::default()),
+                input.as_bytes(),
+            )?;
+            Ok::<String, String>(items.into_iter().map(|(_, object)| object).collect())
+        };
+        let numbered = r#"{"column_1":"1","column_2":""}{"column_1":"2","column_2":"x"}"#;
+        assert_eq!(objects(&[], "1;\n2;x").unwrap(), numbered);
+        let named = objects(&["a", "b"], "sep=;\nx;y\n").unwrap();
+        assert_eq!(named, r#"{"a":"x","b":"y"}"#);
+        let error = objects(&["a"], "1,2\n").unwrap_err();
+        assert!(error.starts_with("line 1: expected 1 fields"), "{error}");
     }
 
     #[test]
