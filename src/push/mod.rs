@@ -4,6 +4,7 @@
 
 mod backoff;
 mod batching;
+mod lineup;
 mod pacing;
 mod runner;
 

@@ -1,7 +1,7 @@
 //! The loop of one subscription. Acquiring, sending and acknowledging overlap, and each request to the queue covers
 //! everything that has collected meanwhile.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::batching::{Batching, Delivery, bytes_of};
-use super::pacing::{Pacing, Sent, Verdict};
+use super::lineup::Lineup;
+use super::pacing::{History, Pacing, Sent, Verdict};
 use super::{RETRY_BACKOFF, backoff};
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_broker::subscriptions::{Activity, Definition, Endpoint, LOCK, Outcome};
@@ -32,6 +33,8 @@ const ACKNOWLEDGE_LAG: Duration = Duration::from_secs(1);
 /// How long requests in flight may take to end when the runner stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most records that are remembered as blamed while they wait for a retry.
+const BLAMED: usize = 20_000;
 
 type Actions = Vec<(Token, Action)>;
 
@@ -59,7 +62,9 @@ pub(super) struct Runner {
     feed: Option<Feed>,
     /// Whether the queue may have messages that the feed would not wake for.
     may_have_more: bool,
-    waiting: VecDeque<Delivery>,
+    lineup: Lineup<(Delivery, History)>,
+    /// Released messages whose failures are known to be their own.
+    blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
     locks: BTreeMap<Token, Instant>,
     held_bytes: usize,
@@ -98,7 +103,8 @@ impl Runner {
                 settings.key_ordered,
             )),
             may_have_more: true,
-            waiting: VecDeque::new(),
+            lineup: Lineup::new(),
+            blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
             renew_at: now,
@@ -160,9 +166,12 @@ impl Runner {
     }
 
     fn next_timer(&self, now: Instant) -> Option<Instant> {
-        let send = self.pacing.ready_at().map(|at| self.started + at);
+        let send = self.pacing.timers(&self.lineup).into_iter().flatten();
         let renew = (!self.locks.is_empty()).then_some(self.renew_at);
-        let timers = [send, renew, Some(self.retry_at)].into_iter().flatten();
+        let timers = send
+            .map(|at| self.started + at)
+            .chain(renew)
+            .chain([self.retry_at]);
         timers.filter(|at| now < *at).min()
     }
 
@@ -176,7 +185,7 @@ impl Runner {
         }
         let batch = self.definition.settings.batch as usize;
         let room = limits::QUEUE_ACQUIRE_MAX.saturating_sub(self.locks.len() + self.actions.len());
-        let deliveries = self.pacing.wanted(now - self.started, self.waiting.len());
+        let deliveries = self.pacing.wanted(now - self.started, &self.lineup);
         deliveries.min(room / batch) * batch
     }
 
@@ -195,12 +204,7 @@ impl Runner {
     }
 
     fn send(&mut self, now: Instant) {
-        while self.pacing.is_ready(now - self.started)
-            && let Some(delivery) = self.next_delivery(now)
-        {
-            let sent = self
-                .pacing
-                .start(now - self.started, 1 < attempt_of(&delivery));
+        while let Some((delivery, sent)) = self.next_delivery(now) {
             let endpoint = self.endpoint.clone();
             self.work.push(Box::pin(async move {
                 let (outcome, attempt) = endpoint.deliver(&delivery).await;
@@ -209,31 +213,26 @@ impl Runner {
         }
     }
 
-    fn next_delivery(&mut self, now: Instant) -> Option<Delivery> {
+    fn next_delivery(&mut self, now: Instant) -> Option<(Delivery, Sent)> {
+        if self.pacing.is_probing() && self.feed.is_none() {
+            return None;
+        }
         loop {
-            let attempts = self
-                .waiting
-                .iter()
-                .map(|it| i64::from(attempt_of(it)))
-                .enumerate();
-            let index = match self.pacing.probes_with_retry() {
-                None => 0,
-                Some(_) if self.feed.is_none() => return None,
-                Some(true) => attempts.min_by_key(|(_, attempt)| -*attempt)?.0,
-                Some(false) => attempts.min_by_key(|(_, attempt)| *attempt)?.0,
-            };
+            let turn = self.pacing.turn(now - self.started, &self.lineup)?;
             // Another node may have the message by now; the renewal will tell.
             let is_expired =
                 |it: &Message| self.locks.get(&it.token).is_some_and(|end| *end <= now);
-            if self.waiting.get(index)?.iter().any(is_expired) {
-                return None;
-            }
-            let mut delivery = self.waiting.remove(index)?;
+            let (mut delivery, history) = self
+                .lineup
+                .take_if(turn, |(delivery, _)| !delivery.iter().any(is_expired))?;
             self.held_bytes -= bytes_of(&delivery);
             delivery.retain(|message| self.locks.contains_key(&message.token));
             self.held_bytes += bytes_of(&delivery);
             if !delivery.is_empty() {
-                return Some(delivery);
+                return Some((
+                    delivery,
+                    self.pacing.start(now - self.started, turn, history),
+                ));
             }
         }
     }
@@ -335,7 +334,14 @@ impl Runner {
         let skipped = (acquired - messages.len()) / self.definition.settings.batch as usize;
         self.pacing.count_ended(now - self.started, skipped);
         self.held_bytes += bytes_of(&messages);
-        self.waiting.extend(self.batching.group(messages));
+        for delivery in self.batching.group(messages) {
+            let mut is_blamed = true;
+            for message in &delivery {
+                is_blamed &= self.blamed.remove(&message.token.without_attempt());
+            }
+            let history = History::new(now - self.started, 1 < attempt_of(&delivery), is_blamed);
+            self.lineup.push((delivery, history));
+        }
     }
 
     fn settle(
@@ -348,14 +354,21 @@ impl Runner {
         let settings = &self.definition.settings;
         let delay = match verdict {
             Verdict::Accept => None,
-            Verdict::Fail => {
+            Verdict::Fail { is_blamed } => {
+                if BLAMED < self.blamed.len() {
+                    self.blamed.clear();
+                }
+                if is_blamed && attempt.attempt < settings.max_deliveries {
+                    self.blamed
+                        .extend(delivery.iter().map(|it| it.token.without_attempt()));
+                }
                 self.batching.remember(&delivery);
                 let delay = backoff::delay(settings, attempt.attempt, random::<1>()[0]);
                 Some(delay.max(retry_after.unwrap_or_default()))
             }
-            Verdict::Hold => {
+            Verdict::Hold { history, due } => {
                 self.may_have_more = true;
-                return self.waiting.push_back(delivery);
+                return self.lineup.hold((delivery, history), due);
             }
             Verdict::Pause => {
                 self.pause_reason = Some("the endpoint responded 410 Gone");

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::receiver::{Receiver, status, status_with};
 use super::{bodies, numbered, path};
@@ -87,13 +88,17 @@ async fn a_refused_record_is_retried_dies_and_is_redriven_to_its_subscription_on
 
 #[tokio::test]
 async fn retry_after_redirects_timeouts_and_410_are_handled_beside_an_endpoint_that_hangs() {
-    let receiver = Receiver::start(|request| match (request.uri.path(), request.attempt()) {
-        ("/hangs", _) | ("/late", 1) => None,
-        ("/busy", 1) => status_with(429, "retry-after", "1"),
-        ("/moved", _) => status_with(307, "location", "/followed"),
-        ("/gone", 1) => status(410),
-        _ => status(200),
-    });
+    let is_late = AtomicBool::new(true);
+    let receiver = Receiver::start(
+        move |request| match (request.uri.path(), request.attempt()) {
+            ("/hangs", _) => None,
+            ("/late", _) if is_late.swap(false, Ordering::Relaxed) => None,
+            ("/busy", 1) => status_with(429, "retry-after", "1"),
+            ("/moved", _) => status_with(307, "location", "/followed"),
+            ("/gone", 1) => status(410),
+            _ => status(200),
+        },
+    );
     let node = Node::start().await;
     let caller = Caller::anonymous(&node);
     caller.append("hangs", numbered(0..100)).await;
@@ -190,6 +195,102 @@ async fn an_endpoint_that_is_down_is_probed_and_costs_no_record() {
         assert_eq!(BTreeSet::from_iter(bodies(&requests)).len(), 300);
     }
     assert!(closed.at("/closed").iter().all(|it| it.attempt() == 1));
+}
+
+#[tokio::test]
+async fn a_run_of_refused_records_does_not_block_the_records_behind_it() {
+    let receiver = Receiver::start(|request| match request.text().parse::<u32>().unwrap() {
+        ..200 => status(request.uri.path()[1..].parse().unwrap()),
+        _ => status(200),
+    });
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    caller.append("t", numbered(0..220)).await;
+    let statuses = ["422", "500", "502", "503"];
+    for name in statuses {
+        let settings = json!({"topics": ["t"], "backoff": "10m"});
+        caller
+            .subscribe(name, &receiver, settings)
+            .await
+            .expect(201);
+    }
+    for name in statuses {
+        caller
+            .subscription_with(name, "/delivered", json!(20))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_alone_gets_502_dies_and_frees_its_key() {
+    let receiver =
+        Receiver::start(|request| status(if request.text() == "bad" { 502 } else { 200 }));
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    let settings = json!({"max_deliveries": 3, "backoff": "10ms", "max_backoff": "250ms", "key_ordered": true});
+    caller.subscribe("t", &receiver, settings).await.expect(201);
+    let records = ["bad", "behind"].map(|value| json!({"key": "k", "value": value}));
+    caller.append("t", records).await;
+    caller
+        .subscription_with("t", "/state", json!("probing"))
+        .await;
+    caller
+        .append("t", [json!({"key": "other", "value": "good"})])
+        .await;
+    caller
+        .subscription_with("t", "/counts/dead", json!(1))
+        .await;
+    let described = caller.subscription_with("t", "/delivered", json!(2)).await;
+    assert_eq!(described["state"], "active");
+}
+
+/// The URL of a TCP proxy to `backend`, which closes a connection if the backend refuses it.
+async fn proxy_to(backend: &Receiver) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let backend: std::net::SocketAddr = backend.url["http://".len()..].parse().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                if let Ok(mut server) = TcpStream::connect(backend).await {
+                    let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+                }
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn an_outage_behind_a_proxy_that_accepts_and_closes_uses_no_attempt() {
+    let (node, mut backend) = (Node::start().await, Receiver::down());
+    let (caller, proxy) = (Caller::anonymous(&node), proxy_to(&backend).await);
+    let backlogs = [("one", 1), ("many", 40)];
+    for (name, records) in backlogs {
+        caller.append(name, numbered(0..records)).await;
+        let settings =
+            json!({"url": format!("{proxy}/{name}"), "max_deliveries": 1, "max_backoff": "250ms"});
+        caller.subscribe(name, &backend, settings).await.expect(201);
+    }
+    for (name, _) in backlogs {
+        caller
+            .subscription_with(name, "/state", json!("probing"))
+            .await;
+    }
+    backend.listen(|_| status(200));
+    for (name, records) in backlogs {
+        caller
+            .subscription_with(name, "/delivered", json!(records))
+            .await;
+        assert_eq!(caller.drained(name).await["counts"]["dead"], 0);
+        assert!(
+            backend
+                .at(&format!("/{name}"))
+                .iter()
+                .all(|it| it.attempt() == 1)
+        );
+    }
 }
 
 #[tokio::test]

@@ -117,7 +117,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
                 1,
             ),
             (
-                "src/push/pacing.rs",
+                "src/push/pacing/mod.rs",
                 "use pilgrimage_core::tasks::Tasks;",
                 1,
             ),

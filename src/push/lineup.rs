@@ -1,0 +1,76 @@
+//! The deliveries that are acquired and not in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// A prime, so that its multiples visit the indexes of a list in a scattered order.
+const STRIDE: usize = 2_654_435_761;
+
+/// Which delivery to send next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// The oldest untried one.
+    Oldest,
+    /// The held one that is due first.
+    Held,
+    /// An untried one far from those that failed, for the search probe with this number.
+    Search(usize),
+}
+
+#[derive(Debug)]
+pub(super) struct Lineup<T> {
+    untried: VecDeque<T>,
+    /// Failed without using an attempt. By the time at which they are due, then in the order of their failures.
+    held: BTreeMap<(Duration, u64), T>,
+    holds: u64,
+}
+
+impl<T> Lineup<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            untried: VecDeque::new(),
+            held: BTreeMap::new(),
+            holds: 0,
+        }
+    }
+
+    pub(super) fn push(&mut self, delivery: T) {
+        self.untried.push_back(delivery);
+    }
+
+    pub(super) fn hold(&mut self, delivery: T, due: Duration) {
+        self.holds += 1;
+        self.held.insert((due, self.holds), delivery);
+    }
+
+    pub(super) fn untried(&self) -> usize {
+        self.untried.len()
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn next_due(&self) -> Option<Duration> {
+        self.held.first_key_value().map(|((due, _), _)| *due)
+    }
+
+    /// Removes the delivery whose turn it is, if `may_send` accepts it.
+    pub(super) fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
+        let index = match turn {
+            Turn::Held => {
+                let first = self.held.first_entry();
+                return Some(first.filter(|first| may_send(first.get()))?.remove());
+            }
+            Turn::Oldest => 0,
+            // The newest lies behind a run of bad records; the others lie between such runs.
+            Turn::Search(number) if number.is_multiple_of(2) => {
+                self.untried.len().checked_sub(1)?
+            }
+            Turn::Search(number) => number
+                .wrapping_mul(STRIDE)
+                .checked_rem(self.untried.len())?,
+        };
+        may_send(self.untried.get(index)?).then(|| self.untried.remove(index))?
+    }
+}
