@@ -15,6 +15,26 @@ const fn ipv6(first: u16, second: u16, prefix: u8) -> AddressRange {
 /// Cloud providers serve credentials here.
 const LINK_LOCAL: [AddressRange; 2] = [ipv4([169, 254, 0, 0], 16), ipv6(0xfe80, 0, 10)];
 
+/// The metadata services of clouds that are not link-local.
+const METADATA: [AddressRange; 9] = [
+    // Alibaba Cloud.
+    ipv4([100, 100, 100, 200], 32),
+    AddressRange::ipv6([0xfd00, 0x100, 0, 0, 0, 0, 0x100, 0x200], 128),
+    // AWS, for instances and for pods.
+    ipv6(0xfd00, 0xec2, 64),
+    // Azure.
+    ipv4([168, 63, 129, 16], 32),
+    // Google Cloud.
+    AddressRange::ipv6([0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254], 128),
+    // Linode.
+    AddressRange::ipv6([0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1], 128),
+    // Oracle Cloud.
+    ipv4([192, 0, 0, 192], 32),
+    AddressRange::ipv6([0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe], 128),
+    // Scaleway.
+    AddressRange::ipv6([0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42], 128),
+];
+
 /// Unspecified addresses, which reach the node itself, multicast and broadcast.
 const NO_HOST: [AddressRange; 5] = [
     ipv4([0, 0, 0, 0], 8),
@@ -25,11 +45,9 @@ const NO_HOST: [AddressRange; 5] = [
 ];
 
 /// Private and special-purpose ranges. In IPv6, so is everything outside [`GLOBAL_UNICAST`].
-const NOT_PUBLIC: [AddressRange; 15] = [
+const NOT_PUBLIC: [AddressRange; 14] = [
     ipv4([10, 0, 0, 0], 8),
     ipv4([100, 64, 0, 0], 10),
-    // Azure's platform services.
-    ipv4([168, 63, 129, 16], 32),
     ipv4([172, 16, 0, 0], 12),
     ipv4([192, 0, 0, 0], 24),
     ipv4([192, 0, 2, 0], 24),
@@ -51,6 +69,8 @@ const GLOBAL_UNICAST: AddressRange = ipv6(0x2000, 0, 3);
 pub(super) enum Forbidden {
     #[error("a link-local address, which is never allowed")]
     LinkLocal,
+    #[error("the address of a cloud's metadata service, which is never allowed")]
+    Metadata,
     #[error("an unspecified, multicast or broadcast address, which is never allowed")]
     NoHost,
     #[error("a loopback address, which the node's push_allow setting does not include")]
@@ -65,6 +85,8 @@ pub(super) fn check(address: IpAddr, allowed: &[AddressRange]) -> Result<(), For
     let is_in = |ranges: &[AddressRange]| ranges.iter().any(|range| range.contains(address));
     if is_in(&LINK_LOCAL) {
         Err(Forbidden::LinkLocal)
+    } else if is_in(&METADATA) {
+        Err(Forbidden::Metadata)
     } else if is_in(&NO_HOST) {
         Err(Forbidden::NoHost)
     } else if is_in(allowed) {
@@ -126,6 +148,19 @@ mod tests {
         assert_all("10.1.2.3 ::ffff:10.1.2.3 ::1 11.0.0.1", &allowed, Ok(()));
         assert_all("10.2.0.1", &allowed, Err(Forbidden::NotPublic));
         assert_all("127.0.0.1", &allowed, Err(Forbidden::Loopback));
+    }
+
+    #[test]
+    fn no_range_allows_a_metadata_service() {
+        let services = "100.100.100.200 168.63.129.16 192.0.0.192 ::ffff:100.100.100.200 64:ff9b::6464:64c8 \
+            fd00:ec2::254 fd00:ec2::23 fd20:ce::254 fd00:c1::a9fe:a9fe fd00:a9fe:a9fe::1 fd00:42::42 fd00:100::100:200";
+        for address in services.split_whitespace() {
+            for allowed in [&[][..], &["0.0.0.0/0", "::/0"], &[address]] {
+                assert_all(address, allowed, Err(Forbidden::Metadata));
+            }
+        }
+        let private = ["100.64.0.0/10", "fd00::/8"];
+        assert_all("100.100.100.201 fd00::254 fd20:ce::1", &private, Ok(()));
     }
 
     #[test]
