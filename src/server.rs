@@ -147,6 +147,7 @@ impl Running {
             master_keys,
             scaler,
             push_allow,
+            push_hosts,
         } = config;
         let provider = scaler.provider(&base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
@@ -170,6 +171,7 @@ impl Running {
         extra.bootstrap_expect = bootstrap_expect;
         extra.master_keys = master_keys;
         extra.push_allow = push_allow;
+        extra.push_hosts = push_hosts;
         Self::launch(base, extra, tls, is_secured, enable_auth)
             .await
             .map(|running| running.with_autoscaler(provider))

@@ -12,7 +12,7 @@ use toml::de::{DeTable, Deserializer};
 use super::{Config, ConfigError, Options, scaler, security, units};
 use crate::autoscale::Scaler;
 use pilgrimage_broker::AuthOptions;
-use pilgrimage_core::types::{AddressRange, InvalidAddressRange, Secret};
+use pilgrimage_core::types::{AddressRange, HostPattern, InvalidAddressRange, Secret};
 use pilgrimage_http::TlsFiles;
 use pilgrimage_metadata::{EncryptionError, MasterKeys};
 
@@ -64,6 +64,10 @@ pub struct NodeOptions {
     pub scaler_service_account: Option<PathBuf>,
     /// Address ranges that push deliveries may reach besides public addresses, such as `10.0.0.0/8`.
     pub push_allow: Option<Vec<String>>,
+    /// The only hosts that push subscriptions may send to, such as `*.example.com`. Default: every host.
+    pub push_hosts: Option<Vec<String>>,
+    /// Whether push subscriptions can be created and deliver. Default true.
+    pub push: Option<bool>,
 }
 
 /// The keys of the file that are not those of [`Options`].
@@ -86,6 +90,8 @@ const OWN_KEYS: &[&str] = &[
     "scaler_command",
     "scaler_service_account",
     "push_allow",
+    "push_hosts",
+    "push",
 ];
 
 /// Why [`NodeConfig::load`] refused a configuration.
@@ -156,6 +162,8 @@ impl NodeOptions {
             oidc_user_claim: self.oidc_user_claim.or(below.oidc_user_claim),
             oidc_roles_claim: self.oidc_roles_claim.or(below.oidc_roles_claim),
             push_allow: self.push_allow.or(below.push_allow),
+            push_hosts: self.push_hosts.or(below.push_hosts),
+            push: self.push.or(below.push),
             scaler: self.scaler.or(below.scaler),
             scaler_command: self.scaler_command.or(below.scaler_command),
             scaler_service_account: self.scaler_service_account.or(below.scaler_service_account),
@@ -232,6 +240,9 @@ pub struct NodeConfig {
     pub scaler: Scaler,
     /// See [`NodeOptions::push_allow`].
     pub push_allow: Vec<AddressRange>,
+    /// The only hosts that push subscriptions may send to. None allows every host, and an empty list turns push
+    /// subscriptions off.
+    pub push_hosts: Option<Vec<HostPattern>>,
 }
 
 impl NodeConfig {
@@ -256,6 +267,7 @@ impl NodeConfig {
             master_keys,
             bootstrap_expect: options.bootstrap_expect,
             push_allow: push_allow(&options)?,
+            push_hosts: push_hosts(&options)?,
             scaler: scaler::scaler(&options)?,
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base)?,
@@ -278,6 +290,29 @@ fn push_allow(options: &NodeOptions) -> Result<Vec<AddressRange>, NodeConfigErro
         setting: "push_allow",
         why: error.to_string(),
     })
+}
+
+fn push_hosts(options: &NodeOptions) -> Result<Option<Vec<HostPattern>>, NodeConfigError> {
+    if options.push == Some(false) {
+        return Ok(Some(Vec::new()));
+    }
+    let Some(given) = &options.push_hosts else {
+        return Ok(None);
+    };
+    let invalid = |why: String| NodeConfigError::Invalid {
+        setting: "push_hosts",
+        why,
+    };
+    let mut hosts = Vec::new();
+    for text in given.iter().filter(|text| !text.trim().is_empty()) {
+        let host = text.parse::<HostPattern>();
+        hosts.push(host.map_err(|error| invalid(format!("{error}, and has {text:?}")))?);
+    }
+    if hosts.is_empty() {
+        let why = "names no host; push = false turns push subscriptions off";
+        return Err(invalid(why.into()));
+    }
+    Ok(Some(hosts))
 }
 
 fn check_bootstrap_expect(expected: u32, base: &Config) -> Result<(), NodeConfigError> {
@@ -308,6 +343,7 @@ impl From<Config> for NodeConfig {
             master_keys: None,
             scaler: Scaler::default(),
             push_allow: Vec::new(),
+            push_hosts: None,
         }
     }
 }

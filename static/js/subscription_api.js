@@ -8,7 +8,7 @@ import { decode } from "./record.js";
  * @typedef {{ timestamp: number, id: string, topic?: string, partition?: number, offset?: number, records: number,
  *   attempt: number, status?: number, error?: string, duration_ms: number }} Attempt
  * @typedef {{ key?: string, header?: string[], json?: string[], text?: string }} Filter
- * @typedef {{ name: string, secret?: string, state: string, paused_reason?: string, topics: string[], url: string, filter: Filter,
+ * @typedef {{ name: string, secret?: string, state: string, paused_reason?: string, topics: string[], url: string, filter: Filter, redacted: boolean,
  *   concurrency: number, rate_limit: number, key_ordered: boolean, timeout_ms: number, max_deliveries: number, backoff_ms: number,
  *   max_backoff_ms: number, header_count: number, batch: number, dead_letter: string, owner?: string, previous_secret_expires_at?: string,
  *   backlog?: number, counts?: { delayed: number, dead: number }, node?: string, delivered: number, failed: number, rate: number,

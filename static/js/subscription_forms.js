@@ -12,6 +12,9 @@ import * as api from "./subscription_api.js";
 /** @param {string} name */
 export const subscriptionHref = (name) => `#/subscriptions/${encodeURIComponent(name)}`;
 
+/** @param {Subscription} subscription */
+export const endpointOf = ({ url, redacted }) => (redacted ? `${url} (path hidden)` : url);
+
 const readDuration = (/** @type {string} */ text) => `${parseSpan(text)}ms`;
 const NUMBER = { read: readCount, write: String, mode: "numeric" };
 const DURATION = { read: readDuration, write: exactSpan };
@@ -46,9 +49,9 @@ const conditions = (filter) => Object.entries(filter).flatMap(([kind, values]) =
 export function settingsList(one) {
   const overlap = one.previous_secret_expires_at;
   return facts([
-    ["Endpoint", one.url, "url"],
+    ["Endpoint", endpointOf(one), "url"],
     ["Topics", one.topics.join(", "), "topics"],
-    ["Filter", conditions(one.filter).join(", ") || "None", "filter"],
+    ["Filter", one.redacted ? "Hidden" : conditions(one.filter).join(", ") || "None", "filter"],
     ["Ordering", one.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
     ["Concurrency", count(one.concurrency), "concurrency"],
     ["Rate limit", one.rate_limit === 0 ? "None" : `${count(one.rate_limit)} requests/s`, "rate_limit"],
@@ -193,7 +196,7 @@ export function settingsDialog(subscription, done) {
  */
 export function rotateDialog(name, done) {
   const form = settingsForm(null, /** @type {any[]} */ ([
-    { name: "overlap", label: "Overlap", unset: "24 h", hint: "Enter 0 s if the current secret has leaked.", read: readDuration },
+    { name: "overlap", label: "Overlap", unset: "24 h", hint: "Enter 0 s if a secret has leaked. That also ends earlier overlaps.", read: readDuration },
   ]));
   form.element.querySelector("details").remove();
   const dialog = formDialog({

@@ -4,7 +4,7 @@ import { directory } from "./directory.js";
 import { button, notice } from "./dom.js";
 import { compact, count } from "./format.js";
 import * as api from "./subscription_api.js";
-import { createDialog, subscriptionHref } from "./subscription_forms.js";
+import { createDialog, endpointOf, subscriptionHref } from "./subscription_forms.js";
 
 /** @typedef {import("./subscription_api.js").Subscription} Subscription */
 
@@ -41,7 +41,7 @@ export function subscriptions(root, signal) {
     stateOf,
     columns: [
       { label: "Topics", align: "wrap", text: text((one) => one.topics.join(", ")) },
-      { label: "Endpoint", align: "wrap anywhere", text: text((one) => one.url) },
+      { label: "Endpoint", align: "wrap anywhere", text: text(endpointOf) },
       { label: "Backlog", align: "end", text: text((one) => (one.backlog === undefined ? "?" : count(one.backlog))) },
       { label: "Records/s", align: "end", text: text((one) => compact(one.rate)) },
     ],

@@ -393,6 +393,12 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
     for range in &config.push_allow {
         say("push-allow", range.to_string().into());
     }
+    for host in config.push_hosts.iter().flatten() {
+        say("push-hosts", host.to_string().into());
+    }
+    if config.push_hosts.as_ref().is_some_and(Vec::is_empty) {
+        say("push", "false".into());
+    }
     match &config.scaler {
         Scaler::Command(program) => {
             say("scaler", "command".into());
@@ -473,6 +479,8 @@ mod tests {
         proxied.base.listen = some("0.0.0.0:1");
         proxied.allow_plaintext = Some(true);
         proxied.push_allow = Some(vec!["10.0.0.0/8".into(), "fd00::1".into()]);
+        proxied.push_hosts = Some(vec!["*.example.com".into(), "10.0.0.0/8".into()]);
+        secured.push = Some(false);
         proxied.scaler = some("command");
         proxied.scaler_command = Some("s".into());
         secured.scaler = some("kubernetes");

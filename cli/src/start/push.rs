@@ -1,6 +1,6 @@
 //! The flags of `start` for push subscriptions.
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use pilgrimage::config::NodeOptions;
 
 // No doc comment: clap would show it as the description of `start`.
@@ -16,10 +16,25 @@ pub(super) struct PushArgs {
         hide_env_values = true
     )]
     push_allow: Option<Vec<String>>,
+    /// The only hosts that subscriptions may send to, such as hooks.example.com, *.example.com or 10.0.0.0/8;
+    /// comma-separated [default: every host].
+    #[arg(
+        long,
+        value_name = "HOST",
+        value_delimiter = ',',
+        env = "PILGRIMAGE_PUSH_HOSTS",
+        hide_env_values = true
+    )]
+    push_hosts: Option<Vec<String>>,
+    /// With --push=false, new subscriptions are refused and existing ones pause [default: true].
+    #[arg(long, env = "PILGRIMAGE_PUSH", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
+    push: Option<bool>,
 }
 
 impl PushArgs {
     pub(super) fn apply(&self, options: &mut NodeOptions) {
         options.push_allow = self.push_allow.clone();
+        options.push_hosts = self.push_hosts.clone();
+        options.push = self.push;
     }
 }

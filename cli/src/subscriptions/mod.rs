@@ -85,7 +85,8 @@ enum Action {
     RotateSecret {
         /// The subscription's name.
         name: GroupName,
-        /// How long deliveries are also signed with the current secret. Default: 24h.
+        /// How long deliveries are also signed with the current secret. Default: 24h. 0s also ends the overlaps of
+        /// earlier rotations.
         #[arg(long, value_name = "DURATION")]
         overlap: Option<String>,
     },

@@ -11,6 +11,11 @@ fn shown(text: &str) -> String {
     printer::shown(text.as_bytes()).into_owned()
 }
 
+fn endpoint(one: &Subscription) -> String {
+    let note = if one.redacted { " (path hidden)" } else { "" };
+    format!("{}{note}", shown(&one.url))
+}
+
 fn count(count: Option<u64>) -> String {
     count.map_or_else(|| "unknown".into(), |count| count.to_string())
 }
@@ -33,7 +38,7 @@ pub(super) fn list(subscriptions: &[Subscription]) -> String {
             count(one.backlog),
             format!("{:.1}", one.rate),
             count(one.counts.map(|counts| counts.dead)),
-            shown(&one.url),
+            endpoint(one),
         ]
     });
     let headings = [
@@ -73,12 +78,16 @@ pub(super) fn describe(one: &Subscription) -> String {
     let last_error = one.last_error.as_ref().map_or_else(none, |attempt| {
         format!("{} {}", output::time(attempt.timestamp), result(attempt))
     });
+    let filter = match one.redacted {
+        true => "hidden".to_owned(),
+        false => output::list(&conditions(&one.filter)),
+    };
     let head = output::fields(&[
         ("Subscription", one.name.clone()),
         ("State", state),
-        ("Endpoint", shown(&one.url)),
+        ("Endpoint", endpoint(one)),
         ("Topics", one.topics.join(", ")),
-        ("Filter", output::list(&conditions(&one.filter))),
+        ("Filter", filter),
         (
             "Order",
             if one.key_ordered { "by key" } else { "none" }.into(),

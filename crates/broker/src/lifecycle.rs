@@ -89,7 +89,10 @@ impl Broker {
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
-            subscriptions: super::subscriptions::Subscriptions::new(&extra.push_allow),
+            subscriptions: super::subscriptions::Subscriptions::new(
+                &extra.push_allow,
+                extra.push_hosts.clone(),
+            ),
         });
         let broker = Self { parts };
         let (weak, tasks) = (broker.downgrade(), node.tasks());

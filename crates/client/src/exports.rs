@@ -24,12 +24,12 @@ pub mod record {
 pub mod types {
     pub use pilgrimage_core::types::{
         Acks, AddressRange, BrokerId, COPIES, CleanupPatch, CleanupPolicy, CleanupSettings, Clock,
-        Code, Compression, Durability, FetchPosition, GroupName, Incarnation, InvalidAddressRange,
-        InvalidName, InvalidSettings, LeaderEpoch, NodeId, Offset, Outcome, Partition,
-        PartitionEpoch, PartitionRecord, ReadReplica, Replica, RoundTrip, Secret, Shape,
-        SystemClock, Timestamp, TimestampType, TopicConfig, TopicConfigPatch, TopicId, TopicName,
-        TopicPartition, TopicPatch, TopicSettings, UncleanElection, majority_above_two, parse_size,
-        parse_span,
+        Code, Compression, Durability, FetchPosition, GroupName, HostPattern, Incarnation,
+        InvalidAddressRange, InvalidHostPattern, InvalidName, InvalidSettings, LeaderEpoch, NodeId,
+        Offset, Outcome, Partition, PartitionEpoch, PartitionRecord, ReadReplica, Replica,
+        RoundTrip, Secret, Shape, SystemClock, Timestamp, TimestampType, TopicConfig,
+        TopicConfigPatch, TopicId, TopicName, TopicPartition, TopicPatch, TopicSettings,
+        UncleanElection, majority_above_two, parse_size, parse_span,
     };
 
     /// The wall clock, which tests replace.

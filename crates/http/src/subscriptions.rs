@@ -62,8 +62,9 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
         },
         paused_reason: definition.paused,
         topics: settings.topics.iter().map(ToString::to_string).collect(),
-        url: definition.shown_url,
-        filter: settings.filter,
+        url: status.url,
+        redacted: status.filter.is_none(),
+        filter: status.filter.unwrap_or_default(),
         concurrency: settings.concurrency,
         rate_limit: settings.rate_limit,
         key_ordered: settings.key_ordered,
@@ -101,7 +102,7 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
     responses(
         (status = 200, description = "The subscription has these settings now", body = Subscription),
         (status = 201, description = "The subscription is created", body = Subscription),
-        (status = 400, description = "A setting or the URL is not valid, or its address is not allowed", body = Problem, content_type = "application/problem+json"),
+        (status = 400, description = "A setting or the URL is not valid, its host or address is not allowed, or push is turned off", body = Problem, content_type = "application/problem+json"),
         (status = 409, description = "It exists despite `If-None-Match`, or `key_ordered` would change", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn put_subscription(
@@ -208,7 +209,7 @@ pub(super) async fn pause_subscription(
     responses(
         (status = 200, body = Subscription),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "Its owner may not read its topics", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Its owner may not read its topics, or its host is not allowed", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn resume_subscription(
     State(app): State<Arc<App>>,
@@ -228,6 +229,7 @@ pub(super) async fn resume_subscription(
     request_body(content = RotateSecretRequest, description = "Optional"),
     responses(
         (status = 200, body = Subscription),
+        (status = 409, description = "Too many replaced secrets still sign", body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn rotate_subscription_secret(

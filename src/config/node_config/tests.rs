@@ -68,6 +68,8 @@ fn contradictions_and_invalid_values_are_refused_by_name() {
         ("auth = true; session_ttl = '0s'", "between 1s and 365d"),
         ("auth = true; session_ttl = 3600", "with a unit"),
         ("tls_crt = 'c'", "`log_level`, `bootstrap_expect`, `auth`"),
+        ("push_hosts = []", "push_hosts names no host"),
+        ("push_hosts = ['https://a.test']", "without a scheme"),
         ("bootstrap_expect = 0", "between 1 and 1"),
         (
             "bootstrap_expect = 3; join = ['localhost:1']",

@@ -10,7 +10,7 @@ mod idempotency;
 mod limits;
 mod loopholes;
 mod matrix;
-mod oidc;
+pub mod oidc;
 mod secrets;
 pub mod server;
 mod subjects;

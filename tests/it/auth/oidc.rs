@@ -14,17 +14,17 @@ use super::tokens::modified_tokens_are_refused;
 use crate::support::wait_until;
 
 const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/it/auth/provider/run");
-const AUDIENCE: &str = "pilgrimage-tests";
+pub const AUDIENCE: &str = "pilgrimage-tests";
 
 /// The provider's process. Killed when dropped.
-struct Provider {
+pub struct Provider {
     process: Child,
     output: BufReader<ChildStdout>,
-    issuer: String,
+    pub issuer: String,
 }
 
 impl Provider {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let mut run = Command::new(RUN);
         let mut process = run
             .stdin(Stdio::piped())
@@ -46,14 +46,14 @@ impl Provider {
         serde_json::from_str(&line).expect("the provider failed; see its error output")
     }
 
-    fn call(&mut self, command: &str, argument: Value) -> Value {
+    pub fn call(&mut self, command: &str, argument: Value) -> Value {
         let input = self.process.stdin.as_mut().unwrap();
         writeln!(input, "{}", json!([command, argument])).unwrap();
         self.result()
     }
 
     /// A token for ada that is valid unless `changes` to its claims make it invalid.
-    fn token(&mut self, kid: &str, changes: Value) -> String {
+    pub fn token(&mut self, kid: &str, changes: Value) -> String {
         let token = self.call("sign", json!({"kid": kid, "claims": claims(changes)}));
         token.as_str().unwrap().to_owned()
     }

@@ -13,7 +13,7 @@ use crate::auth::server::{ADMIN_PASSWORD, NODE_ID, start_command, start_node};
 use crate::shell;
 use crate::support::{Node, wait_until};
 
-async fn admin_of(node: &Node) -> Caller {
+pub(super) async fn admin_of(node: &Node) -> Caller {
     Caller::anonymous(node)
         .session("admin", ADMIN_PASSWORD)
         .await
@@ -233,8 +233,11 @@ async fn secrets_are_encrypted_under_the_master_key_and_survive_its_replacement(
     );
     let (storage, key) = (dir.path().join("data"), dir.path().join("master.key"));
     let with_key = ["--master-key-file", key.to_str().unwrap()];
-    let settings =
-        |name: &str| json!({"topics": ["t"], "headers": {"x-token": format!("planted-{name}")}});
+    let settings = |name: &str| {
+        let planted = format!("planted-{name}");
+        let url = format!("{}/{planted}", receiver.url);
+        json!({"topics": ["t"], "url": url, "filter": {"text": planted}, "headers": {"x-token": planted}})
+    };
     let mut node = Node::start_in(&storage, &[]).await;
     let caller = Caller::anonymous(&node);
     let old = caller
@@ -266,9 +269,14 @@ async fn secrets_are_encrypted_under_the_master_key_and_survive_its_replacement(
     let keys = std::fs::read_to_string(&key).unwrap();
     std::fs::write(&key, keys.lines().last().unwrap()).unwrap();
     node = Node::start_in(&storage, &with_key).await;
-    caller.at(&node).publish("t", "x").await.success();
+    for value in ["filtered out", "planted-old planted-new"] {
+        caller.at(&node).publish("t", value).await.success();
+    }
     for (name, secret) in [("old", old), ("new", new)] {
-        let request = &receiver.wait(&format!("/{name}"), 1).await[0];
+        caller.at(&node).drained(name).await;
+        let requests = receiver.wait(&format!("/planted-{name}"), 1).await;
+        assert_eq!(bodies(&requests), ["planted-old planted-new"]);
+        let request = &requests[0];
         assert!(request.is_signed_with(&secret));
         assert_eq!(request.header("x-token"), format!("planted-{name}"));
     }

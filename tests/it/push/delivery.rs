@@ -94,14 +94,19 @@ async fn a_delivery_is_the_signed_value_with_the_record_in_its_headers() {
         metrics.contains("pilgrimage_subscription_delivered_total{subscription=\"orders\"} 4\n")
     );
 
-    // Both secrets sign during the overlap, and only the new one without it.
+    // Each secret signs during its overlap, and an overlap of 0 ends them all.
     let second = caller
         .act_on("orders", "rotate-secret")
         .await
         .field("secret");
+    let third = caller
+        .act_on("orders", "rotate-secret")
+        .await
+        .field("secret");
+    let secrets = [secret, second, third];
     caller.publish("orders", "rotated").await.success();
     let request = &receiver.wait("/orders", 5).await[4];
-    assert!(secret != second && request.is_signed_with(&secret) && request.is_signed_with(&second));
+    assert!(secrets[0] != secrets[1] && secrets.iter().all(|it| request.is_signed_with(it)));
     let rotated = caller
         .post(
             "/v1/subscriptions/orders/rotate-secret",
@@ -111,7 +116,10 @@ async fn a_delivery_is_the_signed_value_with_the_record_in_its_headers() {
     assert_eq!(caller.act_on("orders", "test").await.json()["status"], 204);
     let test = &receiver.at("/orders")[5];
     assert_eq!(test.header("pilgrimage-test"), "true");
-    assert!(test.is_signed_with(&rotated.field("secret")) && !test.is_signed_with(&second));
+    assert!(
+        test.is_signed_with(&rotated.field("secret"))
+            && !secrets.iter().any(|it| test.is_signed_with(it))
+    );
 }
 
 #[tokio::test]

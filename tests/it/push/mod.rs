@@ -4,7 +4,9 @@ mod access;
 mod cluster;
 mod delivery;
 mod failures;
+mod policy;
 pub(crate) mod receiver;
+mod secrecy;
 
 use serde_json::{Value, json};
 

@@ -153,6 +153,9 @@ pub struct Subscription {
     pub url: String,
     /// Which records are delivered.
     pub filter: SubscriptionFilter,
+    /// Whether `url` lacks its path and `filter` is left empty, because the caller may not change the subscription.
+    #[serde(default)]
+    pub redacted: bool,
     /// Maximum requests in flight.
     pub concurrency: u32,
     /// Maximum requests per second; 0 means no limit.
@@ -253,7 +256,8 @@ pub struct SubscriptionList {
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct RotateSecretRequest {
-    /// How long the current secret signs beside the new one, at most 30 days; by default 24 h.
+    /// How long the current secret signs beside the new one, at most 30 days; by default 24 h. Earlier overlaps go
+    /// on, unless this is `0s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<String>,
 }

@@ -24,6 +24,8 @@ const REFUSALS: Rate = Rate {
 };
 /// Characters of a text that came with a request.
 const TEXT_CHARS: usize = 1024;
+/// Characters of a change's detail: enough for all topics of a subscription.
+const CHANGE_CHARS: usize = 32 * 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const RETENTION_MS: u64 = 90 * 24 * 3600 * 1000;
@@ -114,9 +116,14 @@ impl Broker {
             return;
         };
         let is_queued = audit.admits(&event) && {
-            for text in event.detail.iter_mut().chain([&mut event.action]) {
-                *text = text.chars().take(TEXT_CHARS).collect();
-            }
+            let detail_chars = match event.event {
+                "change" => CHANGE_CHARS,
+                _ => TEXT_CHARS,
+            };
+            event.action = event.action.chars().take(TEXT_CHARS).collect();
+            event.detail = event
+                .detail
+                .map(|text| text.chars().take(detail_chars).collect());
             let entry = Entry {
                 time: self.node().now().rfc3339(),
                 node: self.id().as_str(),

@@ -91,7 +91,7 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
             },
             (Ending::Unknown, Some(change)) => change,
         };
-        let detail = detail();
+        let detail = detail().or_else(|| self.user.audit_detail.get().cloned());
         self.user.broker().audit(AuditEvent { detail, ..event });
     }
 }
@@ -99,7 +99,8 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
 impl<A> Drop for Gate<'_, A> {
     fn drop(&mut self) {
         if let Some(change) = self.change.take() {
-            self.user.broker().audit(change);
+            let detail = self.user.audit_detail.get().cloned();
+            self.user.broker().audit(AuditEvent { detail, ..change });
         }
     }
 }

@@ -84,6 +84,10 @@ impl Provider {
         !self.fetched.borrow().needs_fetch(header)
     }
 
+    pub(super) fn options(&self) -> &OidcOptions {
+        &self.options
+    }
+
     pub(super) async fn verify(
         &self,
         header: &Header,

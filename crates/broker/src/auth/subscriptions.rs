@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::UserBroker;
 use crate::Broker;
-use pilgrimage_core::auth::{AuthError, Directory, Operation, Proof, Quota, Resource, Subject};
+use pilgrimage_core::auth::{
+    AuthError, Directory, OidcOptions, Operation, Proof, Quota, Resource, Subject,
+};
 use pilgrimage_core::types::{GroupName, Timestamp, TopicName};
 
 /// A caller in a form that outlives sessions, passwords and OIDC tokens.
@@ -19,9 +21,29 @@ pub struct Owner {
     api_key: Option<String>,
     /// The roles in the token of an OIDC identity.
     roles: Vec<String>,
+    /// The provider of an OIDC identity. Release 6db1ad5 ignores it and does not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    issuer: Option<String>,
 }
 
 impl Owner {
+    /// Whether this is a local user, or an identity of `provider`.
+    fn is_trusted(&self, provider: Option<&OidcOptions>) -> bool {
+        let issuer = self.issuer.as_deref();
+        self.user_created_at.is_some()
+            || provider.is_some_and(|it| issuer.is_none_or(|issuer| it.is_issuer(issuer)))
+    }
+
+    /// Ties an OIDC identity that was stored without its provider to `provider`. None if there is nothing to change.
+    pub(crate) fn tied_to(&self, provider: Option<&OidcOptions>) -> Option<Self> {
+        let provider =
+            provider.filter(|_| self.user_created_at.is_none() && self.issuer.is_none())?;
+        Some(Self {
+            issuer: Some(provider.issuer.clone()),
+            ..self.clone()
+        })
+    }
+
     fn subject(&self, directory: &Directory, now: Timestamp) -> Result<Subject, String> {
         let name = &self.name;
         let roles = match (self.user_created_at, directory.user(name)) {
@@ -75,7 +97,12 @@ impl UserBroker {
             )));
         }
         let user_created_at = self.created_at(&directory);
+        let provider = self
+            .broker()
+            .oidc_options()
+            .filter(|_| user_created_at.is_none());
         Ok(Owner {
+            issuer: provider.map(|it| it.issuer.clone()),
             name: subject.name.clone(),
             user_created_at,
             api_key: match &**self.proof() {
@@ -104,12 +131,20 @@ impl UserBroker {
         let directory = self.broker().directory();
         let (subject, resource) = (self.subject_in(&directory)?, Resource::Group(name.clone()));
         let is_owner = owner.is_some_and(|owner| {
-            owner.name == subject.name && owner.user_created_at == self.created_at(&directory)
+            owner.name == subject.name
+                && owner.user_created_at == self.created_at(&directory)
+                && owner.is_trusted(self.broker().oidc_options())
         });
         match is_owner && directory.rights.allows(subject, Operation::Read, &resource) {
             true => Ok(()),
             false => directory.rights.check(subject, operation, &resource),
         }
+    }
+
+    /// Sets the detail of this request's audit event, once. It is recorded even if the client does not wait for the
+    /// response.
+    pub(crate) fn set_audit_detail(&self, detail: impl FnOnce() -> String) {
+        self.audit_detail.get_or_init(detail);
     }
 
     /// Checks `read` on these topics, by the users and ACLs that this node has applied.
@@ -120,6 +155,11 @@ impl UserBroker {
 }
 
 impl Broker {
+    /// The OIDC provider that this node trusts.
+    pub(crate) fn oidc_options(&self) -> Option<&OidcOptions> {
+        Some(self.parts.auth.enabled.get()?.oidc.as_ref()?.options())
+    }
+
     /// Says why a subscription of this owner may not deliver these topics now.
     pub(crate) fn check_owner(
         &self,
@@ -131,11 +171,41 @@ impl Broker {
             return Ok(());
         }
         let owner = owner.ok_or("it was created without authentication, and has no owner")?;
+        if !owner.is_trusted(self.oidc_options()) {
+            return Err(format!(
+                "the OIDC provider of its owner {} is no longer trusted",
+                owner.name
+            ));
+        }
         let directory = self.directory();
         let subject = owner.subject(&directory, self.node().now())?;
         let name = Resource::Group(name.clone());
         let checked = directory.rights.check(&subject, Operation::Read, &name);
         let checked = checked.and_then(|()| check_topics(&directory, &subject, topics));
         checked.map_err(|error| format!("its owner lacks a permission: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oidc_owner_that_was_stored_without_its_provider_is_tied_to_the_present_one() {
+        let stored = r#"{"name":"oidc:ada","user_created_at":null,"api_key":null,"roles":[]}"#;
+        let stored: Owner = serde_json::from_str(stored).unwrap();
+        let [first, same, other] = ["https://a.test", "https://a.test/", "https://b.test"]
+            .map(|issuer| OidcOptions::new(issuer, "log"));
+        let providers = [None, Some(&same), Some(&other)];
+        assert_eq!(
+            providers.map(|it| stored.is_trusted(it)),
+            [false, true, true]
+        );
+        let tied = stored.tied_to(Some(&first)).unwrap();
+        assert_eq!(
+            providers.map(|it| tied.is_trusted(it)),
+            [false, true, false]
+        );
+        assert!(tied.tied_to(Some(&other)).is_none());
     }
 }

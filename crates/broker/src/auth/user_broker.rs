@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
@@ -55,6 +55,7 @@ pub struct UserBroker {
     /// The caller at the time of authentication. Decisions use the current roles instead.
     subject: Arc<Subject>,
     address: Option<SocketAddr>,
+    pub(super) audit_detail: OnceLock<String>,
     /// What a request has been allowed so far, if it is to be checked again while it runs.
     granted: Option<Mutex<HashSet<(Operation, Resource), RandomState>>>,
 }
@@ -77,6 +78,7 @@ impl UserBroker {
             broker: broker.clone(),
             proof,
             address,
+            audit_detail: OnceLock::new(),
             granted: None,
         })
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::store::{self, Definition, StoredSecrets};
+use super::store::{self, Definition};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus};
+use crate::auth::Owner;
 use crate::{Broker, GroupError};
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{Code, GroupName, NodeId, Partition, TopicName};
-use pilgrimage_metadata::data_keys::STATE;
 use pilgrimage_metadata::{Catalog, NodeEntry, View};
 use pilgrimage_node::coordinator;
 
@@ -81,7 +81,7 @@ impl Broker {
         let own = own.map(|definition| {
             let assignment = Assignment {
                 needs_upkeep: self.lost_permission(definition).is_some()
-                    || awaits_encryption(&view.catalog, definition),
+                    || self.is_outdated(&view.catalog, definition),
                 definition: definition.clone(),
             };
             (definition.queue.clone(), assignment)
@@ -100,8 +100,18 @@ impl Broker {
     fn lost_permission(&self, definition: &Definition) -> Option<String> {
         match definition.paused {
             Some(_) => None,
-            None => self.check_owner_of(definition).err(),
+            None => self.check_permitted(definition).err(),
         }
+    }
+
+    /// The owner with its OIDC provider, if it was stored without.
+    fn tied_owner(&self, definition: &Definition) -> Option<Owner> {
+        definition.owner.as_ref()?.tied_to(self.oidc_options())
+    }
+
+    /// Whether the definition was stored before encryption was switched on, or by an earlier release.
+    fn is_outdated(&self, catalog: &Catalog, definition: &Definition) -> bool {
+        definition.exposes_secrets(catalog) || self.tied_owner(definition).is_some()
     }
 
     /// Brings the queue in line with the definition, and returns the endpoint. None if the subscription is paused,
@@ -115,12 +125,15 @@ impl Broker {
             self.suspend_subscription(definition, &reason).await?;
             return Ok(None);
         }
-        if awaits_encryption(&self.node().store().catalog(), definition) {
-            let encrypt = |catalog: &Catalog, stored: &mut Definition| {
+        if self.is_outdated(&self.node().store().catalog(), definition) {
+            let update = |catalog: &Catalog, stored: &mut Definition| {
+                if let Some(owner) = self.tied_owner(stored) {
+                    stored.owner = Some(owner);
+                }
                 let secrets = self.load_secrets(catalog, stored)?;
                 self.store_secrets(catalog, stored, secrets)
             };
-            self.change_subscription(&definition.name, encrypt).await?;
+            self.change_subscription(&definition.name, update).await?;
             return Ok(None);
         }
         self.configure_backing_queue(definition).await?;
@@ -204,8 +217,4 @@ impl Broker {
             }
         }
     }
-}
-
-fn awaits_encryption(catalog: &Catalog, definition: &Definition) -> bool {
-    matches!(definition.secrets, StoredSecrets::Plain(_)) && catalog.get(STATE).is_some()
 }

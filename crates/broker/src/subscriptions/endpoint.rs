@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::SubscriptionError;
 use super::payload::Payload;
 use super::sender::{Outcome, parse_url};
-use super::settings::extra_headers;
+use super::settings::{compile_filter, extra_headers};
 use super::signature::SigningKey;
 use super::store::{Definition, unreadable};
 use crate::queues::dead_letters::REDRIVEN_FOR;
@@ -44,9 +44,8 @@ impl Endpoint {
         let key =
             |secret: &Secret| SigningKey::new(secret).ok_or_else(|| unreadable(name.as_str()));
         let mut keys = vec![(key(&secrets.signing)?, Timestamp(i64::MAX))];
-        let previous = secrets.previous_signing.as_ref();
-        if let Some((secret, until)) = previous.zip(definition.previous_secret_expires_at) {
-            keys.push((key(secret)?, until));
+        for (secret, until) in secrets.replaced(definition.previous_secret_expires_at) {
+            keys.push((key(&secret)?, until));
         }
         let mut headers = extra_headers(&secrets.headers)?;
         if let Ok(name) = HeaderValue::from_str(name.as_str()) {
@@ -59,7 +58,7 @@ impl Endpoint {
             url: parse_url(&secrets.url)?,
             headers,
             keys,
-            filter: settings.compiled_filter()?,
+            filter: compile_filter(&secrets.filter)?,
             timeout: Duration::from_millis(settings.timeout_ms.into()),
             is_batched: 1 < settings.batch,
         })

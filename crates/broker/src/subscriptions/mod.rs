@@ -7,6 +7,7 @@ mod assignment;
 mod endpoint;
 mod operations;
 mod payload;
+mod secrets;
 mod sender;
 mod settings;
 mod signature;
@@ -32,7 +33,7 @@ pub use self::store::Definition;
 pub use self::store::LOCK;
 use super::GroupError;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::types::{AddressRange, Code, InvalidName};
+use pilgrimage_core::types::{AddressRange, Code, HostPattern, InvalidName};
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_node::node::CatalogError;
 
@@ -44,10 +45,10 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// `allowed` are the ranges that deliveries may reach besides public addresses.
-    pub(super) fn new(allowed: &[AddressRange]) -> Self {
+    /// The arguments are `push_allow` and `push_hosts` of the broker's options.
+    pub(super) fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
         Self {
-            sender: Sender::new(allowed),
+            sender: Sender::new(allowed, hosts),
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
         }

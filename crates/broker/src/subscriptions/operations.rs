@@ -7,9 +7,10 @@ use std::time::Duration;
 use reqwest::Url;
 use uuid::Uuid;
 
+use super::secrets::Secrets;
 use super::sender::{parse_url, shown};
-use super::settings::{Settings, extra_headers, millis};
-use super::store::{self, Definition, Secrets, StoredSecrets};
+use super::settings::{Settings, compile_filter, extra_headers, millis};
+use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, signature};
 use crate::{Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, TopicError, UserBroker};
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
@@ -70,6 +71,14 @@ fn check_managing(user: Option<&UserBroker>, operation: Operation, of: &Definiti
     Ok(())
 }
 
+/// Names the endpoint's host and the topics in the audit event of the caller's request.
+fn audit(user: Option<&UserBroker>, of: &Definition) {
+    if let Some(user) = user {
+        let topics: Vec<&str> = of.settings.topics.iter().map(TopicName::as_str).collect();
+        user.set_audit_detail(|| format!("topics {} to {}", topics.join(", "), of.origin()));
+    }
+}
+
 /// A subscription without settings, and its secrets.
 fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
     if NAME_BYTES < name.as_str().len() || name.as_str().starts_with("__") {
@@ -78,12 +87,7 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
         );
         return Err(SubscriptionError::Failed(Code::InvalidName, detail));
     }
-    let secrets = Secrets {
-        url: "".into(),
-        headers: BTreeMap::new(),
-        signing: signature::secret(random()),
-        previous_signing: None,
-    };
+    let secrets = Secrets::new(signature::secret(random()));
     let definition = Definition {
         name: name.clone(),
         queue: name.backing_queue(u64::from_le_bytes(random()))?,
@@ -134,7 +138,7 @@ impl Broker {
             Ok((Some(definition.clone()), (definition, secret)))
         });
         let (definition, secret) = stored.await?;
-        Ok((self.after_change(definition).await?, secret))
+        Ok((self.after_change(user, definition).await?, secret))
     }
 
     /// The definition that `request` leads to, if the caller may make it, and the signing secret if it is new.
@@ -189,12 +193,10 @@ impl Broker {
         }
         definition.settings = settings;
         definition.start = (request.start.unwrap_or(definition.start.0), now);
-        if let Some(url) = patch_secrets(&mut secrets, patch)? {
-            definition.shown_url = shown(&url);
-        }
-        definition.header_count = secrets.headers.len() as u32;
+        patch_secrets(&mut secrets, patch)?;
         let secret = is_new.then(|| secrets.signing.clone());
         self.store_secrets(catalog, &mut definition, secrets)?;
+        audit(user, &definition);
         Ok((definition, secret))
     }
 
@@ -215,7 +217,11 @@ impl Broker {
 
     /// Lets the queue follow a stored change, and describes the result. A failure of the queue must not fail the
     /// request, whose response may have the only copy of a secret.
-    async fn after_change(&self, definition: Definition) -> Result<SubscriptionStatus> {
+    async fn after_change(
+        &self,
+        user: Option<&UserBroker>,
+        definition: Definition,
+    ) -> Result<SubscriptionStatus> {
         let follow = async {
             let mut applied = definition.clone();
             // A concurrent change may have reached the queue before this one.
@@ -227,16 +233,33 @@ impl Broker {
             }
         };
         let _ = tokio::time::timeout(QUEUE_TIMEOUT, follow).await;
-        self.status_of(definition).await
+        self.status_of(user, definition).await
     }
 
-    async fn status_of(&self, definition: Definition) -> Result<SubscriptionStatus> {
+    async fn status_of(
+        &self,
+        user: Option<&UserBroker>,
+        definition: Definition,
+    ) -> Result<SubscriptionStatus> {
         let name = definition.name.clone();
         let status = self
             .subscription_statuses(vec![definition], true)
             .await
             .pop();
-        status.ok_or_else(|| store::unreadable(name.as_str()))
+        let mut status = status.ok_or_else(|| store::unreadable(name.as_str()))?;
+        self.reveal(user, &mut status);
+        Ok(status)
+    }
+
+    /// Adds the URL's path and the filter, for a caller who may change them.
+    fn reveal(&self, user: Option<&UserBroker>, status: &mut SubscriptionStatus) {
+        if check_managing(user, Operation::Alter, &status.definition).is_ok()
+            && let Ok(secrets) =
+                self.load_secrets(&self.node().store().catalog(), &status.definition)
+            && let Ok(url) = parse_url(&secrets.url)
+        {
+            (status.url, status.filter) = (shown(&url), Some(secrets.filter));
+        }
     }
 
     /// The definition, for a caller with `operation` on its name.
@@ -256,9 +279,15 @@ impl Broker {
         store::existing(&catalog, name)
     }
 
-    /// Says why the owner may not read what the subscription delivers.
-    pub(super) fn check_owner_of(&self, of: &Definition) -> std::result::Result<(), String> {
+    /// Says why the subscription may not deliver: the operator excludes its host, or its owner lacks permission.
+    pub(super) fn check_permitted(&self, of: &Definition) -> std::result::Result<(), String> {
+        self.check_host_of(of)?;
         self.check_owner(of.owner.as_ref(), &of.name, &of.settings.topics)
+    }
+
+    fn check_host_of(&self, of: &Definition) -> std::result::Result<(), String> {
+        let url = Url::parse(&of.shown_url).map_err(|error| error.to_string())?;
+        self.parts.subscriptions.sender.check_host(&url)
     }
 
     #[doc(hidden)]
@@ -268,7 +297,7 @@ impl Broker {
         name: &GroupName,
     ) -> Result<SubscriptionStatus> {
         let definition = self.definition(user, Operation::Describe, name).await?;
-        self.status_of(definition).await
+        self.status_of(user, definition).await
     }
 
     /// A page of the subscriptions that the caller may describe, and whether there are more.
@@ -298,10 +327,14 @@ impl Broker {
             }
             shown.push(store::parse(name, text)?);
         }
-        Ok((self.subscription_statuses(shown, false).await, more))
+        let mut statuses = self.subscription_statuses(shown, false).await;
+        for status in &mut statuses {
+            self.reveal(user, status);
+        }
+        Ok((statuses, more))
     }
 
-    /// Pauses a subscription, or resumes it if its owner may read its topics.
+    /// Pauses a subscription, or resumes it if its host is allowed and its owner may read its topics.
     #[doc(hidden)]
     pub async fn set_subscription_paused(
         &self,
@@ -312,6 +345,7 @@ impl Broker {
         authorize(user, Operation::Describe, name).await?;
         let changed = self.change_subscription(name, |_, definition| {
             check_managing(user, Operation::Alter, definition)?;
+            audit(user, definition);
             if is_paused {
                 let by = user.map_or("request", UserBroker::name);
                 definition
@@ -320,16 +354,17 @@ impl Broker {
                 return Ok(());
             }
             definition.paused = None;
-            self.check_owner_of(definition).map_err(|why| {
+            self.check_host_of(definition).map_err(conflict)?;
+            self.check_permitted(definition).map_err(|why| {
                 conflict(format!(
                     "{why}; to take the subscription over, PUT it with its url"
                 ))
             })
         });
-        self.after_change(changed.await?).await
+        self.after_change(user, changed.await?).await
     }
 
-    /// Generates a new signing secret. The current one signs too for `overlap`.
+    /// Generates a new signing secret. The current one signs too for `overlap`; an overlap of 0 ends all overlaps.
     #[doc(hidden)]
     pub async fn rotate_subscription_secret(
         &self,
@@ -342,15 +377,19 @@ impl Broker {
         let secret = signature::secret(random());
         let changed = self.change_subscription(name, |catalog, definition| {
             check_managing(user, Operation::Alter, definition)?;
+            audit(user, definition);
             let mut secrets = self.load_secrets(catalog, definition)?;
-            let previous = std::mem::replace(&mut secrets.signing, secret.clone());
-            secrets.previous_signing = (overlap != 0).then_some(previous);
-            let expires_at = Timestamp(self.node().now().0 + i64::from(overlap));
+            let (now, expiry) = (self.node().now(), definition.previous_secret_expires_at);
+            match overlap {
+                0 => secrets.revoke(secret.clone()),
+                _ => secrets.rotate(secret.clone(), expiry, now, catalog.level())?,
+            }
+            let expires_at = Timestamp(now.0 + i64::from(overlap));
             definition.previous_secret_expires_at = (overlap != 0).then_some(expires_at);
             self.store_secrets(catalog, definition, secrets)
         });
         let definition = changed.await?;
-        Ok((self.status_of(definition).await?, secret))
+        Ok((self.status_of(user, definition).await?, secret))
     }
 
     /// Sends a signed request without a record, from this node.
@@ -362,6 +401,7 @@ impl Broker {
     ) -> Result<DeliveryAttempt> {
         let definition = self.definition(user, Operation::Describe, name).await?;
         check_managing(user, Operation::Alter, &definition)?;
+        audit(user, &definition);
         let endpoint = Endpoint::new(self, &definition)?;
         Ok(endpoint.test().await)
     }
@@ -377,6 +417,7 @@ impl Broker {
         let deleted = self.write_subscription(name, |catalog, _| {
             let definition = store::existing(catalog, name)?;
             check_managing(user, Operation::Delete, &definition)?;
+            audit(user, &definition);
             Ok((None, definition))
         });
         let deleted = [deleted.await?];
@@ -439,6 +480,7 @@ impl Broker {
     ) -> Result<usize> {
         let definition = self.definition(user, Operation::Describe, name).await?;
         check_managing(user, Operation::Alter, &definition)?;
+        audit(user, &definition);
         let topics = &definition.settings.topics;
         if let Some(user) = user {
             for topic in topics {
@@ -458,10 +500,13 @@ impl Broker {
     }
 }
 
-/// Applies `url` and `headers`, and returns the URL if it was given.
-fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<Option<Url>> {
-    let url = patch.url.as_ref().map(parse_url).transpose()?;
-    if let Some(url) = &url {
+/// Applies `url`, `filter` and `headers`.
+fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<()> {
+    if let Some(filter) = &patch.filter {
+        compile_filter(filter)?;
+        secrets.filter = filter.clone();
+    }
+    if let Some(url) = patch.url.as_ref().map(parse_url).transpose()? {
         let is_moved = url.as_str() != secrets.url.expose();
         // The caller may not know the stored headers, and must not learn them at an endpoint of its own.
         if is_moved && !secrets.headers.is_empty() && patch.headers.is_none() {
@@ -475,5 +520,5 @@ fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<Opt
         extra_headers(headers)?;
         secrets.headers = headers.clone();
     }
-    Ok(url)
+    Ok(())
 }

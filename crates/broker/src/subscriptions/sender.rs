@@ -13,7 +13,7 @@ use reqwest::{Client, Url};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::{SubscriptionError, address};
-use pilgrimage_core::types::{AddressRange, Code, Secret};
+use pilgrimage_core::types::{AddressRange, Code, HostPattern, Secret};
 
 const URL_BYTES: usize = 4 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ fn bad_url(why: impl std::fmt::Display) -> SubscriptionError {
     SubscriptionError::Failed(Code::InvalidRequest, format!("the url is not valid: {why}"))
 }
 
-/// The URL without the parts that may hold credentials.
+/// The URL without its user name, password and query, which no caller sees.
 pub(super) fn shown(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }
@@ -127,26 +127,49 @@ impl Resolve for Resolver {
 }
 
 pub(super) struct Sender {
+    /// The only hosts that a URL may name; none for every host.
+    hosts: Option<Vec<HostPattern>>,
     resolver: Resolver,
     /// Built on first use: it reads the system's root certificates.
     client: OnceCell<Client>,
 }
 
 impl Sender {
-    pub(super) fn new(allowed: &[AddressRange]) -> Self {
+    pub(super) fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
         let resolver = Resolver {
             allowed: allowed.into(),
             lookups: Arc::new(Semaphore::new(LOOKUPS)),
         };
         Self {
+            hosts,
             resolver,
             client: OnceCell::new(),
         }
     }
 
+    /// Says why the operator does not let subscriptions send to this URL's host.
+    pub(super) fn check_host(&self, url: &Url) -> Result<(), String> {
+        let host = url.host_str().unwrap_or_default();
+        match self.hosts.as_deref() {
+            Some([]) => Err("push subscriptions are turned off by the node's push setting".into()),
+            Some(hosts) if !hosts.iter().any(|it| it.matches(host)) => {
+                Err(format!("{host} is not in the node's push_hosts setting"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The verdict on a URL, if it needs no lookup.
+    fn check_unresolved(&self, url: &Url) -> Option<Result<(), String>> {
+        match self.check_host(url) {
+            Ok(()) => self.resolver.check_literal(url),
+            refused => Some(refused),
+        }
+    }
+
     /// Refuses a URL whose host is forbidden now. A name that does not resolve yet passes.
     pub(super) async fn check(&self, url: &Url) -> Result<(), SubscriptionError> {
-        let checked = match self.resolver.check_literal(url) {
+        let checked = match self.check_unresolved(url) {
             Some(checked) => checked,
             None => {
                 let host = url.host_str().unwrap_or_default().to_owned();
@@ -181,7 +204,7 @@ impl Sender {
         body: Bytes,
         timeout: Duration,
     ) -> Outcome {
-        if let Some(Err(why)) = self.resolver.check_literal(url) {
+        if let Some(Err(why)) = self.check_unresolved(url) {
             return Outcome::Unreachable(why);
         }
         let request = match self.client().await {

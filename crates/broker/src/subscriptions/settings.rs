@@ -44,6 +44,7 @@ const RESERVED_PREFIXES: [&str; 3] = ["ce-", "pilgrimage-", "webhook-"];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub topics: BTreeSet<TopicName>,
+    /// Only stored here below cluster level 3. Read the filter from the secrets.
     pub filter: SubscriptionFilter,
     pub concurrency: u32,
     pub rate_limit: u32,
@@ -85,7 +86,7 @@ impl Settings {
         };
         let mut settings = Self {
             topics: topics?,
-            filter: patch.filter.as_ref().unwrap_or(&self.filter).clone(),
+            filter: self.filter.clone(),
             concurrency: patch.concurrency.unwrap_or(self.concurrency),
             rate_limit: patch.rate_limit.unwrap_or(self.rate_limit),
             key_ordered: patch.key_ordered.unwrap_or(self.key_ordered),
@@ -129,24 +130,23 @@ impl Settings {
         if self.timeout_ms == 0 {
             return Err(invalid("timeout must be more than 0"));
         }
-        self.compiled_filter().map(drop)
+        Ok(())
     }
+}
 
-    pub(super) fn compiled_filter(&self) -> Result<Filter, SubscriptionError> {
-        let filter = &self.filter;
-        let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
-        let (header, json) = (lines(&filter.header), lines(&filter.json));
-        let texts = [&filter.key, &header, &json, &filter.text];
-        if FILTER_BYTES < texts.into_iter().flatten().map(String::len).sum::<usize>() {
-            return Err(invalid(format!(
-                "a filter has at most {FILTER_BYTES} bytes"
-            )));
-        }
-        let key = filter.key.clone().map(Bytes::from);
-        let parsed = Filter::parse(key, header.as_deref().map(str::as_bytes), json.as_deref());
-        let parsed = parsed.map_err(|why| invalid(format!("filter: {why}")))?;
-        Ok(parsed.containing(filter.text.as_deref()))
+pub(super) fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, SubscriptionError> {
+    let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
+    let (header, json) = (lines(&filter.header), lines(&filter.json));
+    let texts = [&filter.key, &header, &json, &filter.text];
+    if FILTER_BYTES < texts.into_iter().flatten().map(String::len).sum::<usize>() {
+        return Err(invalid(format!(
+            "a filter has at most {FILTER_BYTES} bytes"
+        )));
     }
+    let key = filter.key.clone().map(Bytes::from);
+    let parsed = Filter::parse(key, header.as_deref().map(str::as_bytes), json.as_deref());
+    let parsed = parsed.map_err(|why| invalid(format!("filter: {why}")))?;
+    Ok(parsed.containing(filter.text.as_deref()))
 }
 
 fn invalid(detail: impl Into<String>) -> SubscriptionError {

@@ -15,7 +15,7 @@ use super::assignment::runner_of;
 use super::store::Definition;
 use crate::queues::DescribeQueue;
 use crate::{Broker, Listed, ListedQueue};
-use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
 use pilgrimage_node::node::rpc::ask;
 
@@ -88,6 +88,10 @@ ask!(
 /// A subscription with as much of its state as could be learned.
 pub struct SubscriptionStatus {
     pub definition: Definition,
+    /// The URL without credentials and query. It has its path only if the caller may see that.
+    pub url: String,
+    /// None unless the caller may see it.
+    pub filter: Option<SubscriptionFilter>,
     pub queue: Option<ListedQueue>,
     /// The node that runs it.
     pub node: Option<String>,
@@ -143,6 +147,8 @@ impl Broker {
             let runner =
                 runner_of(&view, &definition.queue).filter(|_| definition.paused.is_none());
             SubscriptionStatus {
+                url: definition.origin(),
+                filter: None,
                 queue: queues.remove(&definition.queue),
                 node: runner.map(|node| self.node().name_of(node)),
                 rate: activity.rate(at),

@@ -2,21 +2,23 @@
 //! master key rewrites that one entry.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use super::SubscriptionError;
+use super::secrets::{self, Secrets};
+use super::sender::{parse_url, shown};
 use super::settings::Settings;
 use crate::auth::Owner;
 use crate::{Broker, From as Start};
 use pilgrimage_core::queue;
-use pilgrimage_core::types::{Code, GroupName, Secret, Timestamp, TopicName, limits};
+use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName, limits};
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 use pilgrimage_metadata::{Catalog, MasterKeys};
 
@@ -36,8 +38,8 @@ pub struct Definition {
     /// Changes with every write.
     pub revision: Uuid,
     pub settings: Settings,
-    /// The URL without its user name, password and query.
-    pub shown_url: String,
+    /// The URL's scheme, host and port; below [`secrets::LEVEL`] also its path.
+    pub(super) shown_url: String,
     pub header_count: u32,
     pub owner: Option<Owner>,
     /// Why it is paused, if it is.
@@ -47,14 +49,6 @@ pub struct Definition {
     /// Where it starts in new topics, and when that was requested.
     pub(super) start: (Start, Timestamp),
     pub(super) secrets: StoredSecrets,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Secrets {
-    pub(super) url: Secret,
-    pub(super) headers: BTreeMap<String, Secret>,
-    pub(super) signing: Secret,
-    pub(super) previous_signing: Option<Secret>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -68,6 +62,21 @@ impl Definition {
     /// None for a name that no subscription has.
     pub fn dead_letter_topic(&self) -> Option<TopicName> {
         format!("{}.push-dead-letters", self.name).parse().ok()
+    }
+
+    /// The URL with only its scheme, host and port.
+    pub(super) fn origin(&self) -> String {
+        let url = Url::parse(&self.shown_url);
+        url.as_ref().map(origin_of).unwrap_or_default()
+    }
+
+    /// Whether [`Broker::store_secrets`] would now protect more of it.
+    pub(super) fn exposes_secrets(&self, catalog: &Catalog) -> bool {
+        let is_plain = matches!(self.secrets, StoredSecrets::Plain(_));
+        let has_path = 3 < self.shown_url.matches('/').count() || !self.shown_url.ends_with('/');
+        let has_filter = !secrets::is_empty(&self.settings.filter);
+        (is_plain && catalog.get(STATE).is_some())
+            || (secrets::LEVEL <= catalog.level() && (has_path || has_filter))
     }
 
     /// The runner decides on backoff and on dead letters, so that a restart or a pause costs no record its life.
@@ -91,6 +100,10 @@ impl Definition {
             (start, _) => start,
         }
     }
+}
+
+fn origin_of(url: &Url) -> String {
+    format!("{}/", url.origin().ascii_serialization())
 }
 
 /// The error never quotes the entry, which may hold secrets.
@@ -189,20 +202,31 @@ impl Broker {
                 .open(text, definition.queue.as_str())?;
             serde_json::from_slice(&json).ok()
         };
-        match &definition.secrets {
-            StoredSecrets::Plain(secrets) => Ok(secrets.clone()),
+        let mut secrets = match &definition.secrets {
+            StoredSecrets::Plain(secrets) => secrets.clone(),
             StoredSecrets::Encrypted(text) => {
-                decrypt(text).ok_or_else(|| unreadable(definition.name.as_str()))
+                decrypt(text).ok_or_else(|| unreadable(definition.name.as_str()))?
             }
+        };
+        if secrets::is_empty(&secrets.filter) {
+            secrets.filter = definition.settings.filter.clone();
         }
+        Ok(secrets)
     }
 
     pub(super) fn store_secrets(
         &self,
         catalog: &Catalog,
         definition: &mut Definition,
-        secrets: Secrets,
+        mut secrets: Secrets,
     ) -> Result<(), SubscriptionError> {
+        let url = parse_url(&secrets.url)?;
+        (definition.shown_url, definition.settings.filter) = match catalog.level() {
+            // Where release 6db1ad5 reads them.
+            ..secrets::LEVEL => (shown(&url), std::mem::take(&mut secrets.filter)),
+            _ => (origin_of(&url), Default::default()),
+        };
+        definition.header_count = secrets.headers.len() as u32;
         if catalog.get(SUBSCRIPTION_KEY).is_none() {
             definition.secrets = StoredSecrets::Plain(secrets);
             return Ok(());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use pilgrimage_cluster::ClusterSecret;
-use pilgrimage_core::types::{AddressRange, BrokerId, RoundTrip, TopicSettings};
+use pilgrimage_core::types::{AddressRange, BrokerId, HostPattern, RoundTrip, TopicSettings};
 use pilgrimage_metadata::MasterKeys;
 
 /// How a broker is opened.
@@ -65,6 +65,9 @@ pub struct ExtraOptions {
     pub master_keys: Option<MasterKeys>,
     /// Address ranges that push deliveries may reach besides public addresses. Only a server delivers.
     pub push_allow: Vec<AddressRange>,
+    /// The only hosts that the URLs of push subscriptions may name. None allows every host, and an empty list turns
+    /// push subscriptions off.
+    pub push_hosts: Option<Vec<HostPattern>>,
 }
 
 /// How a broker meets other nodes.

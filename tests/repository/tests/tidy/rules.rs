@@ -62,6 +62,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/producer/",
     "crates/broker/src/subscriptions/address.rs",
     "crates/broker/src/subscriptions/payload.rs",
+    "crates/broker/src/subscriptions/secrets.rs",
     "crates/broker/src/subscriptions/signature.rs",
     "src/push/backoff.rs",
     "src/push/batching.rs",

@@ -1,0 +1,137 @@
+//! The secret parts of a subscription, and the rotation of its signing secret.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::SubscriptionError;
+use pilgrimage_api::v1::SubscriptionFilter;
+use pilgrimage_core::types::{Code, Secret, Timestamp};
+
+/// The cluster level that stores `filter` and `earlier_signing`. Release 6db1ad5 would ignore both.
+pub(super) const LEVEL: u32 = 3;
+/// Most replaced secrets that sign at once. Each adds a signature to every request.
+const OVERLAPS: usize = 8;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Secrets {
+    pub(super) url: Secret,
+    pub(super) headers: BTreeMap<String, Secret>,
+    #[serde(default, skip_serializing_if = "is_empty")]
+    pub(super) filter: SubscriptionFilter,
+    pub(super) signing: Secret,
+    /// The secret before the last rotation. The definition has its expiry.
+    previous_signing: Option<Secret>,
+    /// Those before it, each with its expiry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_signing: Vec<(Secret, Timestamp)>,
+}
+
+pub(super) fn is_empty(filter: &SubscriptionFilter) -> bool {
+    *filter == SubscriptionFilter::default()
+}
+
+impl Secrets {
+    pub(super) fn new(signing: Secret) -> Self {
+        Self {
+            url: "".into(),
+            headers: BTreeMap::new(),
+            filter: SubscriptionFilter::default(),
+            signing,
+            previous_signing: None,
+            earlier_signing: Vec::new(),
+        }
+    }
+
+    /// The replaced signing secrets with their expiries, newest first.
+    pub(super) fn replaced(&self, previous_expiry: Option<Timestamp>) -> Vec<(Secret, Timestamp)> {
+        let previous = self.previous_signing.clone().zip(previous_expiry);
+        previous
+            .into_iter()
+            .chain(self.earlier_signing.clone())
+            .collect()
+    }
+
+    /// Replaces the signing secret. Earlier overlaps go on.
+    pub(super) fn rotate(
+        &mut self,
+        secret: Secret,
+        previous_expiry: Option<Timestamp>,
+        now: Timestamp,
+        level: u32,
+    ) -> Result<(), SubscriptionError> {
+        let mut earlier = self.replaced(previous_expiry);
+        earlier.retain(|(_, expiry)| now < *expiry);
+        let (max, limit) = match level {
+            ..LEVEL => (
+                1,
+                "only one replaced secret can sign until the cluster's upgrade is finalized"
+                    .to_owned(),
+            ),
+            _ => (
+                OVERLAPS,
+                format!("at most {OVERLAPS} replaced secrets can sign"),
+            ),
+        };
+        let first_expiry = earlier.iter().map(|(_, expiry)| *expiry).min();
+        if let Some(expiry) = first_expiry.filter(|_| max <= earlier.len()) {
+            let detail = format!(
+                "{limit}: rotate after {}, or with an overlap of 0s, which ends all overlaps",
+                expiry.rfc3339()
+            );
+            return Err(SubscriptionError::Failed(Code::Conflict, detail));
+        }
+        self.earlier_signing = earlier;
+        self.previous_signing = Some(std::mem::replace(&mut self.signing, secret));
+        Ok(())
+    }
+
+    /// Replaces the signing secret, and ends all overlaps.
+    pub(super) fn revoke(&mut self, secret: Secret) {
+        (self.signing, self.previous_signing) = (secret, None);
+        self.earlier_signing.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rotate(secrets: &mut Secrets, secret: &str, expiry: i64, now: i64, level: u32) -> bool {
+        let rotated = secrets.rotate(
+            secret.into(),
+            Some(Timestamp(expiry)),
+            Timestamp(now),
+            level,
+        );
+        rotated.is_ok()
+    }
+
+    #[test]
+    fn each_replaced_secret_keeps_its_own_expiry_and_their_number_is_bounded() {
+        let mut secrets = Secrets::new("a".into());
+        assert!(rotate(&mut secrets, "b", 0, 0, LEVEL));
+        assert!(rotate(&mut secrets, "c", 100, 1, LEVEL));
+        assert!(rotate(&mut secrets, "d", 5, 5, LEVEL));
+        assert_eq!(
+            secrets.replaced(Some(Timestamp(50))),
+            [("c".into(), Timestamp(50)), ("a".into(), Timestamp(100))]
+        );
+        let more = (0..OVERLAPS).filter(|_| rotate(&mut secrets, "e", 50, 6, LEVEL));
+        assert_eq!(more.count(), OVERLAPS - 2);
+        secrets.revoke("f".into());
+        assert!(secrets.replaced(Some(Timestamp(50))).is_empty());
+    }
+
+    #[test]
+    fn before_the_upgrade_is_finalized_overlaps_follow_each_other_in_the_old_format() {
+        let mut secrets = Secrets::new("a".into());
+        assert!(rotate(&mut secrets, "b", 0, 0, 2));
+        assert!(!rotate(&mut secrets, "c", 100, 99, 2));
+        assert!(rotate(&mut secrets, "d", 100, 100, 2));
+        assert_eq!(
+            serde_json::to_string(&secrets).unwrap(),
+            r#"{"url":"","headers":{},"signing":"d","previous_signing":"b"}"#
+        );
+    }
+}
