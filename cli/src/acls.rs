@@ -125,10 +125,18 @@ pub(crate) async fn run(args: AclArgs, target: &Target, output: Output) -> Resul
     match args.action {
         Action::Add(rule) => {
             let acl = client.add_acl(&rule.into()).await?;
+            if let Some(warning) = &acl.warning {
+                output::warn(warning);
+            }
             output.one(&acl, || list(std::slice::from_ref(&acl)))
         }
         Action::List { principal } => {
             let mut acls = client.acls().await?.acls;
+            // Roles are stored in lower case, whereas a provider's groups often have capitals.
+            let principal = principal.map(|name| match name.starts_with("role:") {
+                true => name.to_ascii_lowercase(),
+                false => name,
+            });
             acls.retain(|acl| {
                 principal
                     .as_ref()

@@ -67,8 +67,9 @@ function addDialog(done) {
       if (rule.principal === "") throw new FormError("Name the user or role that the ACL is for.", principal);
       if (rule.name === "") throw new FormError("Enter a name, a prefix that ends in *, or * for all.", name);
       if (rule.operations.length === 0) throw new FormError("Choose at least one operation.", operations.first);
-      const { created } = await api.createAcl(rule);
+      const { created, warning } = await api.createAcl(rule);
       toast(created ? "ACL added." : "This ACL exists already.");
+      if (warning) toast(`Warning: ${warning}.`);
       done();
     },
   });

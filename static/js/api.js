@@ -361,10 +361,10 @@ export async function acls(signal) {
   return (await json("GET", "/v1/acls", { signal })).body.acls;
 }
 
-/** Adds an ACL; `created` is false if an equal one exists. */
+/** Adds an ACL; `created` is false if an equal one exists, and `warning` says why it may have no effect. */
 export async function createAcl(rule) {
-  const { status } = await json("POST", "/v1/acls", { body: JSON.stringify(rule) });
-  return { created: status === 201 };
+  const { status, body } = await json("POST", "/v1/acls", { body: JSON.stringify(rule) });
+  return { created: status === 201, warning: body.warning };
 }
 
 /** Deletes an ACL. */

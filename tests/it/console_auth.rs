@@ -143,6 +143,14 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
     browser.click("dialog [value=write]", None).await;
     submit(&browser, &[("principal", "ada"), ("name", "ord*")]).await;
     browser.find("td", Some("ord*")).await;
+    browser.click("main button", Some("Add ACL")).await;
+    browser.click("dialog[open] [value=write]", None).await;
+    submit(&browser, &[("principal", "adaa"), ("name", "typo")]).await;
+    let warned = "return document.getElementById('toasts').textContent.includes('no user adaa')";
+    wait_until("the warning", || async {
+        browser.run(warned).await == true
+    })
+    .await;
 
     browser.open(&secured.url("/#/topics")).await;
     shows(&browser, "td a", &["orders", "salaries"]).await;

@@ -8,8 +8,9 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::caller::Caller;
+use super::caller::{Caller, acl_rule};
 use super::secrets::LoggedServer;
+use super::server::Server;
 use super::tokens::modified_tokens_are_refused;
 use crate::support::wait_until;
 
@@ -109,6 +110,79 @@ async fn the_node_accepts_exactly_the_valid_tokens_of_its_provider() {
     ];
     let signatures = [&valid, &invalid].map(|token| token.rsplit('.').next().unwrap());
     logged.assert_no_leak(&signatures, &responses).await;
+}
+
+/// A provider that publishes the key `one`, and a node that trusts it and has the topic `orders`.
+async fn start(claim_flags: &[&str]) -> (Provider, Server) {
+    let mut provider = Provider::start();
+    provider.call("generate", json!({"kid": "one", "alg": "ES256"}));
+    provider.call("publish", json!(["one"]));
+    let flags = [
+        "--oidc-issuer",
+        &provider.issuer,
+        "--oidc-audience",
+        AUDIENCE,
+    ];
+    let server = Server::start_with(&[&flags[..], claim_flags].concat()).await;
+    server.admin.topic("orders", &["first"]).await;
+    (provider, server)
+}
+
+#[tokio::test]
+async fn a_withdrawn_key_ends_cached_tokens_and_streams_whatever_its_id() {
+    let (mut provider, server) = start(&[]).await;
+    let caller = |provider: &mut Provider, kid: Value| {
+        let claims = claims(json!({"roles": ["consumer"]}));
+        let token = json!({"kid": "one", "claims": claims, "header": {"kid": kid}});
+        server
+            .admin
+            .bearer(provider.call("sign", token).as_str().unwrap())
+    };
+    let mut old = Vec::new();
+    for (group, kid) in [("named", json!("one")), ("unnamed", Value::Null)] {
+        let caller = caller(&mut provider, kid);
+        let mut events = caller
+            .events(&format!("/v1/groups/{group}/events?topics=orders"))
+            .await;
+        events.receive("first").await;
+        old.push((caller, events));
+    }
+
+    // The new key has the id of the old one.
+    provider.call("generate", json!({"kid": "one", "alg": "ES256"}));
+    let new = caller(&mut provider, json!("one"));
+    wait_until("the new key", || async { new.whoami().await.is_success() }).await;
+    for (caller, mut events) in old {
+        caller.whoami().await.unauthorized();
+        events.ends().await;
+    }
+}
+
+#[tokio::test]
+async fn a_verified_email_names_the_user_and_acls_name_the_providers_groups() {
+    let flags = [
+        "--oidc-user-claim",
+        "email",
+        "--oidc-roles-claim",
+        "access.log.example.groups",
+    ];
+    let (mut provider, server) = start(&flags).await;
+    let (admin, group) = (&server.admin, "/Eng/Data Team:EU");
+    let mut caller = |is_verified: bool| {
+        let claims = json!({"sub": null, "email": "ada@example.org", "email_verified": is_verified,
+            "access": {"log.example": {"groups": [group]}}});
+        admin.bearer(&provider.token("one", claims))
+    };
+    let (ada, impostor) = (caller(true), caller(false));
+    assert_eq!(ada.whoami().await.field("name"), "oidc:ada@example.org");
+    let refused = impostor.whoami().await.unauthorized();
+    assert!(refused.body.contains("email_verified"), "{refused:?}");
+
+    ada.read("orders").await.denied("read topic orders");
+    let mut rule = acl_rule("- allow read topic orders");
+    rule["principal"] = format!("role:{group}").into();
+    admin.post("/v1/acls", rule).await.expect(201);
+    assert_eq!(ada.read("orders").await.values(), ["first"]);
 }
 
 async fn claims_give_the_name_and_the_roles(provider: &mut Provider, admin: &Caller) {

@@ -189,6 +189,9 @@ pub struct Acl {
     /// The rule.
     #[serde(flatten)]
     pub rule: AclRule,
+    /// Why the rule may not do what was meant, such as a user who does not exist. Only in the response that adds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// All ACLs, by principal.

@@ -9,7 +9,7 @@ use pilgrimage_api::v1::{
 };
 use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
 use pilgrimage_core::auth::{AclRule, AuthError};
-use pilgrimage_core::types::{Timestamp, parse_span};
+use pilgrimage_core::types::{Code, Timestamp, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
@@ -139,19 +139,35 @@ impl Broker {
             .await
     }
 
-    /// Adds an ACL. The first value is false if an equal rule existed.
+    /// Adds an ACL. The first value is false if an equal rule existed. A rule for a user who does not exist is added,
+    /// and has a [`warning`](Acl::warning).
     ///
     /// # Errors
-    /// If the rule is not valid.
+    /// If the rule is not valid, or needs a higher cluster level.
     pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
         let rule = rule.normalized()?;
+        let principal = &rule.principal;
+        if self.node().latest_catalog().await.level() < rule.cluster_level() {
+            let detail = format!(
+                "older nodes ignore {principal}: upgrade all nodes and run `pilgrimage cluster finalize` first"
+            );
+            return Err(AuthError::Failed(Code::Conflict, detail));
+        }
         let edit = self.edit_directory(|directory| {
             let (write, id) = directory.add_acl(&rule)?;
             let is_new = write.is_some();
-            Ok((Vec::from_iter(write), (is_new, id)))
+            // Roles and OIDC names have a colon, and are known only to the provider.
+            let is_unknown = !principal.contains(':') && directory.user(principal).is_err();
+            Ok((Vec::from_iter(write), (is_new, id, is_unknown)))
         });
-        let (is_new, id) = edit.await?;
-        Ok((is_new, Acl::from(AclFields { id, rule })))
+        let (is_new, id, is_unknown) = edit.await?;
+        let warning = is_unknown.then(|| {
+            format!(
+                "there is no user {principal}, so this rule has no effect until that user is created; \
+                 a role is written role:NAME, and an OIDC user oidc:NAME"
+            )
+        });
+        Ok((is_new, Acl::from(AclFields { id, rule, warning })))
     }
 
     /// All ACLs, by principal and name.
@@ -159,7 +175,13 @@ impl Broker {
         let acls = self.latest_directory().await.acls.clone();
         let mut acls: Vec<_> = acls
             .into_iter()
-            .map(|(id, rule)| Acl::from(AclFields { id, rule }))
+            .map(|(id, rule)| {
+                Acl::from(AclFields {
+                    id,
+                    rule,
+                    warning: None,
+                })
+            })
             .collect();
         acls.sort_by(|a, b| {
             (&a.rule.principal, &a.rule.name).cmp(&(&b.rule.principal, &b.rule.name))

@@ -13,7 +13,7 @@ use super::{AuditEvent, UserBroker};
 use crate::Broker;
 use pilgrimage_api::v1::{PasswordChange, Session, SessionFields};
 use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
-use pilgrimage_core::auth::{AuthError, Credentials, Proof, token};
+use pilgrimage_core::auth::{AuthError, Credentials, Directory, Proof, Subject, token};
 use pilgrimage_core::types::{Secret, Timestamp};
 
 const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
@@ -84,9 +84,7 @@ impl Broker {
         self.refuse_if_behind()?;
         let cache = &self.parts.auth.proofs;
         let key = cache.key(&[token.as_bytes()]);
-        if let Some(user) = self.cached(&key, from)
-            && !self.has_stale_key(user.proof(), token)
-        {
+        if let Some(user) = self.cached(&key, from) {
             return Ok(user);
         }
         let user = Box::pin(self.verify_token(token, from)).await?;
@@ -98,12 +96,16 @@ impl Broker {
         self.parts.auth.enabled.get()?.oidc.as_deref()
     }
 
-    /// Whether the key that signed a cached OIDC token was withdrawn, or is due to be fetched again.
-    fn has_stale_key(&self, proof: &Proof, token: &str) -> bool {
-        let (Proof::Oidc { .. }, Some(provider)) = (proof, self.oidc_provider()) else {
-            return false;
-        };
-        !token::header(token).is_ok_and(|header| provider.has_fresh_key(&header))
+    /// Who `proof` stands for, if it has neither expired nor been revoked, here or by the OIDC provider.
+    pub(super) fn resolve_proof<'a>(
+        &self,
+        directory: &'a Directory,
+        proof: &'a Proof,
+    ) -> Result<&'a Arc<Subject>, AuthError> {
+        if let Some(provider) = self.oidc_provider() {
+            provider.check_key(proof)?;
+        }
+        directory.resolve(proof, self.node().now())
     }
 
     async fn verify_token(

@@ -8,14 +8,14 @@ use reqwest::Url;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use pilgrimage_core::auth::token::KeySet;
+use pilgrimage_core::auth::token::{KeySet, wrong_signature};
 use pilgrimage_core::auth::{AuthError, OidcOptions, Proof};
 use pilgrimage_core::types::{Code, Timestamp};
 
 /// The least time between two fetches, whatever key ids tokens name.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The age at which keys are fetched again, so that a withdrawn key stops working.
-const MAX_AGE: Duration = Duration::from_secs(300);
+/// The age at which keys are fetched again, so that a withdrawn key stops working even if no new token arrives.
+const MAX_AGE: Duration = Duration::from_secs(60);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES: usize = 1024 * 1024;
 
@@ -39,8 +39,8 @@ impl Fetched {
         self.keys.as_ref().is_some_and(|keys| keys.knows(header))
     }
 
-    fn needs_fetch(&self, header: &Header) -> bool {
-        !self.knows(header) || self.at.is_none_or(|at| MAX_AGE < at.elapsed())
+    fn is_recent(&self) -> bool {
+        self.at.is_some_and(|at| at.elapsed() < REFETCH_INTERVAL)
     }
 }
 
@@ -79,9 +79,18 @@ impl Provider {
         })
     }
 
-    /// Whether a recent fetch returned the key that `header` names.
-    pub(super) fn has_fresh_key(&self, header: &Header) -> bool {
-        !self.fetched.borrow().needs_fetch(header)
+    /// Refuses the proof of a token whose key was missing from the last fetch.
+    pub(super) fn check_key(&self, proof: &Proof) -> Result<(), AuthError> {
+        let Proof::Oidc { key, .. } = proof else {
+            return Ok(());
+        };
+        let keys = &self.fetched.borrow().keys;
+        if keys.as_ref().is_some_and(|keys| keys.contains(key)) {
+            return Ok(());
+        }
+        Err(AuthError::unauthenticated(
+            "the OIDC provider has withdrawn the key that signed the token",
+        ))
     }
 
     pub(super) fn options(&self) -> &OidcOptions {
@@ -94,11 +103,25 @@ impl Provider {
         token: &str,
         now: Timestamp,
     ) -> Result<Proof, AuthError> {
-        if !self.has_fresh_key(header) {
-            let mut fetched = self.fetched.subscribe();
-            self.wanted.notify_one();
-            let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
+        if self.fetched.borrow().knows(header) {
+            let verified = self.verify_with_known_keys(header, token, now);
+            // A new key may have the id of the old one, or none.
+            if verified != Err(wrong_signature()) || self.fetched.borrow().is_recent() {
+                return verified;
+            }
         }
+        let mut fetched = self.fetched.subscribe();
+        self.wanted.notify_one();
+        let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
+        self.verify_with_known_keys(header, token, now)
+    }
+
+    fn verify_with_known_keys(
+        &self,
+        header: &Header,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<Proof, AuthError> {
         let keys = self.fetched.borrow().keys.clone().ok_or_else(|| {
             let detail = "the OIDC provider's keys cannot be fetched; the node's log says why";
             AuthError::Failed(Code::NotReady, detail.into())
@@ -106,10 +129,10 @@ impl Provider {
         keys.verify(&self.options, header, token, now)
     }
 
-    /// Fetches the keys when a token needs them, and at a bounded rate.
+    /// Fetches the keys when a token needs them, at a bounded rate, and regularly from the first token on.
     pub(super) async fn run(self: Arc<Self>) {
+        self.wanted.notified().await;
         loop {
-            self.wanted.notified().await;
             let keys = self.fetch_keys().await;
             self.fetched.send_modify(|fetched| {
                 fetched.at = Some(Instant::now());
@@ -121,6 +144,7 @@ impl Provider {
                 }
             });
             tokio::time::sleep(REFETCH_INTERVAL).await;
+            let _ = tokio::time::timeout(MAX_AGE, self.wanted.notified()).await;
         }
     }
 

@@ -74,7 +74,7 @@ impl UserBroker {
         address: Option<SocketAddr>,
     ) -> Result<Self, AuthError> {
         Ok(Self {
-            subject: directory.resolve(&proof, broker.node().now())?.clone(),
+            subject: broker.resolve_proof(directory, &proof)?.clone(),
             broker: broker.clone(),
             proof,
             address,
@@ -131,7 +131,7 @@ impl UserBroker {
         directory: &'a Directory,
     ) -> Result<&'a Subject, AuthError> {
         self.broker.refuse_if_behind()?;
-        Ok(directory.resolve(&self.proof, self.broker.node().now())?)
+        Ok(self.broker.resolve_proof(directory, &self.proof)?)
     }
 
     /// Checks that the caller may do `operation` on `resource` now.

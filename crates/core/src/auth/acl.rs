@@ -91,12 +91,22 @@ impl AclRule {
 }
 
 impl AclRule {
+    /// The lowest cluster level at which every node applies this normalized rule. Below 3, a node may drop the roles
+    /// of a token that no local user could have, and would then miss a deny.
+    #[doc(hidden)]
+    pub fn cluster_level(&self) -> u32 {
+        match self.principal.strip_prefix("role:").map(names::role) {
+            Some(Err(_)) => 3,
+            _ => 0,
+        }
+    }
+
     /// The rule in its one stored form, so that equal rules get equal ids.
     #[doc(hidden)]
     pub fn normalized(mut self) -> Result<Self, AuthError> {
         let principal = self.principal.trim();
         self.principal = match principal.split_once(':') {
-            Some(("role", role)) => format!("role:{}", names::role(role)?),
+            Some(("role", role)) => format!("role:{}", names::any_role(role)?),
             Some(("oidc", name)) => names::oidc(name)?,
             _ => names::user(principal)?.to_owned(),
         };

@@ -68,6 +68,9 @@ pub enum AuthMethod {
     Oidc,
 }
 
+/// The hash of an OIDC provider's public key.
+pub(super) type KeyFingerprint = [u8; 32];
+
 /// Verified credentials, without their secret. [`Directory::resolve`](super::Directory::resolve) says whether
 /// they still hold, so a proof can be cached and checked again while a stream runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +95,8 @@ pub enum Proof {
     Oidc {
         subject: Arc<Subject>,
         expires_at: Timestamp,
+        /// The key that signed the token. The proof holds only while the provider publishes it.
+        key: KeyFingerprint,
     },
 }
 

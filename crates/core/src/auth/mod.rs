@@ -2,6 +2,7 @@
 //! and the guard against web pages that reach for a node on the reader's own machine.
 
 mod acl;
+mod claims;
 mod credential;
 mod decision;
 pub mod directory;

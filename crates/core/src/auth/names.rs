@@ -6,6 +6,8 @@ use crate::types::{Code, Secret};
 
 const NAME_BYTES: usize = 128;
 const OIDC_NAME_BYTES: usize = 255;
+/// Room for the distinguished name of a directory's group.
+const OIDC_ROLE_BYTES: usize = 512;
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1024;
 
 fn checked<'a>(what: &str, name: &'a str) -> Result<&'a str, AuthError> {
@@ -24,9 +26,20 @@ pub(crate) fn user(name: &str) -> Result<&str, AuthError> {
     checked("user", name)
 }
 
-/// A role's name in lower case.
+/// The name of a local user's role, in lower case.
 pub(crate) fn role(name: &str) -> Result<String, AuthError> {
     checked("role", name.trim()).map(str::to_ascii_lowercase)
+}
+
+/// The name of a role in a token or an ACL, in lower case. A provider's groups have slashes, spaces and colons.
+pub(crate) fn any_role(name: &str) -> Result<String, AuthError> {
+    let name = name.trim();
+    if !(1..=OIDC_ROLE_BYTES).contains(&name.len()) || name.chars().any(char::is_control) {
+        let rule =
+            format!("a role name is 1 to {OIDC_ROLE_BYTES} bytes without control characters");
+        return Err(AuthError::Failed(Code::InvalidName, rule));
+    }
+    Ok(name.to_ascii_lowercase())
 }
 
 /// The principal for a name from the OIDC provider. The prefix keeps it apart from local users.

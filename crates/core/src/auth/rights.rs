@@ -321,6 +321,18 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_names_a_providers_group_from_cluster_level_3_on() {
+        let group = "/eng/data team:eu";
+        let rights = rights(&[("role:/Eng/Data Team:EU", Effect::Allow, Op::Read, "t")]);
+        assert_eq!(allowed(&rights, &subject(&[group]), &topic("t")), "dr");
+        let level = |principal: &str| {
+            AclRule::new(principal, Effect::Deny, [Op::Read], AclResource::Topic, "t")
+                .cluster_level()
+        };
+        assert_eq!(["role:/eng", "role:eng", "oidc:a/b"].map(level), [3, 0, 0]);
+    }
+
+    #[test]
     fn a_rule_that_could_never_match_is_refused() {
         for (principal, operations, resource, name) in [
             ("group:x", &[Op::Read][..], AclResource::Topic, "t"),

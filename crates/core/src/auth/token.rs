@@ -5,22 +5,27 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::credential::Proof;
+use super::credential::{KeyFingerprint, Proof};
 use super::rights::Subject;
-use super::{AuthError, Quota, jwt_crypto, names};
+use super::{AuthError, Quota, claims, jwt_crypto};
 use crate::types::{Code, Secret, Timestamp};
 
 /// The issuer and the audience of session tokens. The signing key tells clusters apart.
 const SELF: &str = "pilgrimage";
 /// Milliseconds by which a provider's clock may be ahead of this node's.
 const CLOCK_SKEW: i64 = 60_000;
+/// The algorithms that a provider may sign with.
+const ALGORITHMS: &str = "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
 
 /// An OpenID Connect provider whose tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +37,8 @@ pub struct OidcOptions {
     pub audience: String,
     /// The claim with the caller's name. Default `sub`.
     pub user_claim: String,
-    /// The claim with the caller's roles; dots lead into nested objects. Default `roles`.
+    /// The claim with the caller's roles; dots lead into nested objects. `scope` and `scp` are split at spaces.
+    /// Default `roles`.
     pub roles_claim: String,
 }
 
@@ -80,14 +86,42 @@ fn refused(error: Error) -> AuthError {
 fn validation(algorithm: Algorithm, audience: &str) -> Validation {
     jwt_crypto::install();
     let mut validation = Validation::new(algorithm);
-    validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+    validation.set_required_spec_claims(&["exp", "iss", "aud"]);
     validation.set_audience(&[audience]);
     validation.validate_exp = false;
     validation
 }
 
+/// The header (0) or the claims (1) of a token, not verified. Null if it has none.
+fn unverified(token: &str, part: usize) -> Value {
+    let json = token.split('.').nth(part).unwrap_or_default();
+    let json = URL_SAFE_NO_PAD.decode(json).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_default()
+}
+
+fn unsupported(algorithm: &str) -> AuthError {
+    // The name comes from a stranger, and goes into the audit log.
+    let shown = algorithm.chars().filter(char::is_ascii_graphic).take(20);
+    AuthError::unauthenticated(format!(
+        "the token's algorithm {} is not supported: the OIDC provider must sign with {ALGORITHMS}",
+        shown.collect::<String>()
+    ))
+}
+
+/// The header of a session token, or of a token that a provider may have signed.
 pub fn header(token: &str) -> Result<Header, AuthError> {
-    jsonwebtoken::decode_header(token).map_err(refused)
+    match jsonwebtoken::decode_header(token) {
+        Ok(header) if is_session(&header) && unverified(token, 1)["iss"] == SELF => Ok(header),
+        // A provider would have to share the secret of an HMAC.
+        Ok(header) if AlgorithmFamily::Hmac.algorithms().contains(&header.alg) => {
+            Err(unsupported(&format!("{:?}", header.alg)))
+        }
+        Ok(header) => Ok(header),
+        Err(error) => Err(match unverified(token, 0)["alg"].as_str() {
+            Some(name) if name.parse::<Algorithm>().is_err() => unsupported(name),
+            _ => refused(error),
+        }),
+    }
 }
 
 /// Whether a token with this header can only be a session's.
@@ -118,7 +152,7 @@ pub fn issue_session(
 }
 
 pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthError> {
-    let key = key.ok_or_else(|| refused(ErrorKind::InvalidSignature.into()))?;
+    let key = key.ok_or_else(wrong_signature)?;
     let key = DecodingKey::from_secret(key.expose().as_bytes()).map_err(refused)?;
     let mut validation = validation(Algorithm::HS256, SELF);
     validation.set_issuer(&[SELF]);
@@ -132,9 +166,18 @@ pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthEr
     })
 }
 
-/// A provider's public signing keys, each with its id and the algorithm that it is limited to.
+/// A provider's public signing key.
+struct SigningKey {
+    id: Option<String>,
+    /// The algorithm that the key is limited to.
+    algorithm: Option<String>,
+    key: DecodingKey,
+    fingerprint: KeyFingerprint,
+}
+
+/// A provider's public signing keys.
 #[derive(Default)]
-pub struct KeySet(Vec<(Option<String>, Option<String>, DecodingKey)>);
+pub struct KeySet(Vec<SigningKey>);
 
 impl KeySet {
     /// The usable keys of a JWKS document. Symmetric keys are not: the document is public.
@@ -147,12 +190,13 @@ impl KeySet {
                 jwk.common.public_key_use,
                 None | Some(PublicKeyUse::Signature)
             );
-            let algorithm = written["alg"].as_str().map(str::to_owned);
-            (signs && key.family() != AlgorithmFamily::Hmac).then_some((
-                jwk.common.key_id,
-                algorithm,
+            let fields = ["kid", "alg", "n", "e", "x", "y"].map(|name| written[name].to_string());
+            (signs && key.family() != AlgorithmFamily::Hmac).then(|| SigningKey {
+                id: jwk.common.key_id,
+                algorithm: written["alg"].as_str().map(str::to_owned),
                 key,
-            ))
+                fingerprint: Sha256::digest(fields.join(",")).into(),
+            })
         });
         Self(keys.collect())
     }
@@ -162,12 +206,15 @@ impl KeySet {
         self.named_by(header).next().is_some()
     }
 
-    fn named_by(&self, header: &Header) -> impl Iterator<Item = (&Option<String>, &DecodingKey)> {
-        let named = self
-            .0
+    /// Whether this very key is among these. Its id does not tell: ids are optional, and providers reuse them.
+    pub fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
+        self.0.iter().any(|key| key.fingerprint == *fingerprint)
+    }
+
+    fn named_by(&self, header: &Header) -> impl Iterator<Item = &SigningKey> {
+        self.0
             .iter()
-            .filter(|(id, ..)| header.kid.is_none() || *id == header.kid);
-        named.map(|(_, algorithm, key)| (algorithm, key))
+            .filter(|key| header.kid.is_none() || key.id == header.kid)
     }
 
     /// Verifies a provider's token. Keys and key URLs in its header are ignored.
@@ -180,24 +227,31 @@ impl KeySet {
     ) -> Result<Proof, AuthError> {
         let validation = validation(header.alg, &options.audience);
         let used = format!("{:?}", header.alg);
-        let mut failure = Error::from(ErrorKind::InvalidSignature);
-        for (algorithm, key) in self.named_by(header) {
-            if algorithm
-                .as_ref()
-                .is_some_and(|algorithm| *algorithm != used)
-            {
-                continue;
-            }
-            match jsonwebtoken::decode::<Value>(token, key, &validation) {
-                Ok(decoded) => return proof_of(options, &decoded.claims, now),
-                Err(error) => failure = error,
+        let fits = |key: &&SigningKey| key.algorithm.as_ref().is_none_or(|name| *name == used);
+        for signer in self.named_by(header).filter(fits) {
+            match jsonwebtoken::decode::<Value>(token, &signer.key, &validation) {
+                Ok(decoded) => return proof_of(options, &decoded.claims, signer.fingerprint, now),
+                Err(error) => match error.kind() {
+                    ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => {}
+                    _ => return Err(refused(error)),
+                },
             }
         }
-        Err(refused(failure))
+        Err(wrong_signature())
     }
 }
 
-fn proof_of(options: &OidcOptions, claims: &Value, now: Timestamp) -> Result<Proof, AuthError> {
+/// The error for a token that none of the known keys has signed.
+pub fn wrong_signature() -> AuthError {
+    refused(ErrorKind::InvalidSignature.into())
+}
+
+fn proof_of(
+    options: &OidcOptions,
+    claims: &Value,
+    key: KeyFingerprint,
+    now: Timestamp,
+) -> Result<Proof, AuthError> {
     let missing = |claim: &str| refused(ErrorKind::MissingRequiredClaim(claim.to_owned()).into());
     let time = |claim| {
         let seconds = claims[claim].as_f64().ok_or_else(|| missing(claim))?;
@@ -212,31 +266,17 @@ fn proof_of(options: &OidcOptions, claims: &Value, now: Timestamp) -> Result<Pro
     if claims.get("nbf").is_some() && now.0 + CLOCK_SKEW < time("nbf")?.0 {
         return Err(AuthError::unauthenticated("the token is not valid yet"));
     }
-    let name = claim(claims, &options.user_claim).as_str();
-    let name = name.and_then(|name| names::oidc(name).ok());
-    let roles: Vec<&str> = match claim(claims, &options.roles_claim) {
-        Value::Array(roles) => roles.iter().filter_map(Value::as_str).collect(),
-        Value::String(role) => vec![role],
-        _ => Vec::new(),
-    };
+    let name = claims::name(claims, &options.user_claim)?;
     let subject = Subject {
         name: name.ok_or_else(|| missing(&options.user_claim))?,
-        roles: roles
-            .into_iter()
-            .filter_map(|role| names::role(role).ok())
-            .collect(),
+        roles: claims::roles(claims, &options.roles_claim),
         limits: Quota::default(),
     };
     Ok(Proof::Oidc {
         subject: Arc::new(subject),
         expires_at: time("exp")?,
+        key,
     })
-}
-
-/// The claim of that name, which may be a URL with dots; or else the one at that path.
-fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
-    let nested = || name.split('.').fold(claims, |object, key| &object[key]);
-    claims.get(name).unwrap_or_else(nested)
 }
 
 #[cfg(test)]
@@ -271,11 +311,12 @@ mod tests {
         let mut options = OidcOptions::new("https://id.example/", "log");
         options.roles_claim = "realm.roles".into();
         let claims = json!({"iss": "https://id.example", "sub": "admin", "exp": 9,
-            "realm": {"roles": ["Viewer", "no role", 1]}});
+            "realm": {"roles": ["Viewer", "no\trole", 1]}});
         let Ok(Proof::Oidc {
             subject,
             expires_at,
-        }) = proof_of(&options, &claims, Timestamp(0))
+            ..
+        }) = proof_of(&options, &claims, [0; 32], Timestamp(0))
         else {
             panic!("refused");
         };
@@ -293,10 +334,25 @@ mod tests {
             let mut claims = claims.clone();
             claims[claim] = value;
             assert!(
-                proof_of(&options, &claims, Timestamp(0)).is_err(),
+                proof_of(&options, &claims, [0; 32], Timestamp(0)).is_err(),
                 "{claim}"
             );
         }
+    }
+
+    #[test]
+    fn an_unsupported_algorithm_is_named() {
+        let encoded = |part: Value| URL_SAFE_NO_PAD.encode(part.to_string());
+        let claims = encoded(json!({"iss": "https://id.example"}));
+        let header_of = |name| header(&format!("{}.{claims}.AA", encoded(json!({"alg": name}))));
+        for name in ["ES512", "ES256K", "Ed25519", "none", "HS256", "HS512"] {
+            let error = header_of(name).unwrap_err().to_string();
+            let expected = format!("algorithm {name} is not supported");
+            assert!(error.contains(&expected), "{error}");
+        }
+        assert_eq!(header_of("PS384").unwrap().alg, Algorithm::PS384);
+        let error = header("nonsense").unwrap_err().to_string();
+        assert!(error.contains("nor a signed JWT"), "{error}");
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Patch for UserPatch {
 }
 
 impl Patch for AclRule {
-    const READ_ONLY: &[&str] = &["id"];
+    const READ_ONLY: &[&str] = &["id", "warning"];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
         let lower = |value: Value| match value {
@@ -181,6 +181,7 @@ pub(crate) async fn list_acls(State(app): State<Arc<App>>) -> axum::Json<AclList
 #[utoipa::path(post, path = "/v1/acls", tag = "Users and ACLs", request_body = AclRule, responses(
     (status = 200, description = "An equal rule exists", body = Acl),
     (status = 201, description = "The rule is added", body = Acl),
+    (status = 409, description = "Authentication is off, or the role's name needs a higher cluster level", body = Problem, content_type = "application/problem+json"),
     (status = 422, description = "There are too many ACLs", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn create_acl(
