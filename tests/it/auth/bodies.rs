@@ -98,6 +98,56 @@ async fn commits(admin: &Caller, ada: &Caller) {
 }
 
 #[tokio::test]
+async fn a_request_needs_the_same_rights_whether_it_names_its_topics_or_not() {
+    let (server, ada) = start().await;
+    let admin = &server.admin;
+    for topic in ["open", "secret"] {
+        let (group, queue) = (
+            format!("/v1/groups/ada-{topic}"),
+            format!("/v1/queues/ada-{topic}-jobs"),
+        );
+        let topics = json!({"topics": [topic]});
+        admin.put(&queue, topics.clone()).await.expect(201);
+        let joined = admin
+            .post(&format!("{group}/poll"), topics)
+            .await
+            .expect(200)
+            .json();
+        for is_named in [true, false] {
+            let mut poll = json!({"member": joined["member"], "generation": joined["generation"]});
+            let mut reset = json!({"to": "latest", "dry_run": true});
+            let mut lag = format!("{group}/lag");
+            if is_named {
+                poll["topics"] = json!([topic]);
+                reset["topic"] = json!(topic);
+                lag += &format!("?topics={topic}");
+            }
+            for reply in [
+                ada.post(&format!("{group}/poll"), poll).await,
+                ada.put(&format!("{group}/offsets"), reset.clone()).await,
+                ada.put(&format!("{queue}/offsets"), reset).await,
+                ada.get(&lag).await,
+            ] {
+                match topic {
+                    "open" => reply.success(),
+                    _ => reply.denied("topic secret"),
+                };
+            }
+        }
+    }
+
+    // Also a member that has no partition of the topic.
+    let path = "/v1/groups/ada-waiting/poll";
+    let joined = admin
+        .post(path, json!({"topics": ["secret.later"]}))
+        .await
+        .expect(200)
+        .json();
+    let poll = json!({"member": joined["member"], "generation": joined["generation"]});
+    ada.post(path, poll).await.denied("read topic secret.later");
+}
+
+#[tokio::test]
 async fn a_queue_gives_no_access_to_topics_that_the_caller_lacks() {
     let (server, ada) = start().await;
     creating_a_queue(&server.admin, &ada).await;

@@ -77,7 +77,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/groups/{group}/commit", &["read group", "read topic"], OK),
     ("POST /v1/groups/{group}/leave", &["read group"], OK),
     ("GET /v1/groups/{group}/offsets", &["describe group"], OK),
-    ("PUT /v1/groups/{group}/offsets", &["alter group"], OK),
+    ("PUT /v1/groups/{group}/offsets", &["alter group", "read topic"], OK),
 
     ("GET /v1/queues/{group}", &["describe group"], OK),
     ("GET /v1/queues/{group}/backlog", &["describe group"], OK),
@@ -87,7 +87,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/acknowledge", &["read group"], OK),
     ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
-    ("PUT /v1/queues/{group}/offsets", &["alter group"], OK),
+    ("PUT /v1/queues/{group}/offsets", &["alter group", "read topic"], OK),
 
     // What depends on a subscription's owner is tested in `push::access`.
     ("PUT /v1/subscriptions/{name}", &["read group"], 400),

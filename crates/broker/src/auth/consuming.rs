@@ -1,7 +1,8 @@
 //! The rights that groups and queues need: on the group itself, and on every topic that it hands out.
 
 use super::{AccessError, UserBroker};
-use crate::{Acquire, GroupError, Message, Place, Poll, Polled};
+use crate::groups::requests::DescribeGroup;
+use crate::{Acquire, GroupError, Message, Place, Poll, Polled, ResetOffsets};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_core::group::{MemberId, Subscription};
 use pilgrimage_core::queue::{Action, LockLost, Settings, Token};
@@ -23,9 +24,73 @@ impl UserBroker {
             .await
     }
 
-    /// Checks the topics that a poll names, and limits its patterns to what the caller may read.
+    /// Checks the topics that a member named in an earlier poll. Otherwise it could keep their partitions from the
+    /// other members by polling without topics.
+    async fn authorize_member(&self, group: &GroupName, member: MemberId) -> Result<(), AuthError> {
+        let directory = self.broker().directory();
+        let (allow, deny) = directory.rights.readable(self.subject_in(&directory)?);
+        // Saves the request to the coordinator for most callers.
+        if allow.contains("*") && deny.is_empty() {
+            return Ok(());
+        }
+        let describing = self.broker().consult(group, DescribeGroup(group.clone()));
+        // The poll itself reports the error, and what it returns is checked in any case.
+        let Ok(described) = Box::pin(describing).await else {
+            return Ok(());
+        };
+        let members = described.members.iter().filter(|known| known.id == member);
+        let named: Vec<_> = members
+            .flat_map(|known| known.subscription.names())
+            .collect();
+        self.authorize_reads(named).await
+    }
+
+    /// Checks the topic that a reset names, or else all in which it would move the group.
     #[doc(hidden)]
-    pub async fn authorize_poll(&self, poll: &mut Poll) -> Result<(), AuthError> {
+    pub async fn authorize_group_reset(
+        &self,
+        group: &GroupName,
+        reset: &ResetOffsets,
+    ) -> Result<(), AccessError<GroupError>> {
+        let topics = match &reset.topic {
+            Some(topic) => vec![topic.clone()],
+            None => {
+                let described = self.broker().describe_group(group).await;
+                let mut moved = described.map_err(AccessError::Broker)?.partitions;
+                moved.retain(|at| reset.partition.is_none_or(|only| only == at.partition));
+                moved.into_iter().map(|at| at.topic).collect()
+            }
+        };
+        Ok(self.authorize_reads(topics).await?)
+    }
+
+    /// Checks the topic that a reset names, or else all topics of the queue.
+    #[doc(hidden)]
+    pub async fn authorize_queue_reset(
+        &self,
+        queue: &GroupName,
+        reset: &ResetOffsets,
+    ) -> Result<(), AccessError<GroupError>> {
+        let topics = match &reset.topic {
+            Some(topic) => vec![topic.clone()],
+            None => {
+                let settings = self.broker().queue_settings(queue).await;
+                Vec::from_iter(settings.map_err(AccessError::Broker)?.topics)
+            }
+        };
+        Ok(self.authorize_reads(topics).await?)
+    }
+
+    /// Checks the topics that a poll names or implies, and limits its patterns to what the caller may read.
+    #[doc(hidden)]
+    pub async fn authorize_poll(
+        &self,
+        group: &GroupName,
+        poll: &mut Poll,
+    ) -> Result<(), AuthError> {
+        if poll.topics.is_none() {
+            self.authorize_member(group, poll.member).await?;
+        }
         let places = poll
             .commit
             .iter()
@@ -140,7 +205,7 @@ impl UserBroker {
     ) -> Result<Polled, AccessError<GroupError>> {
         let mut poll = poll.clone();
         self.authorize_group(group).await?;
-        self.authorize_poll(&mut poll).await?;
+        self.authorize_poll(group, &mut poll).await?;
         let polled = self
             .broker()
             .poll(group, &poll)

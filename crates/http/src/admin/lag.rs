@@ -52,18 +52,26 @@ pub(crate) async fn get_lag(
         caller.require(Operation::Describe, resource).await?;
         topics.insert(topic);
     }
-    let lag = lag(&app.broker, &group, topics).await?;
+    let lag = lag(&app.broker, &caller, &group, topics).await?;
     Ok(Json(GroupLag::from(GroupLagFields { lag })))
 }
 
 async fn lag(
     broker: &Broker,
+    caller: &Caller,
     group: &GroupName,
     mut topics: BTreeSet<TopicName>,
 ) -> Result<u64, ApiError> {
     let described = if_found(broker.describe_group(group).await)?;
     let mut partitions = described.map_or_else(Vec::new, |group| group.partitions);
     partitions.retain(|at| topics.is_empty() || topics.contains(&at.topic));
+    if topics.is_empty() {
+        for topic in BTreeSet::from_iter(partitions.iter().map(|at| at.topic.clone())) {
+            caller
+                .require(Operation::Describe, Resource::Topic(topic))
+                .await?;
+        }
+    }
     let mut lag = 0;
     for at in &partitions {
         lag += at.lag().ok_or_else(|| unreachable_leader(&at.topic))?;

@@ -13,7 +13,7 @@ use crate::error::ApiError;
 use crate::router::known_peer;
 use pilgrimage_broker::{Broker, Place, Poll, UserBroker};
 use pilgrimage_core::auth::{self, Operation, Resource, Scope};
-use pilgrimage_core::types::{Code, TopicName};
+use pilgrimage_core::types::{Code, GroupName, TopicName};
 
 /// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
 pub(crate) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");
@@ -102,10 +102,14 @@ impl Caller {
             .await
     }
 
-    /// Requires `read` on what a poll names, and limits its patterns to what the caller may read.
-    pub(crate) async fn require_poll(&self, poll: &mut Poll) -> Result<(), ApiError> {
+    /// Requires `read` on a poll's topics, and limits its patterns to what the caller may read.
+    pub(crate) async fn require_poll(
+        &self,
+        group: &GroupName,
+        poll: &mut Poll,
+    ) -> Result<(), ApiError> {
         match &self.user {
-            Some(user) => Ok(user.authorize_poll(poll).await?),
+            Some(user) => Ok(user.authorize_poll(group, poll).await?),
             None => Ok(()),
         }
     }

@@ -313,7 +313,9 @@ impl Events {
             }
         }
         self.poll.wait = wait.min(self.due().map_or(wait, |due| due.max(PAUSE)));
-        self.caller.require_poll(&mut self.poll).await?;
+        self.caller
+            .require_poll(&self.group, &mut self.poll)
+            .await?;
         let mut polled = loop {
             let polled = tokio::select! {
                 polled = self.broker.poll(&self.group, &self.poll) => polled,

@@ -165,7 +165,7 @@ pub(crate) async fn poll(
     let client = client.and_then(|client| client.to_str().ok());
     let client = client.map(|client| client.chars().take(64).collect());
     let mut poll = poll_of(&request, client)?;
-    caller.require_poll(&mut poll).await?;
+    caller.require_poll(&group, &mut poll).await?;
     let as_batches = prefers_to_json(&headers, BATCHES);
     if as_batches && params.decode {
         return Err(batches_are_not_decoded());

@@ -79,9 +79,9 @@ pub(crate) async fn reset_offsets(
     Json(request): Json<ResetRequest>,
 ) -> Result<axum::Json<ResetResult>, ApiError> {
     let reset = wanted(&request)?;
-    caller
-        .require_reads(Vec::from_iter(reset.topic.clone()))
-        .await?;
+    if let Some(user) = caller.user() {
+        user.authorize_group_reset(&group, &reset).await?;
+    }
     let resets = match headers.contains_key(header::IF_MATCH) {
         false => app.broker.reset_group(&group, &reset).await?,
         true => {

@@ -530,8 +530,13 @@ pub(crate) async fn redrive(
 pub(crate) async fn reset_queue(
     State(app): State<Arc<App>>,
     Group(queue): Group,
+    caller: Caller,
     Json(request): Json<ResetRequest>,
 ) -> Result<axum::Json<ResetResult>, ApiError> {
-    let resets = app.broker.reset_queue(&queue, &wanted(&request)?).await?;
+    let reset = wanted(&request)?;
+    if let Some(user) = caller.user() {
+        user.authorize_queue_reset(&queue, &reset).await?;
+    }
+    let resets = app.broker.reset_queue(&queue, &reset).await?;
     result(resets, request.dry_run).map(axum::Json)
 }
