@@ -293,7 +293,7 @@ impl Config {
             None => Options::default(),
             Some(path) => {
                 let path = path.to_owned();
-                match std::fs::read_to_string(&path) {
+                match pilgrimage_core::text_file::read(&path) {
                     Err(source) => return Err(ConfigError::Read { path, source }),
                     Ok(text) => toml::from_str(&text).map_err(|source| ConfigError::Parse {
                         path,

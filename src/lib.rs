@@ -179,6 +179,12 @@ pub mod storage {
     }
 }
 
+/// How the `pilgrimage` command reads the files that a node reads too.
+#[doc(hidden)]
+pub mod text_file {
+    pub use pilgrimage_core::text_file::{decode, encode_like, read, read_pem};
+}
+
 /// Named tasks, joined on shutdown.
 pub mod tasks {
     pub use pilgrimage_core::tasks::{Tasks, Unfinished, Verdict};
@@ -197,7 +203,8 @@ pub mod telemetry {
         QUEUE_DIED, QUEUE_MESSAGES, RECORDS_IN, RECORDS_OUT, RECOVERY_TRUNCATED_BYTES,
         REPAIRED_RANGES, REPLICATED_BYTES, REQUEST_SECONDS, REQUESTS, RETENTION_DELETED_BYTES,
         RETENTION_PAUSED, SCRUBBED_BYTES, SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS,
-        SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED, SUBSCRIPTION_STATE, Stats, TOPIC_BYTES,
-        TOPIC_RECORDS, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC, UNDER_REPLICATED,
+        SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED, SUBSCRIPTION_STATE, Stats,
+        TLS_CERTIFICATE_EXPIRY, TOPIC_BYTES, TOPIC_RECORDS, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC,
+        UNDER_REPLICATED,
     };
 }

@@ -1,7 +1,6 @@
 //! A node's URL with the credentials and TLS settings for it.
 
 use std::ffi::OsString;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,9 +9,6 @@ use pilgrimage::types::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
-
-/// Largest CA, certificate or key file. A system's whole CA bundle has about 220 KiB.
-const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Everything that is needed to connect to a node or cluster.
 #[derive(Debug, Clone)]
@@ -60,7 +56,8 @@ pub(crate) fn normalize(list: &str) -> Result<Vec<String>, Failure> {
 pub(crate) fn token_from_env() -> Option<Secret> {
     let token = std::env::var_os("PILGRIMAGE_TOKEN")?;
     let token = token.to_string_lossy();
-    (!token.trim().is_empty()).then(|| token.trim().into())
+    let token = token.trim_start_matches('\u{feff}').trim();
+    (!token.is_empty()).then(|| token.into())
 }
 
 // `OsString`, because clap rejects an empty `PathBuf`, and an empty variable means "not set".
@@ -135,14 +132,9 @@ impl TlsOptions {
 
 fn read_pem(what: &str, path: &Path) -> Result<String, Failure> {
     let cannot = |why: String| Failure::usage(format!("read {what} {}: {why}", path.display()));
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| cannot(error.to_string()))?;
-    if PEM_BYTES_MAX < bytes.len() as u64 {
-        return Err(cannot("it is larger than 4 MiB".into()));
+    match pilgrimage::text_file::read_pem(path) {
+        Ok(pem) if pem.contains("-----BEGIN ") => Ok(pem),
+        Ok(_) => Err(cannot("it is not in PEM format".into())),
+        Err(error) => Err(cannot(error.to_string())),
     }
-    let pem = String::from_utf8(bytes).ok();
-    pem.filter(|pem| pem.contains("-----BEGIN "))
-        .ok_or_else(|| cannot("it is not in PEM format".into()))
 }

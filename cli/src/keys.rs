@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{Encryption, TopicEncryption};
 use pilgrimage::broker::{EncryptionError, MasterKeys};
 use pilgrimage::client::Client;
+use pilgrimage::text_file;
 use pilgrimage::types::TopicName;
 use serde_json::json;
 
@@ -126,12 +127,16 @@ fn create(file: &Path, text: &str) -> io::Result<()> {
 
 /// In place, so that the file keeps its owner and mode.
 fn append_to(file: &Path, text: &str) -> io::Result<()> {
-    let separator = match fs::read_to_string(file)?.ends_with('\n') {
+    let contents = fs::read(file)?;
+    let separator = match text_file::decode(contents.clone())?.ends_with('\n') {
         true => "",
         false => "\n",
     };
     let mut open = OpenOptions::new().append(true).open(file)?;
-    open.write_all(format!("{separator}{text}").as_bytes())?;
+    open.write_all(&text_file::encode_like(
+        &contents,
+        &format!("{separator}{text}"),
+    ))?;
     open.sync_all()
 }
 

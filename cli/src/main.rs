@@ -42,6 +42,7 @@ mod tls;
 mod topic_growth;
 mod topics;
 mod users;
+mod variables;
 
 use std::process::ExitCode;
 
@@ -119,6 +120,12 @@ impl Cli {
             output,
             command,
         } = self;
+        // A node writes them to its log.
+        if !matches!(command, Command::Start(_)) {
+            variables::warnings()
+                .iter()
+                .for_each(|text| output::warn(text));
+        }
         match command {
             Command::Start(args) => start::run(*args).await,
             Command::Stop(args) => brokers::stop(args, &target, output).await,

@@ -1,22 +1,31 @@
 //! Reads passwords and tokens from the terminal or from stdin, never from the command line.
 
-use std::io::{BufRead, IsTerminal, Read, Write};
+use std::cell::RefCell;
+use std::io::{IsTerminal, Read, Write};
 
 use pilgrimage::types::Secret;
 
 use crate::failure::Failure;
+use crate::produce::encoding::Decoder;
 
 /// Longest line that is read. An OIDC token can have several KiB.
-const LINE_BYTES_MAX: u64 = 64 * 1024;
+const LINE_BYTES_MAX: usize = 64 * 1024;
+
+thread_local! {
+    /// Decodes stdin. Only the first line shows the encoding, and `passwd` reads two.
+    static DECODER: RefCell<Decoder> = RefCell::default();
+}
 
 pub(crate) fn is_interactive() -> bool {
     std::io::stdin().is_terminal()
 }
 
-/// Prompts for a line that is not secret.
+/// Prompts on a terminal for a line that is not secret.
 pub(crate) fn text(label: &str) -> Result<String, Failure> {
     write!(std::io::stderr(), "{label}: ")?;
-    Ok(line(label)?.trim().to_owned())
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    Ok(line.trim().to_owned())
 }
 
 /// Prompts without echo on a terminal. Otherwise reads the next line of stdin, if `from_stdin` allows it.
@@ -48,7 +57,7 @@ pub(crate) fn new_password(from_stdin: bool) -> Result<Secret, Failure> {
     Ok(password)
 }
 
-/// The next line of stdin without its line ending or a byte order mark. Spaces are kept, since a password may end in one.
+/// The next line of stdin, which is UTF-8 or UTF-16, without its line ending. Spaces are kept, since a password may end in one.
 fn line(label: &str) -> Result<String, Failure> {
     let cannot = |why: String| {
         Failure::usage(format!(
@@ -56,15 +65,25 @@ fn line(label: &str) -> Result<String, Failure> {
             label.to_lowercase()
         ))
     };
-    let mut line = String::new();
-    let mut stdin = std::io::stdin().lock().take(LINE_BYTES_MAX);
-    stdin
-        .read_line(&mut line)
-        .map_err(|error| cannot(error.to_string()))?;
-    if stdin.limit() == 0 {
-        return Err(cannot("the line is longer than 64 KiB".into()));
+    let mut line = Vec::new();
+    let mut stdin = std::io::stdin().lock();
+    // Byte by byte, so that the next line stays in the buffer of stdin. The first two bytes are decoded together.
+    while line.first() != Some(&b'\n') && line.last() != Some(&b'\n') {
+        let mut byte = [0];
+        let count = stdin
+            .read(&mut byte)
+            .map_err(|error| cannot(error.to_string()))?;
+        let decoded = DECODER.with_borrow_mut(|decoder| decoder.decode(&byte[..count]));
+        line.extend(decoded.map_err(|failure| cannot(failure.message))?);
+        if LINE_BYTES_MAX < line.len() {
+            return Err(cannot("the line is longer than 64 KiB".into()));
+        }
+        if count == 0 {
+            break;
+        }
     }
-    let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
-    let line = line.strip_suffix('\n').unwrap_or(line);
-    Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
+    let line =
+        String::from_utf8(line).map_err(|_| cannot("it is not UTF-8 or UTF-16 text".into()))?;
+    let line = line.lines().next().unwrap_or_default();
+    Ok(line.trim_end_matches('\r').to_owned())
 }

@@ -19,7 +19,7 @@ use pilgrimage::server::{self, Running, ServerError, StartError};
 use crate::failure::Failure;
 use crate::local_cluster::{Companions, Responses};
 use crate::registry::{Entry, RegisterError, Registration, Registry};
-use crate::{input, local_cluster, output};
+use crate::{input, local_cluster, output, variables};
 
 pub(crate) use security::ADMIN_PASSWORD;
 
@@ -242,8 +242,18 @@ impl StartArgs {
     fn load(&self, mut options: NodeOptions) -> Result<NodeConfig, Failure> {
         options.admin_password = security::admin_password()?;
         let has_password = options.admin_password.is_some();
-        let config = NodeConfig::load(options, self.config.as_deref())?;
+        // A supervisor has reported those that its nodes inherit.
+        let unknown = match self.await_nodes {
+            Some(_) => Vec::new(),
+            None => variables::warnings(),
+        };
+        // A misspelt variable may be why the settings are refused.
+        let config = NodeConfig::load(options, self.config.as_deref())
+            .inspect_err(|_| unknown.iter().for_each(|text| output::warn(text)))?;
         server::log_to_stderr(config.base.log_format, &config.base.log_level);
+        for text in unknown {
+            tracing::warn!("{text}");
+        }
         if has_password && config.auth.is_none() {
             tracing::warn!("{ADMIN_PASSWORD} is ignored: authentication is off without --auth");
         }

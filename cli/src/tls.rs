@@ -168,9 +168,8 @@ fn read_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         |what| Failure::failed(what).hint("`pilgrimage tls init` makes a CA; --dir says where");
     let read = |name| {
         let path = dir.join(name);
-        let text = std::fs::read_to_string(&path);
-        let text = text.map_err(|error| unusable(format!("read {}: {error}", path.display())))?;
-        Ok::<_, Failure>(text.trim_start_matches('\u{feff}').to_owned())
+        let text = pilgrimage::text_file::read_pem(&path);
+        text.map_err(|error| unusable(format!("read {}: {error}", path.display())))
     };
     let certificate = CertificateDer::from_pem_slice(read("ca.pem")?.as_bytes());
     let key = KeyPair::from_pem(&read("ca-key.pem")?);

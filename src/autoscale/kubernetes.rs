@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Certificate, RequestBuilder, Url};
+use reqwest::{RequestBuilder, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -66,7 +66,7 @@ impl Kubernetes {
         ));
 
         let ca_file = options.service_account.join("ca.crt");
-        let roots = Certificate::from_pem_bundle(read(&ca_file)?.as_bytes()).unwrap_or_default();
+        let roots = pilgrimage_tls::roots(read(&ca_file)?.as_bytes());
         if roots.is_empty() {
             return Err(format!("{} has no certificate", ca_file.display()));
         }
@@ -205,9 +205,9 @@ fn variable(name: &str) -> Result<String, String> {
 
 /// The trimmed text of a service account's file. Blocking.
 fn read(path: &Path) -> Result<String, String> {
-    let bytes = text_file::read(path)
+    let text = text_file::read(path)
         .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    match String::from_utf8_lossy(&bytes).trim() {
+    match text.trim() {
         "" => Err(format!("{} is empty", path.display())),
         text => Ok(text.to_owned()),
     }

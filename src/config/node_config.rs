@@ -171,7 +171,7 @@ impl NodeOptions {
     }
 
     fn read(path: &Path) -> Result<Self, NodeConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
+        let text = pilgrimage_core::text_file::read(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
             source,
         })?;

@@ -156,8 +156,7 @@ fn admin_password(options: &NodeOptions) -> Result<Option<Secret>, NodeConfigErr
 /// Only line ends are removed: spaces may be part of a password.
 fn read_password(path: &Path) -> io::Result<Secret> {
     let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
-    let bytes = text_file::read(path)?;
-    let text = str::from_utf8(&bytes).map_err(|_| invalid("the file is not UTF-8 text"))?;
+    let text = text_file::read(path)?;
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(invalid("the file is empty")),
         line if line.contains(['\r', '\n', '\0']) => {

@@ -208,9 +208,13 @@ impl Drop for Node {
 /// The binary, with its state kept inside `dir`.
 pub fn command(dir: &Path) -> Command {
     let mut command = Command::new(BINARY);
-    command
-        .env("PILGRIMAGE_STATE_DIR", dir.join("state"))
-        .env_remove("PILGRIMAGE_URL");
+    // The settings of the tests would be reported as unknown, and those of the developer would apply.
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"PILGRIMAGE_") {
+            command.env_remove(name);
+        }
+    }
+    command.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
     command
 }
 

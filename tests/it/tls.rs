@@ -1,5 +1,6 @@
 //! TLS as curl sees it, with the certificates of `pilgrimage tls`.
 
+mod certificates;
 mod compose;
 mod push;
 mod site;

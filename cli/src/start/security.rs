@@ -128,8 +128,10 @@ impl SecurityArgs {
 pub(super) fn admin_password() -> Result<Option<Secret>, Failure> {
     match std::env::var(ADMIN_PASSWORD) {
         Ok(text) => {
-            // A secret that was made from a file often ends with that file's line end.
-            let password = text.trim_end_matches(['\r', '\n']);
+            // A secret that was made from a file often has that file's byte order mark and line end.
+            let password = text
+                .trim_start_matches('\u{feff}')
+                .trim_end_matches(['\r', '\n']);
             Ok((!password.is_empty()).then(|| password.into()))
         }
         Err(VarError::NotPresent) => Ok(None),

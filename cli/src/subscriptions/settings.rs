@@ -111,9 +111,9 @@ fn headers(options: &[String]) -> Result<BTreeMap<String, Secret>, Failure> {
             add(option, "a --header")?;
             continue;
         };
-        let text = std::fs::read_to_string(path);
+        let text = pilgrimage::text_file::read(path.as_ref());
         let text = text.map_err(|error| Failure::usage(format!("read {path}: {error}")))?;
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1..).zip(text.lines()) {
             if !line.trim().is_empty() {
                 add(line, &format!("line {number} of {path}"))?;
             }

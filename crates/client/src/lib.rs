@@ -212,11 +212,10 @@ impl Client {
                 .http2_initial_stream_window_size(4 * 1024 * 1024)
                 .http2_initial_connection_window_size(16 * 1024 * 1024);
         } else {
-            // Otherwise ALPN would choose HTTP/2.
             http = http.http1_only();
         }
         let http = if nodes.urls().iter().any(|url| url.starts_with("https://")) {
-            let http = security.configure(http);
+            let http = security.configure(http, options.http2);
             let http = http.map_err(|why| ClientError::tls(url, why))?;
             http.build()
                 .map_err(|error| ClientError::tls(url, &error::innermost(&error)))?

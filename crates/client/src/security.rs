@@ -2,11 +2,15 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use reqwest::ClientBuilder;
 use reqwest::header::HeaderValue;
-use reqwest::{Certificate, ClientBuilder, Identity};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError};
 
 use pilgrimage_core::auth::Credentials;
+use pilgrimage_core::text_file;
 use pilgrimage_core::types::Secret;
 
 /// How a client authenticates, and which certificates it trusts. See [`Client::secured`](super::Client::secured).
@@ -15,7 +19,7 @@ use pilgrimage_core::types::Secret;
 pub struct ClientSecurity {
     /// Sent with every request. Over `http://` they are not encrypted.
     pub credentials: Option<Credentials>,
-    /// CA certificates (PEM) to trust in place of the system's.
+    /// CA certificates (PEM) to trust in place of the system's, or a node's self-signed certificate.
     pub ca_pem: Option<Vec<u8>>,
     /// A client certificate, its chain and its private key (PEM).
     pub identity_pem: Option<Secret>,
@@ -44,28 +48,38 @@ impl ClientSecurity {
     }
 
     /// Applies the TLS settings for connections to `https://` URLs.
-    pub(super) fn configure(&self, http: ClientBuilder) -> Result<ClientBuilder, &'static str> {
+    pub(super) fn configure(
+        &self,
+        http: ClientBuilder,
+        is_http2: bool,
+    ) -> Result<ClientBuilder, &'static str> {
         let roots = match &self.ca_pem {
-            Some(pem) => Certificate::from_pem_bundle(&without_bom(pem))
-                .ok()
+            Some(pem) => Some(pilgrimage_tls::roots(pem))
                 .filter(|roots| !roots.is_empty())
                 .ok_or("the CA is not a certificate in PEM format")?,
             None => pilgrimage_tls::system_roots()?,
         };
-        let mut http = pilgrimage_tls::trust_only(http, roots);
-        if let Some(pem) = &self.identity_pem {
-            let identity = Identity::from_pem(&without_bom(pem.expose().as_bytes())).map_err(|_| {
-                "the client certificate needs a certificate and an unencrypted private key in PEM format"
-            })?;
-            http = http.identity(identity);
-        }
-        Ok(http)
+        let identity = self.identity_pem.as_ref().map(identity).transpose()?;
+        Ok(pilgrimage_tls::configure(http, roots, identity, is_http2))
     }
 }
 
-/// Windows editors write a byte order mark, which hides the PEM section that follows it.
-fn without_bom(pem: &[u8]) -> Vec<u8> {
-    String::from_utf8_lossy(pem).replace('\u{feff}', "").into()
+fn identity(pem: &Secret) -> Result<CertifiedKey, &'static str> {
+    const INCOMPLETE: &str =
+        "the client certificate needs a certificate and an unencrypted private key in PEM format";
+    let pem = text_file::normalize_pem(pem.expose().as_bytes());
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    // The last, because a key file is appended to a certificate file that may have a key too.
+    let key = PrivateKeyDer::pem_slice_iter(pem.as_bytes())
+        .flatten()
+        .last();
+    let (chain, key) = chain.ok().zip(key).ok_or(INCOMPLETE)?;
+    pilgrimage_tls::certified_key(chain, key).map_err(|error| match error {
+        rustls::Error::NoCertificatesPresented => INCOMPLETE,
+        rustls::Error::InconsistentKeys(_) => "the private key does not match the client certificate",
+        rustls::Error::InvalidCertificate(_) => "the client certificate is not valid X.509 version 3",
+        _ => "the client's private key is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384) or Ed25519",
+    })
 }
 
 /// The `Authorization` header for these credentials, hidden from `Debug`.

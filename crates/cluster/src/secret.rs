@@ -125,15 +125,14 @@ impl ClusterSecret {
                 mode,
             });
         }
-        let mut text = Zeroizing::new(String::new());
-        let read = file.take(MAX_FILE_BYTES).read_to_string(&mut text);
-        match read {
-            Ok(_) => Self::from_text(&text, path),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(SecretError::Malformed { from: path.into() })
-            }
-            Err(error) => Err(io(error)),
-        }
+        // With room for all of it, so that no copy is left behind by a reallocation.
+        let mut bytes = Vec::with_capacity(MAX_FILE_BYTES as usize);
+        file.take(MAX_FILE_BYTES)
+            .read_to_end(&mut bytes)
+            .map_err(io)?;
+        let text = pilgrimage_core::text_file::decode(bytes)
+            .map_err(|_| SecretError::Malformed { from: path.into() })?;
+        Self::from_text(&Zeroizing::new(text), path)
     }
 
     /// Reads the secret of a storage folder, or draws one and keeps it there, durable and for its

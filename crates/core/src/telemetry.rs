@@ -179,6 +179,8 @@ pub const COMPACTION_LAST_RUN_SECONDS: &str = "pilgrimage_compaction_last_run_du
 pub const COMPACTION_REMOVED_RECORDS: &str = "pilgrimage_compaction_removed_records_total";
 /// Bytes that compaction removed from this node's replicas of a topic.
 pub const COMPACTION_SAVED_BYTES: &str = "pilgrimage_compaction_saved_bytes_total";
+/// When the first certificate in a TLS file of this node expires, in seconds since the epoch, by setting.
+pub const TLS_CERTIFICATE_EXPIRY: &str = "pilgrimage_tls_certificate_expiry_timestamp_seconds";
 /// Bytes of this node's replicas of a topic.
 pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
 /// Records that were ever committed to this node's replicas of a topic.

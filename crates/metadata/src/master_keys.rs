@@ -114,7 +114,7 @@ impl MasterKeys {
         let text =
             pilgrimage_core::text_file::read(path).map_err(|error| failed(error.to_string()))?;
         Ok(Self {
-            keys: parse(&Zeroizing::new(text)).map_err(failed)?,
+            keys: parse(Zeroizing::new(text).as_bytes()).map_err(failed)?,
             file: Some(std::path::absolute(path).unwrap_or_else(|_| path.to_owned())),
         })
     }

@@ -1,31 +1,97 @@
-//! Which servers the HTTP clients of this project trust.
+//! Certificates, and which of them the HTTP clients and the listener of this project trust.
 //!
 //! This crate is internal to `pilgrimage`. A reqwest client starts with no roots of ours: it gets them here.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-use reqwest::{Certificate, ClientBuilder, Url};
+mod certificate;
+mod identity;
+mod verify;
 
-/// Makes `builder` trust `roots`, and no others.
-pub fn trust_only(builder: ClientBuilder, roots: Vec<Certificate>) -> ClientBuilder {
-    // The embedding program may have enabled another TLS backend or built-in roots in reqwest.
-    let builder = builder.use_rustls_tls().tls_built_in_root_certs(false);
-    roots
-        .into_iter()
-        .fold(builder, ClientBuilder::add_root_certificate)
+use std::sync::Arc;
+
+use reqwest::{ClientBuilder, Url};
+use rustls::client::WantsClientCert;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+pub use certificate::Fields;
+pub use identity::certified_key;
+use pilgrimage_core::text_file;
+use verify::ServerVerifier;
+pub use verify::client_verifier;
+
+/// The provider that the embedding program has installed, or else ring.
+fn provider() -> Arc<CryptoProvider> {
+    let installed = CryptoProvider::get_default().cloned();
+    installed.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
+}
+
+fn trusting(
+    roots: Vec<CertificateDer<'static>>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let provider = provider();
+    let verifier = ServerVerifier::new(roots, provider.signature_verification_algorithms);
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    Ok(builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Makes `builder` trust `roots`, and no others. Its HTTPS connections use HTTP/1.1.
+pub fn trust_only(builder: ClientBuilder, roots: Vec<CertificateDer<'static>>) -> ClientBuilder {
+    configure(builder, roots, None, false)
+}
+
+/// As [`trust_only`], with a client certificate and a choice of HTTP/2.
+pub fn configure(
+    builder: ClientBuilder,
+    roots: Vec<CertificateDer<'static>>,
+    identity: Option<CertifiedKey>,
+    is_http2: bool,
+) -> ClientBuilder {
+    let Ok(config) = trusting(roots) else {
+        // The installed provider has no usable cipher suite. With this, `build` fails instead of trusting other roots.
+        return builder.use_preconfigured_tls(());
+    };
+    let mut config = match identity {
+        Some(key) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => config.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![if is_http2 { "h2" } else { "http/1.1" }.into()];
+    builder.use_preconfigured_tls(config)
+}
+
+/// The certificates in PEM text. None if it is malformed, or if one of them cannot serve as a root.
+pub fn roots(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    let pem = text_file::normalize_pem(pem);
+    let roots = CertificateDer::pem_slice_iter(pem.as_bytes());
+    let roots = roots.map(|root| root.ok().filter(is_usable_root));
+    roots.collect::<Option<_>>().unwrap_or_default()
+}
+
+fn is_usable_root(root: &CertificateDer<'_>) -> bool {
+    RootCertStore::empty().add(root.clone()).is_ok()
 }
 
 /// The system's CA certificates, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. Blocks while it reads them.
 ///
 /// # Errors
 /// The system has none.
-pub fn system_roots() -> Result<Vec<Certificate>, &'static str> {
-    // A system's store can hold certificates that rustls rejects, and one of them would fail the whole client.
-    let mut usable = rustls::RootCertStore::empty();
-    let roots: Vec<Certificate> = rustls_native_certs::load_native_certs()
-        .certs
-        .into_iter()
-        .filter(|root| usable.add(root.clone()).is_ok())
-        .filter_map(|root| Certificate::from_der(&root).ok())
-        .collect();
+pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, &'static str> {
+    let mut roots = rustls_native_certs::load_native_certs().certs;
+    // That parser skips certificates behind a byte order mark or a missing newline.
+    let file = std::env::var_os("SSL_CERT_FILE");
+    if let Some(Ok(pem)) = file.map(|file| text_file::read_pem(file.as_ref())) {
+        roots.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        roots.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
+        roots.dedup();
+    }
+    // A system's store can hold certificates that rustls rejects.
+    roots.retain(is_usable_root);
     if roots.is_empty() {
         return Err("No CA certificates were loaded from the system");
     }

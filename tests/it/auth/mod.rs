@@ -7,6 +7,7 @@ mod bodies;
 pub mod caller;
 mod cluster;
 mod idempotency;
+mod input;
 mod limits;
 mod loopholes;
 mod matrix;

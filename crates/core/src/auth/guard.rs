@@ -104,7 +104,10 @@ impl AllowedHosts {
     pub fn new<'a>(hosts: impl IntoIterator<Item = &'a str>) -> Result<Self, InvalidEntry> {
         let hosts = hosts
             .into_iter()
-            .map(|entry| authority(entry).ok_or_else(|| InvalidEntry::Host(entry.to_owned())))
+            .map(|entry| match authority(entry) {
+                Some((host, port)) => Ok((host.without_final_dot(), port)),
+                None => Err(InvalidEntry::Host(entry.to_owned())),
+            })
             .collect::<Result<_, _>>()?;
         Ok(Self {
             hosts,
@@ -135,8 +138,11 @@ impl AllowedHosts {
     }
 
     fn allow_host(&self, host: &Host, port: Option<u16>) -> bool {
-        self.any_host
-            || host.is_loopback()
+        if self.any_host {
+            return true;
+        }
+        let host = host.clone().without_final_dot();
+        host.is_loopback()
             || [None, port]
                 .iter()
                 .any(|port| self.hosts.contains(&(host.clone(), *port)))
@@ -200,6 +206,16 @@ enum Host {
 }
 
 impl Host {
+    /// A fully qualified name is the same host, although browsers take it for another origin.
+    fn without_final_dot(mut self) -> Self {
+        if let Self::Name(name) = &mut self
+            && name.ends_with('.')
+        {
+            name.pop();
+        }
+        self
+    }
+
     /// Whether only this machine can be behind it, whatever a name server says.
     fn is_loopback(&self) -> bool {
         match self {
@@ -304,7 +320,8 @@ fn port(digits: &str) -> Option<u16> {
 
 /// A name in lower case. Names whose last label is a number are the other spellings of IPv4
 /// addresses (`127.1`, `0x7f000001`), which no two programs read alike: those are malformed.
-fn registered_name(name: &str) -> Option<String> {
+fn registered_name(written: &str) -> Option<String> {
+    let name = written.strip_suffix('.').unwrap_or(written);
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && label
@@ -318,7 +335,7 @@ fn registered_name(name: &str) -> Option<String> {
     if HOST_BYTES < name.len() || !name.split('.').all(label) || numeric {
         return None;
     }
-    Some(name.to_ascii_lowercase())
+    Some(written.to_ascii_lowercase())
 }
 
 #[cfg(test)]

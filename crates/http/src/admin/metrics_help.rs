@@ -99,6 +99,10 @@ const HELP: &[(&str, &str)] = &[
     ),
     (SUBSCRIPTION_FAILED, "Failed requests of a subscription."),
     (SUBSCRIPTION_STATE, "1 for the state of a subscription."),
+    (
+        TLS_CERTIFICATE_EXPIRY,
+        "The earliest expiry of the certificates in a TLS file, by setting.",
+    ),
     (TOPIC_BYTES, "Bytes of this node's replicas of a topic."),
     (
         TOPIC_RECORDS,

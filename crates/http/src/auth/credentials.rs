@@ -49,7 +49,9 @@ impl<'a> Presented<'a> {
         let pair = scheme
             .eq_ignore_ascii_case("basic")
             .then(|| STANDARD_PAD_INDIFFERENT.decode(rest.trim()))?;
-        let pair = String::from_utf8(pair.ok()?).ok()?;
+        // Some clients, such as Python's `requests`, send Latin-1 whichever charset the challenge names.
+        let pair = String::from_utf8(pair.ok()?)
+            .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
         let (name, password) = pair.split_once(':')?;
         Some(Self::Basic(name.to_owned(), password.into()))
     }

@@ -7,17 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use rustls::ServerConfig;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{RootCertStore, ServerConfig};
+use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use yasna::{ASN1Result, BERReader, Tag};
 
+use super::expiry::{Expiry, Validity};
 use crate::error::ApiError;
 use pilgrimage_core::text_file;
+use pilgrimage_tls::Fields;
 
 /// How often the files are read to see whether they have changed.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +32,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {
-    /// The certificate chain, leaf first.
+    /// The certificate chain, in any order.
     pub cert: PathBuf,
     /// The certificate's private key: PKCS #8, PKCS #1 or SEC 1, not encrypted.
     pub key: PathBuf,
@@ -73,9 +75,7 @@ impl PemFile {
             path: path.to_owned(),
             text: String::new(),
         };
-        let bytes = text_file::read(path).map_err(|error| file.error(error))?;
-        // A chain that was put together with `cat` has the byte order marks of all its parts.
-        file.text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+        file.text = text_file::read_pem(path).map_err(|error| file.error(error))?;
         Ok(file)
     }
 
@@ -139,29 +139,23 @@ impl Contents {
         })?
     }
 
-    fn server_config(&self) -> Result<ServerConfig, TlsError> {
+    /// The listener's configuration, and the validity of the certificates in it.
+    fn server_config(&self) -> Result<(ServerConfig, Vec<Validity>), TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut validities = Vec::new();
         let verifier = match &self.client_ca {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(file) => {
-                let mut roots = RootCertStore::empty();
-                for ca in file.certificates()? {
-                    roots.add(ca).map_err(|_| file.error(NOT_X509))?;
-                }
-                WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
-                    .allow_unauthenticated()
-                    .build()
-                    .map_err(|error| file.error(error))?
+                let roots = file.certificates()?;
+                validities.extend(Validity::of(file.setting, &roots));
+                pilgrimage_tls::client_verifier(roots, provider.clone())
+                    .ok_or_else(|| file.error(NOT_X509))?
             }
         };
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| self.cert.error(error))?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(self.cert.certificates()?, self.key.private_key()?)
+        let key = pilgrimage_tls::certified_key(self.cert.certificates()?, self.key.private_key()?)
             .map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => self.key.error(format!(
-                    "the key does not match the first certificate in {}",
+                    "the key does not match any certificate in {}",
                     self.cert.path.display()
                 )),
                 rustls::Error::InvalidCertificate(_) => self.cert.error(NOT_X509),
@@ -169,13 +163,19 @@ impl Contents {
                     "the key is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384) or Ed25519",
                 ),
             })?;
+        validities.extend(Validity::of(self.cert.setting, &key.cert));
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| self.cert.error(error))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         if self.client_ca.is_some() {
             // A resumed session would keep a client certificate in use after it has expired.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(config)
+        Ok((config, validities))
     }
 }
 
@@ -189,28 +189,32 @@ pub(crate) type TlsStream = tokio_rustls::server::TlsStream<BufReader<TcpStream>
 pub struct Tls {
     files: Arc<TlsFiles>,
     config: Arc<ArcSwap<ServerConfig>>,
+    expiry: Arc<Expiry>,
 }
 
 impl Tls {
     /// Reads and checks the files.
     pub async fn load(files: TlsFiles) -> Result<Self, TlsError> {
-        let config = Contents::read(&files).await?.server_config()?;
+        let (config, validities) = Contents::read(&files).await?.server_config()?;
         Ok(Self {
             files: Arc::new(files),
             config: Arc::new(ArcSwap::from_pointee(config)),
+            expiry: Arc::new(Expiry::new(validities)),
         })
     }
 
     /// Applies changes of the files to new connections, until it is dropped. It compares contents, so it also
-    /// notices a swapped symbolic link or a copy that keeps its modification time.
+    /// notices a swapped symbolic link or a copy that keeps its modification time. It also reports certificates that
+    /// expire.
     pub async fn reload(&self) -> Infallible {
         let mut seen = None;
         loop {
             let read = Contents::read(&self.files).await;
             if seen.as_ref() != Some(&read) {
                 match read.clone().and_then(|contents| contents.server_config()) {
-                    Ok(config) => {
+                    Ok((config, validities)) => {
                         self.config.store(Arc::new(config));
+                        self.expiry.replace(validities);
                         if seen.is_some() {
                             tracing::info!("TLS certificates reloaded");
                         }
@@ -221,6 +225,7 @@ impl Tls {
                 }
                 seen = Some(read);
             }
+            self.expiry.report();
             tokio::time::sleep(RELOAD_INTERVAL).await;
         }
     }
@@ -258,72 +263,14 @@ async fn handshake(config: Arc<ServerConfig>, mut stream: TcpStream) -> io::Resu
 
 /// The common name of the client's certificate, which the handshake has verified.
 pub(crate) fn client_name(stream: &TlsStream) -> Option<String> {
-    common_name(stream.get_ref().1.peer_certificates()?.first()?)
-}
-
-/// The common name of an X.509 certificate's subject. None if there are several: which one is the user?
-fn common_name(certificate: &[u8]) -> Option<String> {
-    let elements = |der: &[u8]| {
-        yasna::parse_der(der, |reader| {
-            reader.collect_sequence_of(|element| element.read_der())
-        })
-    };
-    let signed = elements(elements(certificate).ok()?.first()?).ok()?;
-    let first_tag = yasna::parse_der(signed.first()?, |reader| reader.read_tagged_der());
-    // RFC 5280, 4.1: an optional version, serial number, algorithm, issuer, validity, subject.
-    let has_version = first_tag.ok()?.tag() == Tag::context(0);
-    let subject = signed.get(4 + usize::from(has_version))?;
-    let mut names = yasna::parse_der(subject, common_names).ok()?;
-    names.pop().filter(|_| names.is_empty())?
-}
-
-/// The common names in a distinguished name; none for one in an obsolete string type.
-fn common_names(name: BERReader<'_, '_>) -> ASN1Result<Vec<Option<String>>> {
-    const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
-    let mut names = Vec::new();
-    name.read_sequence_of(|part| {
-        part.read_set_of(|attribute| {
-            attribute.read_sequence(|fields| {
-                let kind = fields.next().read_oid()?;
-                let value = fields.next().read_tagged_der()?;
-                if kind.components()[..] == COMMON_NAME {
-                    names.push(value.as_str().map(str::to_owned));
-                }
-                Ok(())
-            })
-        })
-    })?;
-    Ok(names)
+    Fields::parse(stream.get_ref().1.peer_certificates()?.first()?)?.common_name()
 }
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyPair};
+    use rcgen::KeyPair;
 
     use super::*;
-
-    #[test]
-    fn the_user_is_the_subjects_only_common_name() {
-        let name = |attributes: &[(DnType, DnValue)]| {
-            let mut params = CertificateParams::default();
-            let issuer = Issuer::new(params.clone(), KeyPair::generate().unwrap());
-            params.distinguished_name = DistinguishedName::new();
-            for (kind, value) in attributes {
-                params.distinguished_name.push(kind.clone(), value.clone());
-            }
-            let key = KeyPair::generate().unwrap();
-            common_name(params.signed_by(&key, &issuer).unwrap().der())
-        };
-        let company = (DnType::OrganizationName, DnValue::from("CN=admin"));
-        let ada = (DnType::CommonName, DnValue::from("ada"));
-        let printable = DnValue::PrintableString("bob".try_into().unwrap());
-        let second = (DnType::CustomDnType(vec![2, 5, 4, 3]), "admin".into());
-        assert_eq!(name(&[company.clone(), ada.clone()]).unwrap(), "ada");
-        assert_eq!(name(&[(DnType::CommonName, printable)]).unwrap(), "bob");
-        assert_eq!(name(&[company]), None);
-        assert_eq!(name(&[ada, second]), None);
-        assert_eq!(common_name(b"\x30\x00"), None);
-    }
 
     #[tokio::test]
     async fn pem_files_are_read_as_saved_and_a_bad_one_is_named() {
@@ -340,6 +287,8 @@ mod tests {
         let both = windows(&cert) + &windows(&key);
         load(&both, &both).await.unwrap();
         load(cert.trim_end(), key.trim_end()).await.unwrap();
+        let joined = format!("{}{cert}", key.trim_end());
+        load(&joined, &joined).await.unwrap();
 
         let other_key = KeyPair::generate().unwrap().serialize_pem();
         let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");

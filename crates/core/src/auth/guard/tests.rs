@@ -92,6 +92,28 @@ fn a_name_that_was_rebound_to_this_machine_is_refused() {
 }
 
 #[test]
+fn a_final_dot_names_the_same_host() {
+    for good in ["localhost.", "log.example.org.:8080"] {
+        assert_eq!(host(good), Ok(()), "{good}");
+    }
+    assert_eq!(
+        origin("log.example.org.", "http://log.example.org."),
+        Ok(())
+    );
+    let host_name = "localhost.evil.example.".to_owned();
+    assert_eq!(
+        host(&host_name),
+        Err(Refusal::HostNotAllowed {
+            host: host_name.clone()
+        })
+    );
+    assert_eq!(
+        AllowedHosts::new(["a.example.:1"]),
+        AllowedHosts::new(["a.example:1"])
+    );
+}
+
+#[test]
 fn a_host_that_is_not_plainly_written_is_refused() {
     let long = format!("{}.localhost", "a.".repeat(130));
     for bad in [
@@ -99,8 +121,8 @@ fn a_host_that_is_not_plainly_written_is_refused() {
         " ",
         " localhost",
         "localhost ",
-        "localhost.",
-        "localhost.:8080",
+        ".",
+        "localhost..",
         ".localhost",
         "a..localhost",
         "localhost:",

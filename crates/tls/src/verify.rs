@@ -1,0 +1,295 @@
+//! The usual verification of certificates, which also accepts a self-signed one that is itself among the roots.
+//!
+//! `openssl req -x509` marks its certificate as a CA, and by default puts the host name only into the common name.
+//! OpenSSL accepts both, and rustls neither.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+
+use crate::Fields;
+
+/// Revises the result of verifying a chain, if the certificate is self-signed.
+fn allow_self_signed(
+    verified: Result<(), Error>,
+    certificate: &CertificateDer<'_>,
+    roots: &[CertificateDer<'static>],
+    now: UnixTime,
+) -> Result<(), Error> {
+    // rustls has no variant of its own for a CA's certificate that is used as an end entity's.
+    let Err(Error::InvalidCertificate(CertificateError::Other(_))) = verified else {
+        return verified;
+    };
+    let Some(fields) = Fields::parse(certificate).filter(Fields::is_self_issued) else {
+        return verified;
+    };
+    let now = now.as_secs() as i64 * 1000;
+    if !is_root(certificate, roots) {
+        Err(CertificateError::UnknownIssuer.into())
+    } else if now < fields.not_before.0 {
+        Err(CertificateError::NotValidYet.into())
+    } else if fields.not_after.0 < now {
+        Err(CertificateError::Expired.into())
+    } else {
+        Ok(())
+    }
+}
+
+fn is_root(certificate: &[u8], roots: &[CertificateDer<'static>]) -> bool {
+    roots.iter().any(|root| root[..] == *certificate)
+}
+
+#[derive(Debug)]
+pub(crate) struct ServerVerifier {
+    roots: Vec<CertificateDer<'static>>,
+    store: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerVerifier {
+    pub(crate) fn new(
+        roots: Vec<CertificateDer<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(roots.iter().cloned());
+        Self {
+            roots,
+            store,
+            algorithms,
+        }
+    }
+
+    /// Whether the certificate is a root whose common name is `host`.
+    fn is_root_named(&self, certificate: &[u8], host: &ServerName<'_>) -> bool {
+        let name = Fields::parse(certificate).and_then(|fields| fields.common_name());
+        is_root(certificate, &self.roots)
+            && name
+                .is_some_and(|name| name.eq_ignore_ascii_case(host.to_str().trim_end_matches('.')))
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let verified = verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.store,
+            intermediates,
+            now,
+            self.algorithms.all,
+        );
+        allow_self_signed(verified, certificate, &self.roots, now)?;
+        match verify_server_name(&parsed, host) {
+            // The common name counts only without alternative names.
+            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                presented,
+                ..
+            })) if presented.is_empty() && self.is_root_named(certificate, host) => {}
+            verified => verified?,
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Verifies client certificates against `roots`, and admits clients without one. None if there is no root, or one
+/// is not valid.
+pub fn client_verifier(
+    roots: Vec<CertificateDer<'static>>,
+    provider: Arc<CryptoProvider>,
+) -> Option<Arc<dyn ClientCertVerifier>> {
+    let mut store = RootCertStore::empty();
+    for root in &roots {
+        store.add(root.clone()).ok()?;
+    }
+    let builder = WebPkiClientVerifier::builder_with_provider(store.into(), provider);
+    let usual = builder.build().ok()?;
+    Some(Arc::new(ClientVerifier { roots, usual }))
+}
+
+#[derive(Debug)]
+struct ClientVerifier {
+    roots: Vec<CertificateDer<'static>>,
+    usual: Arc<dyn ClientCertVerifier>,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.usual.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self
+            .usual
+            .verify_client_cert(certificate, intermediates, now);
+        allow_self_signed(verified.map(drop), certificate, &self.roots, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual
+            .verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual
+            .verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.usual.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+    use super::*;
+
+    /// In 2033.
+    const VALID: u64 = 2_000_000_000;
+
+    /// As `openssl req -x509` makes it, for the years 2030 to 2039.
+    fn params(alternative_names: &[&str]) -> CertificateParams {
+        let names: Vec<String> = alternative_names.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(names).unwrap();
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "own.test");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_before = rcgen::date_time_ymd(2030, 1, 1);
+        params.not_after = rcgen::date_time_ymd(2040, 1, 1);
+        params
+    }
+
+    fn self_signed(alternative_names: &[&str]) -> CertificateDer<'static> {
+        let key = KeyPair::generate().unwrap();
+        params(alternative_names).self_signed(&key).unwrap().into()
+    }
+
+    fn at(seconds: u64) -> UnixTime {
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
+    }
+
+    fn accepts(
+        root: &CertificateDer<'static>,
+        shown: &CertificateDer<'_>,
+        host: &str,
+        now: u64,
+    ) -> bool {
+        let algorithms = crate::provider().signature_verification_algorithms;
+        let verifier = ServerVerifier::new(vec![root.clone()], algorithms);
+        let host = ServerName::try_from(host).unwrap();
+        verifier
+            .verify_server_cert(shown, &[], &host, &[], at(now))
+            .is_ok()
+    }
+
+    #[test]
+    fn a_self_signed_server_is_trusted_only_as_itself_for_its_names_and_in_its_time() {
+        let (own, bare) = (self_signed(&["127.0.0.1"]), self_signed(&[]));
+        assert!(accepts(&own, &own, "127.0.0.1", VALID));
+        assert!(!accepts(&own, &own, "127.0.0.2", VALID));
+        assert!(!accepts(&own, &own, "own.test", VALID));
+        assert!(!accepts(&own, &own, "127.0.0.1", VALID / 2));
+        assert!(!accepts(&own, &own, "127.0.0.1", VALID * 2));
+        assert!(!accepts(
+            &own,
+            &self_signed(&["127.0.0.1"]),
+            "127.0.0.1",
+            VALID
+        ));
+        assert!(accepts(&bare, &bare, "own.test", VALID));
+        assert!(!accepts(&bare, &bare, "other.test", VALID));
+    }
+
+    #[test]
+    fn a_certificate_from_a_ca_still_needs_an_alternative_name() {
+        let (mut ca, key) = (params(&[]), KeyPair::generate().unwrap());
+        ca.distinguished_name.push(DnType::CommonName, "ca");
+        let root = ca.self_signed(&key).unwrap().into();
+        let issuer = Issuer::new(ca, key);
+        for (names, expected) in [(&["own.test"][..], true), (&[], false)] {
+            let mut leaf = params(names);
+            leaf.is_ca = IsCa::ExplicitNoCa;
+            let leaf = leaf
+                .signed_by(&KeyPair::generate().unwrap(), &issuer)
+                .unwrap();
+            assert_eq!(accepts(&root, leaf.der(), "own.test", VALID), expected);
+        }
+    }
+
+    #[test]
+    fn a_self_signed_client_is_trusted_only_as_itself_and_in_its_time() {
+        let own = self_signed(&[]);
+        let verifier = client_verifier(vec![own.clone()], crate::provider()).unwrap();
+        let verify = |shown, now| verifier.verify_client_cert(shown, &[], at(now)).map(drop);
+        let other = self_signed(&[]);
+        assert_eq!(verify(&own, VALID), Ok(()));
+        assert!(verify(&own, VALID * 2).is_err());
+        assert_eq!(
+            verify(&other, VALID),
+            Err(CertificateError::UnknownIssuer.into())
+        );
+    }
+}
