@@ -43,7 +43,7 @@ enum Action {
         #[arg(long, short = 'n', default_value_t = 20)]
         limit: usize,
     },
-    /// Send dead letters back to their source topics.
+    /// Send dead letters back to their source topics, for this queue only.
     Redrive {
         /// The queue's name.
         queue: GroupName,

@@ -166,7 +166,7 @@ export function redriveDialog(queue, { waiting, more }, done) {
   where.update([...topics].flatMap(([topic, letters]) => reasonsOf(letters).map(([reason, same]) => [topic, reason, same])));
   formDialog({
     title: `Redrive the dead letters of ${queue}?`,
-    intro: "The messages are appended to their original topics again. Every consumer of those topics receives them, not only this queue.",
+    intro: "The messages are appended to their original topics again. Other queues, subscriptions and groups skip them.",
     content: [
       h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "Messages to redrive" }, where.element),
       more && h("p", { class: "hint" }, "Older dead letters are not listed here."),

@@ -76,7 +76,7 @@ function lettersCard(name, signal, reload) {
   function redrive() {
     formDialog({
       title: `Redrive the dead letters of ${name}?`,
-      intro: `Up to ${count(LETTERS_REDRIVEN)} records are appended to their original topics again. Other subscriptions skip them, but readers, groups and queues of those topics receive them too.`,
+      intro: `Up to ${count(LETTERS_REDRIVEN)} records are appended to their original topics again. Other subscriptions, queues and groups skip them.`,
       content: [],
       action: "Redrive",
       async submit() {

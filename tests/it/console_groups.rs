@@ -216,8 +216,14 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
         .await;
     shows(&browser, ".letter-reason .badge", &["redriven"; 2]).await;
     browser.find(".page-head .state", Some("Processing")).await;
-    let sent =
-        [2, 3].map(|n| json!({ "partition": 0, "offset": n + 3, "value": format!("email {n}") }));
+    let sent = [2, 3].map(|n| {
+        json!({
+            "partition": 0,
+            "offset": n + 3,
+            "value": format!("email {n}"),
+            "headers": [["redriven-for", "queue:emails"]],
+        })
+    });
     assert_eq!(records(&node, "emails").await[5..], sent);
     assert_eq!(browser.troubles().await, [""; 0]);
 }

@@ -55,6 +55,7 @@ mod push;
 mod queues;
 mod real_input;
 mod recover;
+mod redrive;
 mod registry;
 mod registry_clients;
 mod sharing;

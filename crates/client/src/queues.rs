@@ -99,7 +99,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Sends dead letters back to the topics that they came from.
+    /// Sends dead letters back to the topics that they came from, for this queue only.
     ///
     /// # Errors
     /// Any [`ClientError`]; repeating it is safe.

@@ -313,7 +313,7 @@ pub(super) async fn subscription_dead_letters(
 
 /// Appends dead letters to their source topics again, each once, which needs `write` there.
 ///
-/// Other subscriptions skip them by their `redriven-for` header; other consumers receive them again.
+/// Only this subscription delivers them again: other subscriptions, queues and groups skip them.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/redrive", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription")),
     request_body(content = RedriveRequest, description = "Optional"),

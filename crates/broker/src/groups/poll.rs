@@ -18,7 +18,7 @@ use crate::coordinators::Standing;
 use crate::read::any_changed;
 use crate::{Broker, FetchError, Fetched, From, GroupError};
 use pilgrimage_core::group::{self, MemberId, Offsets, Start, Subscription};
-use pilgrimage_core::record::{Batch, count_records};
+use pilgrimage_core::record::{Batch, count_records, without_redriven};
 use pilgrimage_core::types::{
     GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits,
 };
@@ -409,9 +409,10 @@ impl Broker {
         let (mut read, mut at, mut has, mut records) = (Vec::new(), from, 0, 0);
         let small = poll.limit.saturating_mul(SMALL_RECORD);
         let mut want = small.clamp(READ_BYTES, FIRST_BYTES).min(bytes);
+        let mut skipped = 0;
         while want != 0 {
             let fetching = self.fetch_records(topic, partition, at.into(), want.min(PIECE_BYTES));
-            let fetched = match self.while_led(topic, partition, fetching).await {
+            let mut fetched = match self.while_led(topic, partition, fetching).await {
                 // The next poll meets the error first.
                 Err(_) if !read.is_empty() => break,
                 fetched => fetched?,
@@ -419,6 +420,15 @@ impl Broker {
             // A gap at the end of the log is handed out too, so that the group's lag can reach zero.
             if fetched.next.offset <= at {
                 break;
+            }
+            let length = fetched.batches.len();
+            fetched.batches = without_redriven(&fetched.batches);
+            skipped += length - fetched.batches.len();
+            // An empty page would look like the end of the log.
+            if length != 0 && fetched.batches.is_empty() && skipped < SKIP_BYTES {
+                at = fetched.next.offset;
+                read.push(fetched);
+                continue;
             }
             records += count_records(&fetched.batches, at, u64::MAX).0;
             (at, has) = (fetched.next.offset, has + fetched.batches.len());
@@ -560,6 +570,8 @@ const SMALL_RECORD: usize = 128;
 const FIRST_BYTES: usize = 256 * 1024;
 /// The most that is read in one go: it is checked while the processor's cache still has it.
 const PIECE_BYTES: usize = 1024 * 1024;
+/// The most bytes of redriven records that one poll reads past in a partition.
+const SKIP_BYTES: usize = 16 * 1024 * 1024;
 
 /// Partitions that are read at once, each for something.
 fn at_once(max_bytes: usize) -> usize {

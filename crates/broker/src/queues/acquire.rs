@@ -13,7 +13,7 @@ use crate::{Broker, FetchError, From, GroupError};
 use pilgrimage_core::queue::{
     Action, Candidate, Found, LockLost, Read, Reservation, Settings, Token,
 };
-use pilgrimage_core::record::{Batch, RecordRef, StoredRecord, due, hash_key};
+use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
 };
@@ -171,7 +171,7 @@ impl Broker {
         lock_ms: Option<u32>,
         early: bool,
     ) -> Result<Vec<Message>, GroupError> {
-        let (found, retained_from, mut records) = self.look(&reservation.reads).await;
+        let (found, retained_from, mut records) = self.look(queue, &reservation.reads).await;
         let take = Take {
             queue: queue.clone(),
             reservation,
@@ -236,12 +236,16 @@ impl Broker {
     }
 
     /// Reads where the queue says, and tells it what is there.
-    async fn look(&self, reads: &[Read]) -> (Vec<Option<Found>>, Vec<Offset>, Records) {
+    async fn look(
+        &self,
+        queue: &GroupName,
+        reads: &[Read],
+    ) -> (Vec<Option<Found>>, Vec<Offset>, Records) {
         let names = self.node().names(reads.iter().map(|read| read.topic));
         let looks = reads.iter().map(|read| {
             let name = names.get(&read.topic);
             async move {
-                self.look_at(name?, read, TAKE_BYTES / reads.len())
+                self.look_at(queue, name?, read, TAKE_BYTES / reads.len())
                     .await
                     .ok()
             }
@@ -264,15 +268,17 @@ impl Broker {
     }
 
     /// Reads as many messages as the stretch has offsets, and so beyond it if the log is compacted. Also returns the
-    /// offset from which no record was lost.
+    /// offset from which no record was lost. What was redriven for others is left out, like a compacted record.
     async fn look_at(
         &self,
+        queue: &GroupName,
         topic: &TopicName,
         read: &Read,
         max_bytes: usize,
     ) -> Result<(Found, Offset, Vec<StoredRecord>), FetchError> {
         let (mut left, mut retained_from) = (u64::from(read.count), read.from);
         let (mut messages, mut records) = (Vec::new(), Vec::new());
+        let mut replacements = Vec::new();
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
         let small = SMALL_MESSAGE.saturating_mul(read.count as usize);
@@ -318,14 +324,32 @@ impl Broker {
                         next = record.offset;
                         break;
                     }
+                    let mut stored = record.to_stored();
+                    if let Some(copy) = RedrivenCopy::of(&batch.header, &record) {
+                        match copy.replaces {
+                            _ if copy.is_for(queue) => {}
+                            Some(original) => replacements.push((records.len(), original)),
+                            None => continue,
+                        }
+                        // If the consumer wrote them to another topic, its queues would skip the record.
+                        let headers = &mut stored.record.headers;
+                        headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
+                    }
                     left -= 1;
                     messages.push(candidate(&record));
-                    records.push(record.to_stored());
+                    records.push(stored);
                 }
                 at = next;
             }
             if left == 0 || end <= at || max_bytes <= bytes {
                 break;
+            }
+        }
+        for (index, original) in replacements.into_iter().rev() {
+            let has_had = self.has_finished(queue, (topic, read), original, &records[index]);
+            if Box::pin(has_had).await {
+                messages.remove(index);
+                records.remove(index);
             }
         }
         let found = Found {
@@ -334,6 +358,30 @@ impl Broker {
             messages,
         };
         Ok((found, retained_from, records))
+    }
+
+    /// Whether it is certain that the queue has finished the record at `original`, of which `copy` is a copy.
+    async fn has_finished(
+        &self,
+        queue: &GroupName,
+        (topic, read): (&TopicName, &Read),
+        original: Offset,
+        copy: &StoredRecord,
+    ) -> bool {
+        let Ok((_, standings)) = self.coordinated_state(queue).await else {
+            return false;
+        };
+        let is_past = standings.iter().any(|at| {
+            (at.topic, at.partition) == (read.topic, read.partition) && original < at.done
+        });
+        if !is_past {
+            return false;
+        }
+        // A queue also gets past a record that compaction has removed, so the original must still exist.
+        let Ok(Some(stored)) = self.record_at(topic, read.partition, original).await else {
+            return false;
+        };
+        stored.record.key == copy.record.key && stored.record.value == copy.record.value
     }
 }
 

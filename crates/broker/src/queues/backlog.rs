@@ -18,7 +18,7 @@ use crate::Broker;
 use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::queue::{Position, Standing};
-use pilgrimage_core::record::Batch;
+use pilgrimage_core::record::{Batch, RedrivenCopy};
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
@@ -56,6 +56,9 @@ pub(crate) struct CountScheduled {
     key: PartitionKey,
     offsets: Range<Offset>,
     max_bytes: usize,
+    /// With it, records that were redriven for others count as compacted.
+    #[serde(default)]
+    queue: Option<GroupName>,
 }
 
 ask!(
@@ -126,15 +129,17 @@ impl Broker {
         run_until(deadline, expiries).await;
 
         let mut unseen = Vec::new();
-        for at in backlogs.iter_mut().flat_map(|it| &mut it.partitions) {
-            if let Some(end) = at.end.filter(|end| at.standing.seen < *end) {
-                unseen.push((at, end));
+        for backlog in backlogs.iter_mut() {
+            for at in &mut backlog.partitions {
+                if let Some(end) = at.end.filter(|end| at.standing.seen < *end) {
+                    unseen.push((&backlog.queue, at, end));
+                }
             }
         }
         let max_bytes = (SCAN_BYTES / unseen.len().max(1)).max(SCAN_BYTES_MIN);
         let mut scans = Vec::new();
-        for (at, end) in unseen {
-            scans.push(self.count_delayed(at, end, max_bytes));
+        for (queue, at, end) in unseen {
+            scans.push(self.count_delayed(queue, at, end, max_bytes));
         }
         run_until(deadline, scans).await;
     }
@@ -155,7 +160,13 @@ impl Broker {
         }
     }
 
-    async fn count_delayed(&self, at: &mut QueuePartition, end: Offset, max_bytes: usize) {
+    async fn count_delayed(
+        &self,
+        queue: &GroupName,
+        at: &mut QueuePartition,
+        end: Offset,
+        max_bytes: usize,
+    ) {
         let Some(topic) = self.node().find_topic(&at.topic) else {
             return;
         };
@@ -168,10 +179,12 @@ impl Broker {
                 key,
                 offsets: from..end,
                 max_bytes,
+                queue: Some(queue.clone()),
             },
             &[],
             |handle| async move {
-                let count = scheduled(&handle, from..end, max_bytes, self.node().now()).await;
+                let (queue, now) = (Some(queue.clone()), self.node().now());
+                let count = scheduled(&handle, queue, from..end, max_bytes, now).await;
                 Ok((count, Bytes::new()))
             },
         );
@@ -199,7 +212,14 @@ impl Broker {
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node().led_partition(ask.key)?;
         let max_bytes = ask.max_bytes.min(SCAN_BYTES);
-        Ok(scheduled(&handle, ask.offsets, max_bytes, self.node().now()).await)
+        Ok(scheduled(
+            &handle,
+            ask.queue,
+            ask.offsets,
+            max_bytes,
+            self.node().now(),
+        )
+        .await)
     }
 }
 
@@ -208,15 +228,17 @@ async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
     let _ = tokio::time::timeout_at(deadline, all).await;
 }
 
-/// Counts the records that are due after `now`, and the offsets without a record. It stops at records that cannot
+/// Counts the records that are due after `now`, and the offsets without a record for `queue`. It stops at records that cannot
 /// be read.
 async fn scheduled(
     handle: &PartitionHandle,
+    queue: Option<GroupName>,
     offsets: Range<Offset>,
     max_bytes: usize,
     now: Timestamp,
 ) -> Counted {
     let mut scan = Scan {
+        queue,
         offsets,
         bytes_left: max_bytes,
         count: 0,
@@ -244,6 +266,7 @@ async fn scheduled(
 
 #[derive(Clone)]
 struct Scan {
+    queue: Option<GroupName>,
     /// What is still to be read.
     offsets: Range<Offset>,
     bytes_left: usize,
@@ -264,7 +287,11 @@ impl Scan {
             self.compacted += end.0.saturating_sub(self.offsets.start.0);
             for record in batch.unpack().ok()?.records() {
                 let record = record.ok()?;
-                if self.offsets.contains(&record.offset) {
+                let copy = RedrivenCopy::of(&batch.header, &record);
+                let is_skipped = copy
+                    .zip(self.queue.as_ref())
+                    .is_some_and(|(copy, queue)| copy.replaces.is_none() && !copy.is_for(queue));
+                if self.offsets.contains(&record.offset) && !is_skipped {
                     self.compacted -= 1;
                     self.count += u64::from(deliver_at(&record).is_some_and(|at| now < at));
                 }

@@ -1,9 +1,14 @@
 //! Lists the dead letters of a queue.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::dead_letters::DEAD_LETTER_HEADERS;
 use crate::{Broker, FetchError, GroupError};
+use pilgrimage_core::queue::Standing;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 
@@ -13,11 +18,17 @@ const LOOKED_AT: u64 = 100_000;
 const BYTES: usize = 16 * 1024 * 1024;
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 1024 * 1024;
+/// The longest wait for dead messages to be copied, and for the next one of them.
+const COPY_TIMEOUT: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The poll interval of that wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Broker {
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
     /// partition in the dead-letter topic; none if the queue keeps none. Where several queues have one topic
-    /// for them, no more than the newest 100,000 of each partition are looked at.
+    /// for them, no more than the newest 100,000 of each partition are looked at. It first waits for the
+    /// letters of messages that have just died.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -26,12 +37,12 @@ impl Broker {
         queue: &GroupName,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        let Some(topic) = self.queue_settings(queue).await?.dead_letter else {
+        let Some(topic) = self.await_dead_letters(queue).await? else {
             return Ok(None);
         };
         let mut letters = Vec::new();
         // None has died until there is one.
-        let partitions = match self.node().find_topic(&topic) {
+        let partitions = match self.node().known_topic(&topic).await? {
             Some(_) => self.partition_count(&topic)?,
             None => 0,
         };
@@ -55,6 +66,35 @@ impl Broker {
             keep_newest(&mut letters, limit);
         }
         Ok(Some(letters))
+    }
+
+    /// Waits until the messages that are dead by now are in the dead-letter topic, and returns its name. It gives
+    /// up on those that cannot be copied, so that the other letters stay available.
+    pub(super) async fn await_dead_letters(
+        &self,
+        queue: &GroupName,
+    ) -> Result<Option<TopicName>, GroupError> {
+        let (settings, standings) = self.coordinated_state(queue).await?;
+        // A message counts as `dying` until it is copied, and as `dead` from then on.
+        let target = |at: &Standing| ((at.topic, at.partition), at.counts.dead + at.counts.dying);
+        let targets: BTreeMap<_, _> = standings.iter().map(target).collect();
+        let uncopied = |standings: &[Standing]| -> u64 {
+            let of_partition = |at: &Standing| {
+                let target = targets.get(&(at.topic, at.partition))?;
+                Some(target.saturating_sub(at.counts.dead).min(at.counts.dying))
+            };
+            standings.iter().filter_map(of_partition).sum()
+        };
+        let began = Instant::now();
+        let (mut left, mut progressed) = (uncopied(&standings), began);
+        while left != 0 && began.elapsed() < COPY_TIMEOUT && progressed.elapsed() < STALL_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let still_left = uncopied(&self.coordinated_state(queue).await?.1);
+            if still_left < left {
+                (left, progressed) = (still_left, Instant::now());
+            }
+        }
+        Ok(settings.dead_letter)
     }
 
     /// The newest letters between these offsets, and whether others were left out.

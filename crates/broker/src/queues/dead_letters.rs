@@ -12,7 +12,9 @@ use crate::enforcement::Checked;
 use crate::{Broker, FetchError, GroupError, Once, Place, Produce, ProduceError, WeakBroker};
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::queue::{Cause, DeadLetter, Token};
-use pilgrimage_core::record::{Batch, Format, Record, StoredRecord, hash_key, says_when};
+use pilgrimage_core::record::{
+    Batch, Format, Record, RedrivenCopy, StoredRecord, hash_key, says_when,
+};
 use pilgrimage_core::types::{
     Code, GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, TopicPatch, limits,
 };
@@ -65,13 +67,10 @@ pub(crate) async fn run(broker: WeakBroker, coordinator: Coordinator) {
 /// Where a letter stood at first that was put behind others.
 const FIRST: &str = "dead-letter-first";
 
-/// Names the push subscription for which a record was redriven. Other subscriptions skip the record.
-pub(crate) const REDRIVEN_FOR: &str = "redriven-for";
-
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
-    told || [CUT, FIRST, REDRIVEN_FOR].contains(&name) || says_when(name)
+    told || [CUT, FIRST].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
 }
 
 /// The partition that it is a message of.
@@ -281,7 +280,7 @@ impl Broker {
         Ok(!sent.await?.replayed)
     }
 
-    async fn record_at(
+    pub(super) async fn record_at(
         &self,
         topic: &TopicName,
         partition: Partition,
@@ -318,7 +317,7 @@ impl Broker {
     }
 
     /// Sends the dead letters of a queue back to the topics that they came from, at most `max` of
-    /// them, each once. Answers how many. All who read those topics get them again.
+    /// them, each once. Answers how many. Other queues, subscriptions and groups skip the copies.
     ///
     /// # Errors
     /// See [`GroupError`]; then none was sent back. Where something fails after some were, the answer is
@@ -351,13 +350,12 @@ impl Broker {
         may_write: &(dyn Fn(&TopicName) -> bool + Sync),
         sent: &mut usize,
     ) -> Result<(), GroupError> {
-        let settings = self.queue_settings(queue).await?;
-        let Some(from) = settings
-            .dead_letter
-            .filter(|topic| self.node().find_topic(topic).is_some())
-        else {
+        let Some(from) = self.await_dead_letters(queue).await? else {
             return Ok(());
         };
+        if self.node().known_topic(&from).await?.is_none() {
+            return Ok(());
+        }
         // How far that is done is kept as the offsets of a group that nobody else uses.
         let group: GroupName = format!("{queue}{REDRIVE}").parse()?;
         let known = match self.describe_group(&group).await {
@@ -519,14 +517,7 @@ impl Broker {
         record.headers.retain(|(name, _)| !is_ours_or_due(name));
         record.timestamp = None;
         let key = format!("redrive/{key:032x}");
-        let mut marked = record.clone();
-        // Other subscriptions must not skip a copy that replaces the original.
-        if let Some(name) = queue
-            .subscription()
-            .filter(|_| record.headers.len() < limits::HEADERS && replaced.is_none())
-        {
-            marked = marked.with_header(REDRIVEN_FOR, name.to_owned());
-        }
+        let marked = RedrivenCopy::mark(&record, queue, replaced.map(|(_, offset)| offset));
         let to = replaced.map(|(partition, _)| partition);
         let checked = self.check_records(&topic, vec![(to, marked)], false);
         let mut checked = checked.await?;

@@ -14,7 +14,6 @@ use super::sender::{Outcome, parse_url};
 use super::settings::{compile_filter, extra_headers};
 use super::signature::SigningKey;
 use super::store::{Definition, unreadable};
-use crate::queues::dead_letters::REDRIVEN_FOR;
 use crate::render::filter::Filter;
 use crate::{Broker, Decoded, Message};
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
@@ -64,12 +63,9 @@ impl Endpoint {
         })
     }
 
-    /// Whether the record passes the filter, and was not redriven for another subscription.
+    /// Whether the record passes the filter.
     pub fn wants(&self, record: &Record) -> bool {
-        let own = self.name.as_str().as_bytes();
-        let mut headers = record.headers.iter();
-        !headers.any(|(name, value)| name == REDRIVEN_FOR && value[..] != *own)
-            && self.filter.lets_through(record, &Decoded::default())
+        self.filter.lets_through(record, &Decoded::default())
     }
 
     /// Sends one request with these messages.

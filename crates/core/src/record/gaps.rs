@@ -48,16 +48,23 @@ fn count_part(mut batches: Bytes, from: Offset, max: u64) -> Option<(u64, Offset
 
 /// Leaves out the batches that have no record at or after `from`.
 pub fn with_records(batches: Bytes, from: Offset) -> Bytes {
+    retain_batches(&batches, |header, range| match from <= header.base_offset {
+        true => header.record_count != 0,
+        false => count_records(&batches.slice(range), from, 1).0 != 0,
+    })
+}
+
+/// The batches that `keep` accepts, given the header and the byte range of each. Adjacent ones are not copied.
+pub(super) fn retain_batches(
+    batches: &Bytes,
+    keep: impl Fn(&Header, Range<usize>) -> bool,
+) -> Bytes {
     let mut kept: Vec<Range<usize>> = Vec::new();
     let mut position = 0;
     while let Some(Ok(header)) = batches.get(position..).map(Header::parse) {
         let end = batches.len().min(position + header.batch_len as usize);
-        let has_records = match from <= header.base_offset {
-            true => header.record_count != 0,
-            false => count_records(&batches.slice(position..end), from, 1).0 != 0,
-        };
         match kept.last_mut() {
-            _ if !has_records => {}
+            _ if !keep(&header, position..end) => {}
             Some(last) if last.end == position => last.end = end,
             _ => kept.push(position..end),
         }

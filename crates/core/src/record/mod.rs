@@ -13,6 +13,7 @@ mod json;
 mod mark;
 mod partitioner;
 mod payload;
+mod redriven;
 mod rewrite;
 pub mod seal;
 mod seamless;
@@ -37,6 +38,7 @@ pub use mark::has_sequence;
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
+pub use redriven::{RedrivenCopy, without_redriven};
 pub use rewrite::Span;
 pub use seamless::seamless;
 

@@ -422,7 +422,8 @@ pub(crate) struct LettersParams {
 /// Returns the newest dead letters of a queue, oldest first, up to 16 MiB.
 ///
 /// The `dead-letter-*` headers give each one's source, delivery count and reason. If several queues share a
-/// dead-letter topic, the newest 100,000 records of each partition are searched.
+/// dead-letter topic, the newest 100,000 records of each partition are searched. The list includes
+/// the messages whose reject has returned.
 #[utoipa::path(get, path = "/v1/queues/{group}/dead-letters", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), LettersParams),
     responses(
@@ -471,8 +472,9 @@ pub(crate) async fn dead_letters(
     Ok(json_response(desk.hand_out(room, out.into())?.into()))
 }
 
-/// Sends dead letters back to their source topics, each once. Every consumer of those topics receives them
-/// again.
+/// Sends dead letters back to their source topics, each once.
+///
+/// Only this queue delivers them again: other queues, subscriptions and groups skip them.
 #[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     request_body(content = RedriveRequest, description = "Optional"),

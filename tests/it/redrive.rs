@@ -1,0 +1,142 @@
+//! Dead letters are listed at once, and a redrive reaches only their own queue or subscription.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::auth::caller::Caller;
+use crate::push::receiver::{Receiver, status};
+use crate::support::{Node, wait_until};
+
+const TOPIC: &str = "orders";
+
+async fn write(api: &Caller, key: &str) {
+    let records = json!([{"key": key, "value": key}]);
+    let path = format!("/v1/topics/{TOPIC}/records");
+    api.post(&path, records).await.success();
+}
+
+/// Acquires all that is ready, and accepts or rejects it. Returns the values.
+async fn drain(api: &Caller, queue: &str, action: &str) -> Vec<String> {
+    let (acquire, acknowledge) = (
+        format!("/v1/queues/{queue}/acquire"),
+        format!("/v1/queues/{queue}/acknowledge"),
+    );
+    let mut values = Vec::new();
+    loop {
+        let request = json!({"topics": [TOPIC], "max": 100});
+        let acquired = api.post(&acquire, request).await.success();
+        assert!(!acquired.body.contains("redriven"), "{acquired:?}");
+        let tokens = acquired.each("messages", "token");
+        if tokens.is_empty() {
+            return values;
+        }
+        values.extend(acquired.each("messages", "value"));
+        let item = |token: &String| match action {
+            "reject" => json!({"token": token, "reason": "no"}),
+            _ => json!(token),
+        };
+        let items: Vec<Value> = tokens.iter().map(item).collect();
+        let request = json!({action: items});
+        api.post(&acknowledge, request).await.success();
+    }
+}
+
+async fn redrive(api: &Caller, owner: &str) -> Value {
+    let path = format!("/v1/{owner}/redrive");
+    api.post(&path, json!({})).await.success().json()["redriven"].take()
+}
+
+/// The first page of a new group.
+async fn poll(api: &Caller, group: &str, limit: usize) -> Vec<String> {
+    let request = json!({"topics": [TOPIC], "limit": limit});
+    let path = format!("/v1/groups/{group}/poll");
+    api.post(&path, request).await.success().values()
+}
+
+#[tokio::test]
+async fn dead_letters_are_listed_as_soon_as_their_reject_returns() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    for key in ["a", "b", "c"] {
+        write(&api, key).await;
+    }
+    for queue in ["one", "two", "three"] {
+        drain(&api, queue, "reject").await;
+        let letters = api.get(&format!("/v1/queues/{queue}/dead-letters")).await;
+        assert_eq!(letters.values(), ["a", "b", "c"]);
+    }
+}
+
+#[tokio::test]
+async fn other_queues_and_groups_skip_a_redriven_message() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    assert_eq!(drain(&api, "billing", "accept").await, ["a"]);
+    for _ in 0..2 {
+        assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
+        assert_eq!(redrive(&api, "queues/mails").await, 1);
+    }
+    let counts = async || api.get("/v1/queues/billing").await.json()["counts"].take();
+    let nothing = json!({"ready": 0, "in_flight": 0, "delayed": 0, "dead": 0, "expired": 0});
+    wait_until("billing has no backlog", || async {
+        counts().await == nothing
+    })
+    .await;
+
+    write(&api, "b").await;
+    assert_eq!(drain(&api, "mails", "accept").await, ["a", "b"]);
+    assert_eq!(drain(&api, "billing", "accept").await, ["b"]);
+    assert_eq!(counts().await, nothing);
+    assert_eq!(drain(&api, "late", "accept").await, ["a", "b"]);
+    assert_eq!(poll(&api, "group", 2).await, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_queue_and_a_subscription_of_the_same_name_keep_their_redrives_apart() {
+    let has_refused = AtomicBool::new(false);
+    let receiver = Receiver::start(move |_| match has_refused.swap(true, Ordering::Relaxed) {
+        true => status(200),
+        false => status(422),
+    });
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    let url = format!("{}/hook", receiver.url);
+    let settings = json!({"topics": [TOPIC], "url": url, "max_deliveries": 1, "start": "earliest"});
+    api.put("/v1/subscriptions/mails", settings).await.success();
+    let is_at = async |pointer: &str, value: u64| {
+        let described = api.get("/v1/subscriptions/mails").await.json();
+        described.pointer(pointer) == Some(&json!(value))
+    };
+    wait_until("the record is dead", || is_at("/counts/dead", 1)).await;
+
+    assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    assert_eq!(redrive(&api, "subscriptions/mails").await, 1);
+    assert_eq!(drain(&api, "mails", "accept").await, ["a"]);
+    receiver.wait("/hook", 2).await;
+    wait_until("all is delivered", || is_at("/backlog", 0)).await;
+    assert_eq!(receiver.at("/hook").len(), 2);
+}
+
+#[tokio::test]
+async fn on_a_compacted_topic_only_consumers_without_the_original_get_the_copy() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let topic = format!("/v1/topics/{TOPIC}");
+    let settings = json!({"cleanup": "compact"});
+    api.put(&topic, settings).await.success();
+    write(&api, "a").await;
+    assert_eq!(drain(&api, "billing", "accept").await, ["a"]);
+    assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    assert_eq!(drain(&api, "billing", "accept").await, [""; 0]);
+
+    let compact = format!("{topic}/compact");
+    api.post(&compact, json!({})).await.success();
+    assert_eq!(drain(&api, "mails", "accept").await, ["a"]);
+    assert_eq!(drain(&api, "late", "accept").await, ["a"]);
+    assert_eq!(poll(&api, "group", 10).await, ["a"]);
+}
