@@ -38,6 +38,7 @@ mod encryption;
 mod exact_input;
 mod faces;
 mod followers;
+mod heartbeats;
 mod idempotence;
 mod journal;
 mod kubernetes;

@@ -73,7 +73,7 @@ impl Client {
         Ok((membership, PolledBatches::new(self, what, response)))
     }
 
-    /// Commits offsets apart from a poll.
+    /// Commits offsets apart from a poll. With a member and no offsets, it is that member's heartbeat.
     ///
     /// # Errors
     /// Any [`ClientError`].
@@ -338,29 +338,36 @@ impl Consumer {
         let count = records.len();
         let worked = tokio::select! {
             worked = work(records) => worked,
-            never = self.show_life() => match never {},
+            never = self.send_heartbeats() => match never {},
         };
         worked.map_err(ConsumerError::Work)?;
         self.next = given;
         Ok(count)
     }
 
-    /// Shows that the member lives, for as long as it is polled. It has heard of nothing new meanwhile:
-    /// partitions that it is to give up stay its own until its next poll.
-    async fn show_life(&self) -> Infallible {
-        let session = self.session();
-        let sign = PollRequest {
+    /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
+    /// [`each`](Self::each) and [`page`](Self::page) send heartbeats themselves.
+    ///
+    /// # Errors
+    /// Any [`ClientError`]. After `unknown_member`, others have the member's records; the next poll joins again.
+    pub async fn heartbeat(&self) -> Result<(), ClientError> {
+        if self.request.generation.unwrap_or(0) == 0 {
+            return Ok(());
+        }
+        let heartbeat = CommitRequest {
             member: self.request.member.clone(),
             generation: self.request.generation,
-            limit: Some(1),
-            max_bytes: Some(1),
-            ..PollRequest::default()
+            commit: Vec::new(),
         };
-        let client = self.client.within(session / 3);
+        let client = self.client.within(self.session() / 3);
+        client.commit(&self.group, &heartbeat).await
+    }
+
+    async fn send_heartbeats(&self) -> Infallible {
         loop {
-            tokio::time::sleep(session / 3).await;
-            // One that is lost is made up for by the next; who was taken for dead hears of it then.
-            let _ = client.poll(&self.group, &sign, Duration::ZERO).await;
+            tokio::time::sleep(self.session() / 3).await;
+            // The next poll reports an expired session.
+            let _ = self.heartbeat().await;
         }
     }
 

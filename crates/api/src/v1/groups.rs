@@ -173,7 +173,7 @@ pub struct CommitRequest {
     /// The generation of the member's last response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Offsets to commit, atomically.
+    /// Offsets to commit, atomically; none for a heartbeat.
     pub commit: Vec<GroupPosition>,
 }
 

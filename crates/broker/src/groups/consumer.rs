@@ -147,27 +147,30 @@ impl Consumer {
         let count = records.len();
         let worked = tokio::select! {
             worked = work(records) => worked,
-            never = self.show_life() => match never {},
+            never = self.send_heartbeats() => match never {},
         };
         worked.map_err(ConsumerError::Work)?;
         self.next = given;
         Ok(count)
     }
 
-    /// Shows that the member lives, for as long as it is polled.
-    async fn show_life(&self) -> Infallible {
-        let sign = Poll {
-            topics: None,
-            commit: Vec::new(),
-            limit: 1,
-            max_bytes: 1,
-            wait: Duration::ZERO,
-            ..self.request.clone()
-        };
+    /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
+    /// [`each`](Self::each) and [`page`](Self::page) send heartbeats themselves.
+    ///
+    /// # Errors
+    /// See [`GroupError`]. After `unknown_member`, others have the member's records; the next poll joins again.
+    pub async fn heartbeat(&self) -> Result<(), GroupError> {
+        match self.member() {
+            None => Ok(()),
+            member => self.broker.commit(&self.group, member, &[]).await,
+        }
+    }
+
+    async fn send_heartbeats(&self) -> Infallible {
         loop {
-            tokio::time::sleep(sign.session / 3).await;
-            // One that is lost is made up for by the next; who was taken for dead hears of it then.
-            let _ = self.broker.poll(&self.group, &sign).await;
+            tokio::time::sleep(self.request.session / 3).await;
+            // The next poll reports an expired session.
+            let _ = self.heartbeat().await;
         }
     }
 

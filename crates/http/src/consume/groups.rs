@@ -20,7 +20,7 @@ use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use crate::fetch::position::From;
-use crate::schemas::ValuesHeader;
+use crate::schemas::{Binary, ValuesHeader};
 use pilgrimage_api::v1::{
     self, AssignedTopic, BATCHES, CommitRequest, GroupList, GroupMember, GroupOffset,
     GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
@@ -136,18 +136,21 @@ fn poll_of(request: &PollRequest, client: Option<String>) -> Result<Poll, ApiErr
     })
 }
 
-/// Polls as a group member: joins, heartbeats, commits and reads in one request.
+/// Polls as a group member: joins, commits and reads in one request.
 ///
 /// The first poll names `topics`. Each later one gives `member` and `generation` of the last response and,
 /// once its records are processed, its `next` as `commit`. Uncommitted records are redelivered. Topics that
 /// do not exist yet are listed in `missing`, and assigned once they exist. `Accept:
 /// application/vnd.pilgrimage.batches` returns the records as batches, with the rest of the response in the
 /// header `pilgrimage-membership`.
+///
+/// A poll gives up the partitions that the last response no longer listed. While it works on records, a member
+/// sends its heartbeats to `/commit` instead.
 #[utoipa::path(post, path = "/v1/groups/{group}/poll", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group; created if it does not exist"), DecodeParams, ValuesHeader),
     request_body(content = PollRequest),
     responses(
-        (status = 200, body = v1::Polled),
+        (status = 200, content((v1::Polled = "application/json"), (Binary = "application/vnd.pilgrimage.batches"))),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, description = "The commit names a partition that does not exist", body = Problem, content_type = "application/problem+json"),
         (status = 409, description = "The member is unknown, or no longer owns what it commits; the code says how to continue", body = Problem, content_type = "application/problem+json"),
@@ -322,7 +325,10 @@ fn page(
     Ok((headers.into_iter().collect(), vec![out.into()]))
 }
 
-/// Commits offsets without a poll.
+/// Commits offsets without a poll, or sends a member's heartbeat.
+///
+/// A heartbeat has only the `member` and `generation` of the last poll. It restarts the session timeout, and
+/// gives up no partition.
 #[utoipa::path(post, path = "/v1/groups/{group}/commit", tag = "Groups",
     params(("group" = String, Path, description = "Name of the group")),
     request_body(content = CommitRequest),
