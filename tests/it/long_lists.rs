@@ -97,6 +97,7 @@ async fn a_long_list_is_appended_once_and_where_it_is_said_to_be_or_not_at_all()
     ] {
         let (_, answer) = post(asked, JSON, &list(&[&sent[..], &[last]].concat())).await;
         assert_eq!(answer["code"], code, "{answer}");
+        assert_eq!(answer["record"], sent.len(), "{answer}");
     }
     let (_, answer) = post(asked, JSON, &whole[..whole.len() - 1]).await;
     assert_eq!(answer["code"], "invalid_body", "{answer}");

@@ -52,6 +52,7 @@ mod moves;
 mod nodes;
 mod operations;
 mod passing_conditions;
+mod problems;
 mod push;
 mod queues;
 mod real_input;

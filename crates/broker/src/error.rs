@@ -154,6 +154,14 @@ impl ProduceError {
         }
     }
 
+    /// The error for a whole request, if this one is for those of its records that have these `indexes`.
+    pub(crate) fn in_request(mut self, indexes: &[usize]) -> Self {
+        if let Self::Record { index, .. } = &mut self {
+            *index = indexes.get(*index).copied().unwrap_or(*index);
+        }
+        self
+    }
+
     /// Where the partition ends, when that is what the error is about.
     pub fn end_offset(&self) -> Option<Offset> {
         match self {

@@ -6,6 +6,8 @@ use std::num::NonZeroU32;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::auth::gate::AuditDetail;
 use pilgrimage_api::v1::{PROBLEM, Problem};
@@ -14,16 +16,39 @@ use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, ProduceError, TopicError,
 };
-use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome};
+use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
 /// A problem document on its way to the client, and the seconds of its `Retry-After` if they are known.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct ApiError(Box<Problem>, Option<NonZeroU32>);
+pub(crate) struct ApiError(Box<Problem>, Option<NonZeroU32>, Box<ProblemMembers>);
+
+/// Further members of a problem document. The released type `Problem` cannot gain fields.
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+pub(super) struct ProblemMembers {
+    /// With `forbidden`: `credentials` if the request has no valid ones, or `rights` if its caller lacks a permission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    missing: Option<&'static str>,
+    /// The record of the request that was refused, counted from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    record: Option<usize>,
+    /// In a transaction: the topic in whose list `record` counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+}
 
 impl ApiError {
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self(Box::new(Problem::new(code, detail)), None)
+        let members = ProblemMembers {
+            missing: (code == Code::Forbidden).then_some("rights"),
+            ..ProblemMembers::default()
+        };
+        Self(
+            Box::new(Problem::new(code, detail)),
+            None,
+            Box::new(members),
+        )
     }
 
     /// A parameter, header or field is not of its form.
@@ -38,6 +63,31 @@ impl ApiError {
 
     pub(super) fn problem(&self) -> &Problem {
         &self.0
+    }
+
+    /// The problem document.
+    pub(super) fn to_json(&self) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Document<'a> {
+            #[serde(flatten)]
+            problem: &'a Problem,
+            #[serde(flatten)]
+            members: &'a ProblemMembers,
+        }
+        let (problem, members) = (&*self.0, &*self.2);
+        // A problem is made of texts and numbers: it can always be written as JSON.
+        serde_json::to_vec(&Document { problem, members }).unwrap_or_default()
+    }
+
+    /// Names the refused record of the request, if `index` is known.
+    pub(super) fn with_record(mut self, index: Option<usize>) -> Self {
+        self.2.record = index.or(self.2.record);
+        self
+    }
+
+    pub(super) fn with_topic(mut self, topic: &TopicName) -> Self {
+        self.2.topic = Some(topic.to_string());
+        self
     }
 
     pub(super) fn with_end(mut self, end: Option<Offset>) -> Self {
@@ -98,8 +148,7 @@ impl ApiError {
     /// The whole answer as it goes over HTTP/1.1, after which the connection is closed: for those
     /// who get no answer from a route.
     pub(super) fn last_words(&self) -> Vec<u8> {
-        // A problem is made of texts and numbers: it can always be written as JSON.
-        let body = serde_json::to_vec(&self.0).unwrap_or_default();
+        let body = self.to_json();
         let status = StatusCode::from_u16(self.0.status).unwrap_or_default();
         let later = if self.0.retryable {
             "retry-after: 1\r\n"
@@ -132,7 +181,8 @@ impl From<AuthError> for ApiError {
         match error {
             // The released list of codes has none for this status.
             AuthError::Unauthenticated(_) => {
-                (problem.0.status, problem.0.title) = (401, "unauthorized".into())
+                (problem.0.status, problem.0.title) = (401, "unauthorized".into());
+                problem.2.missing = Some("credentials");
             }
             AuthError::Throttled(_, wait) => {
                 problem.1 = NonZeroU32::new(wait.as_secs_f64().ceil() as u32)
@@ -195,9 +245,15 @@ impl From<TopicError> for ApiError {
 
 impl From<ProduceError> for ApiError {
     fn from(error: ProduceError) -> Self {
-        Self::from_cause(error.code(), &error)
+        let mut problem = Self::from_cause(error.code(), &error)
             .with_end(error.end_offset())
-            .with_outcome(error.outcome())
+            .with_outcome(error.outcome());
+        match error {
+            ProduceError::Record { index, .. } => problem.2.record = Some(index),
+            ProduceError::Partition(unknown) => problem.0.partition = Some(unknown.partition.0),
+            _ => {}
+        }
+        problem
     }
 }
 
@@ -229,9 +285,8 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response<Body> {
+        let body = self.to_json();
         let problem = *self.0;
-        // A problem is made of texts and numbers: it can always be written as JSON.
-        let body = serde_json::to_vec(&problem).unwrap_or_default();
         let mut response = Response::new(Body::from(body));
         *response.status_mut() =
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);

@@ -20,6 +20,7 @@ mod fetch;
 mod produce;
 mod redirect;
 mod registry;
+mod responses;
 mod router;
 mod routes;
 mod schemas;

@@ -73,7 +73,7 @@ impl Access {
     }
 }
 
-pub(super) fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut path::Operation> {
+fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut path::Operation> {
     [
         &mut item.get,
         &mut item.put,

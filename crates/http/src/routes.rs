@@ -3,13 +3,11 @@
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
-use axum::http::StatusCode;
 use bytes::Bytes;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{
     ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme,
 };
-use utoipa::openapi::{Content, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::routes;
 
 use super::App;
@@ -23,9 +21,8 @@ use super::consume::{group_sse, groups, offsets, queues, transactions};
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
-use super::router::{Access, ApiRouter, On, operations};
+use super::router::{Access, ApiRouter, On};
 use super::subscriptions;
-use pilgrimage_api::v1::SCHEMA_REGISTRY;
 use pilgrimage_broker::Broker;
 use pilgrimage_core::auth::Operation;
 
@@ -239,13 +236,10 @@ pub fn router(app: Arc<App>) -> Router {
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
     let mut document = routes(None).finish().1;
-    super::schemas::add_cleanup_settings(&mut document);
+    super::schemas::add_later_fields(&mut document);
+    super::schemas::correct_published(&mut document);
     super::schemas::remove_defaults(&mut document);
-    for (path, item) in &mut document.paths.paths {
-        for operation in operations(item) {
-            complete_responses(path, operation);
-        }
-    }
+    super::responses::complete(&mut document);
     add_security(&mut document);
     document
 }
@@ -284,42 +278,6 @@ fn add_security(document: &mut utoipa::openapi::OpenApi) {
             .add_security_scheme(name, scheme);
     }
     document.security = Some(accepted);
-}
-
-/// Adds the errors that come from the middleware and the extractors, and the description that every
-/// response must have.
-fn complete_responses(path: &str, operation: &mut utoipa::openapi::path::Operation) {
-    let takes_body = operation.request_body.is_some() && path.starts_with("/v1/");
-    let is_public = operation.security.is_some();
-    let is_registry = registry::protocol::is_route(path);
-    let (error_type, error) = match is_registry {
-        true => (SCHEMA_REGISTRY, "RegistryError"),
-        false => ("application/problem+json", "Problem"),
-    };
-    let responses = &mut operation.responses.responses;
-    for status in ["400", "403"]
-        .into_iter()
-        .chain(["401", "429"].into_iter().filter(|_| !is_public))
-        .chain(takes_body.then_some("415"))
-        .chain(["404", "422"].into_iter().filter(|_| is_registry))
-    {
-        responses.entry(status.to_owned()).or_insert_with(|| {
-            let problem = Content::new(Some(Ref::from_schema_name(error)));
-            ResponseBuilder::new()
-                .content(error_type, problem)
-                .build()
-                .into()
-        });
-    }
-    for (status, response) in responses {
-        if let RefOr::T(response) = response
-            && response.description.is_empty()
-        {
-            let status = status.parse::<StatusCode>().ok();
-            let reason = status.and_then(|status| status.canonical_reason());
-            response.description = reason.unwrap_or("Response").to_owned();
-        }
-    }
 }
 
 static JSON: LazyLock<Bytes> = LazyLock::new(|| match document().to_pretty_json() {

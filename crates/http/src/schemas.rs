@@ -8,6 +8,7 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, 
 use utoipa::openapi::{OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
+use super::error::ProblemMembers;
 use pilgrimage_api::v1::{Ack, CompactionStatus, Produced, ProducedBatches, StreamAck};
 
 use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
@@ -35,7 +36,7 @@ pub(super) enum ProduceResponse {
     Batches(ProducedBatches),
 }
 
-/// The response to a publish with `acks=none`, which does not wait for a position.
+/// The response to a publish. It has no position with `acks=none`, or for an empty batch of CloudEvents.
 #[derive(ToSchema)]
 pub(super) struct Accepted {
     #[schema(nullable = false)]
@@ -88,9 +89,9 @@ pub(super) struct ValuesHeader {
     values: Option<String>,
 }
 
-/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`. Their Rust types cannot gain fields, and
-/// generated clients depend on their names.
-pub(super) fn add_cleanup_settings(document: &mut OpenApi) {
+/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`, and the further members to `Problem`. Their
+/// Rust types cannot gain fields, and generated clients depend on their names.
+pub(super) fn add_later_fields(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
     schemas.insert(CompactionStatus::name().into(), CompactionStatus::schema());
@@ -102,6 +103,7 @@ pub(super) fn add_cleanup_settings(document: &mut OpenApi) {
         ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
         ("TopicPatch", CleanupPatch::schema()),
+        ("Problem", ProblemMembers::schema()),
     ] {
         if let (Some(RefOr::T(Schema::Object(object))), RefOr::T(Schema::Object(more))) =
             (schemas.get_mut(name), more)
@@ -109,6 +111,12 @@ pub(super) fn add_cleanup_settings(document: &mut OpenApi) {
             object.properties.extend(more.properties);
         }
     }
+}
+
+/// Makes the position in `Published` optional. The derived schema of a flattened `Option` requires its fields.
+pub(super) fn correct_published(document: &mut OpenApi) {
+    let schemas = &mut document.components.get_or_insert_default().schemas;
+    schemas.insert("Published".into(), Accepted::schema());
 }
 
 /// Removes the `default` that `#[serde(default)]` on a struct gives each field. Those are empty values,

@@ -28,7 +28,7 @@ pub struct Problem {
     /// The partition's end offset, with `offset_mismatch` and `offset_out_of_range`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_offset: Option<u64>,
-    /// The partition that the offsets refer to.
+    /// The partition that the offsets refer to, or that a write named and that does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
     /// The partition's start offset, with `offset_trimmed`; the offset to continue reading at, with

@@ -138,7 +138,7 @@ impl Broker {
         {
             return Err(GroupError::TransactionTooLarge);
         }
-        for (name, (_, records)) in &topics {
+        for (name, (indexes, records)) in &topics {
             let checked = match self.node().known_topic(name).await? {
                 None => validate::for_new_topic(
                     name,
@@ -151,13 +151,14 @@ impl Broker {
                     Ok(validate::partition(name, *partition, partitions)?)
                 }),
             };
-            checked.map_err(GroupError::Produce)?;
+            checked.map_err(|error| error.in_request(indexes))?;
         }
         let (mut sum, mut refusal, mut bytes) = (Fingerprint::default(), None, 0);
-        for (name, (_, records)) in &mut topics {
+        for (name, (indexes, records)) in &mut topics {
             let checked = self.check_records(name, std::mem::take(records), encode);
-            let checked = checked.await.map_err(GroupError::Produce)?;
-            (*records, refusal) = (checked.records, refusal.or(checked.refusal));
+            let checked = checked.await.map_err(|error| error.in_request(indexes))?;
+            let refused = checked.refusal.map(|error| error.in_request(indexes));
+            (*records, refusal) = (checked.records, refusal.or(refused));
             // Encoding can make records larger.
             bytes += records.iter().map(|(_, it)| it.size()).sum::<usize>();
             if limits::TRANSACTION_BYTES < bytes {
@@ -309,14 +310,14 @@ impl Broker {
         decides: Partition,
     ) -> Result<Decided, GroupError> {
         let (mut batches, mut spread) = (Vec::new(), Vec::new());
-        for (name, (_, records)) in topics {
+        for (name, (indexes, records)) in topics {
             let topic = self
                 .topic_for_produce(name)
                 .await
                 .map_err(GroupError::Produce)?;
             // It may have been created since the records were checked.
             if let Some(refusal) = super::enforcement::missing_key(&topic, records) {
-                return Err(GroupError::Produce(refusal));
+                return Err(refusal.in_request(indexes).into());
             }
             let mut marking = once.marking(records, now, Spread::of(&topic));
             if let Some(key) = &mut marking.extension.key {
@@ -324,7 +325,7 @@ impl Broker {
             }
             spread.push(topic.entry.settings.partitions);
             let built = batching::batches(&topic, records, now, &marking);
-            for (partition, batch, _) in built.map_err(GroupError::Produce)? {
+            for (partition, batch, _) in built.map_err(|error| error.in_request(indexes))? {
                 self.check_takes(&topic, partition).await?;
                 batches.push((topic.entry.id, partition, batch));
             }

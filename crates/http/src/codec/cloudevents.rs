@@ -71,9 +71,10 @@ pub(crate) fn event_at(index: usize, text: &Bytes) -> Result<Record, ApiError> {
     if index == limits::JSON_RECORDS {
         return Err(ApiError::new(Code::InvalidBody, too_many()));
     }
-    let event: Event<'_> = serde_json::from_slice(text).map_err(|error| not_json(&error))?;
-    record_of(text, &event)
-        .map_err(|why| ApiError::new(Code::InvalidBody, format!("event {index}: {why}")))
+    let invalid = |why| ApiError::new(Code::InvalidBody, format!("event {index}: {why}"));
+    let event = serde_json::from_slice::<Event<'_>>(text).map_err(|error| not_json(&error));
+    let record = event.and_then(|event| record_of(text, &event).map_err(invalid));
+    record.map_err(|error| error.with_record(Some(index)))
 }
 
 fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {

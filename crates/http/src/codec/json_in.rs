@@ -1,5 +1,7 @@
 //! Parses the records of a JSON body.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -45,17 +47,24 @@ fn parse_request<'b>(
     body: &'b Bytes,
     mut from: serde_json::Deserializer<impl serde_json::de::Read<'b>>,
 ) -> Result<Asked, ApiError> {
-    let records = Request { body }
+    let at = &Cell::new(None);
+    // A body that is cut short is not the fault of a record.
+    let refused = |error: serde_json::Error| {
+        not_json(&error).with_record(at.get().filter(|_| !error.is_eof()))
+    };
+    let records = Request { body, at }
         .deserialize(&mut from)
-        .map_err(|error| not_json(&error))?;
+        .map_err(refused)?;
     from.end().map_err(|error| not_json(&error))?;
     Ok(records)
 }
 
 /// Takes the record that stands at `index` of such a body; `text` is all of it and nothing else.
 pub(crate) fn record_at(index: usize, text: &Bytes) -> Result<Addressed, ApiError> {
-    let refused =
-        |why: String| ApiError::new(Code::InvalidBody, format!("invalid request body: {why}"));
+    let refused = |why: String| {
+        ApiError::new(Code::InvalidBody, format!("invalid request body: {why}"))
+            .with_record(Some(index))
+    };
     if index == limits::JSON_RECORDS {
         return Err(refused(too_many_for_json()));
     }
@@ -78,6 +87,8 @@ pub(crate) fn not_json(error: &serde_json::Error) -> ApiError {
 #[derive(Clone, Copy)]
 struct Request<'b> {
     body: &'b Bytes,
+    /// The index of the record that is being parsed.
+    at: &'b Cell<Option<usize>>,
 }
 
 impl<'de> DeserializeSeed<'de> for Request<'_> {
@@ -95,7 +106,7 @@ impl<'de> Visitor<'de> for Request<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
-        Ok((Records { body: self.body }.visit_seq(seq)?, None))
+        Ok((Records(self).visit_seq(seq)?, None))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
@@ -106,7 +117,7 @@ impl<'de> Visitor<'de> for Request<'_> {
                     return Err(de::Error::duplicate_field("records"));
                 }
                 "records" => {
-                    records = Some(map.next_value_seed(Records { body: self.body })?);
+                    records = Some(map.next_value_seed(Records(self))?);
                 }
                 "producer" if producer.is_some() => {
                     return Err(de::Error::duplicate_field("producer"));
@@ -157,9 +168,7 @@ pub(crate) fn too_many() -> String {
     )
 }
 
-struct Records<'b> {
-    body: &'b Bytes,
-}
+struct Records<'b>(Request<'b>);
 
 impl<'de> DeserializeSeed<'de> for Records<'_> {
     type Value = Vec<Addressed>;
@@ -176,17 +185,20 @@ impl<'de> Visitor<'de> for Records<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        let mut records = Vec::new();
+        let (Request { body, at }, mut records) = (self.0, Vec::new());
+        at.set(Some(0));
         while let Some(wire) = seq.next_element::<WireRecord<'de>>()? {
             let index = records.len();
             if index == limits::JSON_RECORDS {
                 return Err(de::Error::custom(too_many_for_json()));
             }
-            let record = wire.into_record(self.body);
+            let record = wire.into_record(body);
             records.push(
                 record.map_err(|why| de::Error::custom(format_args!("record {index}: {why}")))?,
             );
+            at.set(Some(index + 1));
         }
+        at.set(None);
         Ok(records)
     }
 }

@@ -12,8 +12,8 @@ use crate::App;
 use crate::error::ApiError;
 use crate::produce::forward::HELD;
 use pilgrimage_api::v1::{Addressed, ProducerStamp};
-use pilgrimage_broker::RecordList;
 use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::{ProduceError, RecordList};
 use pilgrimage_core::copy::append;
 use pilgrimage_core::types::{Partition, limits};
 
@@ -91,8 +91,13 @@ pub(crate) async fn read_into(
             admitted = held;
         }
         while let Some(element) = splitter.next(&mut piece) {
-            let (named, record) = form.element(list.count(), &element)?;
-            list.push(&(named.or(partition), record)).await?;
+            let index = list.count();
+            let (named, record) = form.element(index, &element)?;
+            if let Err(error) = list.push(&(named.or(partition), record)).await {
+                let is_its_partition =
+                    named.is_some() && matches!(error, ProduceError::Partition(_));
+                return Err(ApiError::from(error).with_record(is_its_partition.then_some(index)));
+            }
         }
     }
     let (_, stamp) = form.whole(&splitter.envelope.freeze())?;

@@ -155,8 +155,7 @@ pub(crate) async fn group_events(
             Ok(chunk) if chunk.is_empty() => None,
             Ok(chunk) => Some((Ok(chunk), (Some(events), None))),
             Err(error) => {
-                let problem = serde_json::to_string(error.problem()).unwrap_or_default();
-                let event = format!("event: problem\ndata: {problem}\n\n");
+                let event = [&b"event: problem\ndata: "[..], &error.to_json(), b"\n\n"].concat();
                 Some((Ok(Bytes::from(event)), (None, None)))
             }
         }

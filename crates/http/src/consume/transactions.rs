@@ -28,7 +28,9 @@ use pilgrimage_api::v1::{
     Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
     TransactionRequest,
 };
-use pilgrimage_broker::{self as broker, FinishedMessages, FinishedOffsets, Once};
+use pilgrimage_broker::{
+    self as broker, FinishedMessages, FinishedOffsets, GroupError, Once, ProduceError,
+};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Durability, TopicName, limits};
 
@@ -144,9 +146,10 @@ pub(crate) async fn transact(
     let mut records = BTreeMap::<String, Vec<Position>>::new();
     let mut durability = Ack::Fsync;
     let done = match params.encode {
-        true => app.broker.transact_encoded(&asked).await?,
-        false => app.broker.transact(&asked).await?,
+        true => app.broker.transact_encoded(&asked).await,
+        false => app.broker.transact(&asked).await,
     };
+    let done = done.map_err(|error| refusal(error, &asked.records))?;
     for (topic, placed) in done.places {
         // The weakest of the topics is what holds for all of it.
         if !records.contains_key(topic.as_str())
@@ -182,9 +185,10 @@ async fn records(
     for (name, of_topic) in topics {
         let topic = TopicName::try_from(name.as_str())?;
         let mut is_compacted = None;
-        for raw in &of_topic.0 {
+        for (index, raw) in of_topic.0.iter().enumerate() {
             let json = Bytes::copy_from_slice(raw.get().as_bytes());
-            let mut record = record_of_line(&json)?;
+            let mut record = record_of_line(&json)
+                .map_err(|error| error.with_record(Some(index)).with_topic(&topic))?;
             if record.0.is_some() && is_compacted.is_none() {
                 is_compacted = Some(app.broker.is_compacted(&topic).await?);
             }
@@ -196,6 +200,29 @@ async fn records(
         }
     }
     Ok(records)
+}
+
+/// The problem for a failed transaction. It names a refused record by its topic and its index in that topic's list.
+fn refusal(mut error: GroupError, records: &Records) -> ApiError {
+    let at = match &error {
+        GroupError::Produce(ProduceError::Record { index, .. }) => Some(*index),
+        GroupError::Produce(ProduceError::Partition(unknown)) => {
+            records.iter().position(|(topic, named, _)| {
+                *topic == unknown.topic && *named == Some(unknown.partition)
+            })
+        }
+        _ => None,
+    };
+    let Some([before @ .., (topic, ..)]) = at.and_then(|at| records.get(..=at)) else {
+        return error.into();
+    };
+    let in_topic = before.iter().filter(|(of, ..)| of == topic).count();
+    if let GroupError::Produce(ProduceError::Record { index, .. }) = &mut error {
+        *index = in_topic;
+    }
+    ApiError::from(error)
+        .with_record(Some(in_topic))
+        .with_topic(topic)
 }
 
 fn offsets(asked: TransactionGroup) -> Result<FinishedOffsets, ApiError> {

@@ -64,9 +64,7 @@ impl Renderer {
 
     pub(crate) fn problem(&mut self, error: &ApiError) {
         self.out.extend_from_slice(b"event: problem\ndata: ");
-        // A problem is made of texts and numbers: it can always be written as JSON.
-        self.out
-            .extend_from_slice(&serde_json::to_vec(error.problem()).unwrap_or_default());
+        self.out.extend_from_slice(&error.to_json());
         self.out.extend_from_slice(b"\n\n");
     }
 }

@@ -483,7 +483,7 @@ fn answer_along(intake: Intake) -> Response {
         let answer = stretch.and_then(|_| Ok(intake.stretch(durability_of(&intake)?, done)));
         let (mut line, go_on) = match &answer {
             Ok(ack) => (serde_json::to_vec(ack), !done),
-            Err(error) => (serde_json::to_vec(error.problem()), false),
+            Err(error) => (Ok(error.to_json()), false),
         };
         if let Ok(line) = &mut line {
             line.push(b'\n');

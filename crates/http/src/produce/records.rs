@@ -32,8 +32,8 @@ use pilgrimage_api::v1::{
     ProduceRequest, Produced, ProducedBatches, StreamAck,
 };
 use pilgrimage_broker::budget::Share;
-use pilgrimage_broker::{self as broker, Once, Produce};
-use pilgrimage_core::record::split_batches;
+use pilgrimage_broker::{self as broker, Once, Produce, ProduceError};
+use pilgrimage_core::record::{Batch, BatchError, split_batches};
 use pilgrimage_core::types::{Code, Offset, Partition, TopicName, limits};
 use pilgrimage_node::partition::Appended;
 
@@ -235,10 +235,39 @@ async fn produce_records(
     mut records: Vec<Addressed>,
     once: Once,
 ) -> Result<Response, ApiError> {
+    let rising = rising_partitions(&records);
     address(&mut records, params);
     let how = params.how(once);
-    let produced = append(app, topic, records, &how, params.encode).await?;
+    let produced = append(app, topic, records, &how, params.encode).await;
+    let produced = produced.map_err(|error| {
+        let unknown = error.problem().partition.map(Partition);
+        let named = rising.iter().find(|(_, named)| Some(*named) == unknown);
+        error.with_record(named.map(|(index, _)| *index))
+    })?;
     answer(app, topic, params, &produced)
+}
+
+/// The records that name a higher partition than all before them. The first to name an unknown one is among these.
+fn rising_partitions(records: &[Addressed]) -> Vec<(usize, Partition)> {
+    let mut rising: Vec<(usize, Partition)> = Vec::new();
+    for (index, (named, _)) in records.iter().enumerate() {
+        if rising.last().map(|(_, highest)| *highest) < *named {
+            rising.extend(named.map(|named| (index, named)));
+        }
+    }
+    rising
+}
+
+/// The problem for refused batches that have these numbers of records. `record` counts through all of them.
+fn batch_refusal(error: ProduceError, counts: &[usize]) -> ApiError {
+    let record = match &error {
+        ProduceError::Batch {
+            index: batch,
+            source: BatchError::Record { index, .. },
+        } => Some(counts.iter().take(*batch).sum::<usize>() + index),
+        _ => None,
+    };
+    ApiError::from(error).with_record(record)
 }
 
 fn answer(
@@ -320,10 +349,13 @@ async fn produce_batches(
     // A repetition would not meet its first attempt in a partition that a node has chosen.
     let is_counted = batches.iter().any(|batch| batch.header.is_marked());
     let partition = if is_counted { named } else { params.partition }.map(Partition);
+    let count = |batch: &Batch| batch.header.record_count as usize;
+    let counts: Vec<usize> = batches.iter().map(count).collect();
     let appended = app
         .broker
         .produce_batches(topic, partition, batches, &params.how(once))
-        .await?;
+        .await
+        .map_err(|error| batch_refusal(error, &counts))?;
     let durability = proof(app, topic, params.acks)?;
     let is_replay = |(_, batch): &(_, Appended)| batch.replayed.is_some();
     let replayed = !appended.is_empty() && appended.iter().all(is_replay);

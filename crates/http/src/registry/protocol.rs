@@ -9,7 +9,7 @@ use crate::codec::accept::preference;
 use crate::extract::media_type;
 use pilgrimage_api::v1::{PROBLEM, Problem, RegistryError, SCHEMA_REGISTRY};
 
-const JSON_TYPES: [&str; 3] = [
+pub(crate) const JSON_TYPES: [&str; 3] = [
     SCHEMA_REGISTRY,
     "application/vnd.schemaregistry+json",
     "application/json",

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Node;
 use super::consumers::JSON;
-use pilgrimage_api::v1::{BATCHES, NDJSON};
+use pilgrimage_api::v1::{BATCHES, CLOUDEVENT_BATCH, NDJSON};
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
 use pilgrimage_core::types::{Clock, SystemClock};
 
@@ -50,6 +50,7 @@ async fn every_response_to_a_write_fits_its_schema() {
         ("records", NDJSON, br#"{"value":1}"#),
         ("records", BATCHES, &batch.bytes()[..]),
         ("publish", JSON, b"1"),
+        ("publish", CLOUDEVENT_BATCH, b"[]"),
     ] {
         for acks in ["all", "none"] {
             let path = format!("/v1/topics/t/{route}?acks={acks}");
@@ -65,6 +66,57 @@ async fn every_response_to_a_write_fits_its_schema() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_statuses_and_content_types_of_responses_are_listed() {
+    let (node, document) = (Node::start().await, document());
+    let record = "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}";
+    let beyond = r#"{"commit":[{"topic":"x","partition":0,"offset":9}]}"#;
+    let schema = r#"{"schema":"\"int\""}"#;
+    for (operation, accept, body, status) in [
+        ("GET /subjects", "*/*", "", 200),
+        ("GET /config", JSON, "", 200),
+        ("GET /config", "text/html", "", 406),
+        ("POST /subjects/{subject}/versions", "*/*", schema, 200),
+        ("GET /schemas/ids/{id}/schema", "*/*", "", 200),
+        ("POST /send", "*/*", "{}", 400),
+        ("POST /status", "*/*", r#"{"id":"broker1"}"#, 200),
+        (
+            "POST /v1/api-keys",
+            "*/*",
+            r#"{"user":"a","name":"b"}"#,
+            409,
+        ),
+        ("POST /v1/topics/{topic}/publish", "*/*", "1", 200),
+        (record, "*/*", "", 200),
+        ("POST /v1/groups/{group}/commit", "*/*", beyond, 416),
+        (
+            "POST /v1/groups/{group}/poll",
+            BATCHES,
+            r#"{"topics":["x"]}"#,
+            200,
+        ),
+        ("GET /v1/queues/{group}", "*/*", "", 409),
+    ] {
+        let (method, route) = operation.split_once(' ').unwrap();
+        let fill = |segment| match segment {
+            "{topic}" | "{group}" | "{subject}" => "x",
+            "{partition}" | "{offset}" => "0",
+            "{id}" => "1",
+            literal => literal,
+        };
+        let path = route.split('/').map(fill).collect::<Vec<_>>().join("/");
+        let headers = [("accept", accept), ("content-type", JSON)];
+        let response = node.ask(method, &path, &headers, body.as_bytes()).await;
+        assert_eq!(response.status, status, "{operation}: {response:?}");
+        let kind = response.header("content-type").unwrap();
+        let responses = &document["paths"][route][method.to_lowercase()]["responses"];
+        let listed = &responses[status.to_string()]["content"][kind];
+        assert!(listed.is_object(), "{operation}: {status} {kind}");
+    }
+    let members = &document["components"]["schemas"]["Problem"]["properties"];
+    assert!(members["missing"].is_object() && members["record"].is_object());
 }
 
 #[test]
