@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::shell::Shell;
-use crate::support::{Node, wait_for};
+use crate::support::{BINARY, Node, wait_for};
 
 #[tokio::test]
 async fn promtool_finds_no_problem_in_the_metrics() {
@@ -49,4 +49,11 @@ async fn generated_clients_produce_read_poll_and_acquire() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/generated_clients/run");
     let status = Command::new(script).arg(node.url()).status().unwrap();
     assert!(status.success());
+}
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn schemathesis_finds_no_response_that_differs_from_the_document() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/schemathesis/run");
+    assert!(Command::new(script).arg(BINARY).status().unwrap().success());
 }
