@@ -136,9 +136,14 @@ impl Autoscaler {
         tokio::time::sleep(STOP_DELAY).await;
         let members = self.broker.cluster_members();
         let provided = self.provided(&members).await?;
+        let has_successor = (members.iter()).any(|it| it.name == node.name && it.id != node.id);
         match self.member(node) {
             // The provider stops by name, and another node may have that name by now.
             None => return Ok(Outcome::Done),
+            // The controller is about to remove a node that was replaced.
+            Some(member) if member.status == NodeStatus::Fenced && has_successor => {
+                return Ok(Outcome::Done);
+            }
             Some(member) if !member.draining => return Ok(undrained(node)),
             Some(_) => {}
         }
