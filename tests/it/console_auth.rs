@@ -232,10 +232,13 @@ async fn a_user_with_one_acl_sees_what_it_allows_until_the_session_ends() {
             "const requests = performance.getEntriesByType('resource');
              const polls = requests.filter((one) => one.name.endsWith('/readyz') && since < one.startTime);
              return 4 <= polls.length
-                 && requests.filter((one) => one.responseStatus === 403).map((one) => new URL(one.name).pathname)",
+                 && requests.filter((one) => one.responseStatus === 403).map((one) => new URL(one.name).pathname).sort()",
         )
         .await;
-    assert_eq!(denied, json!(["/v1/node", "/v1/cluster"]));
+    assert_eq!(
+        denied,
+        json!(["/v1/cluster", "/v1/cluster/level", "/v1/node"])
+    );
 
     browser.click("nav a", Some("Topics")).await;
     let topics = "return document.querySelector('.table') && [...document.querySelectorAll('.table a')].map((a) => a.text)";
