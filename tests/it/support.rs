@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");
 
 /// How long a condition may take before the test fails: generous, since machines are shared.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Bounds of the interval between polls. It grows with the wait, since a poll may start a process
 /// or send several requests, and tests share the cores.
@@ -243,7 +243,13 @@ pub async fn wait_until<F: Future<Output = bool>>(what: &str, mut condition: imp
 }
 
 /// Polls until there is something to give; fails with `what` when it takes too long.
-pub async fn wait_for<T, F: Future<Output = Option<T>>>(
+pub async fn wait_for<T, F: Future<Output = Option<T>>>(what: &str, look: impl FnMut() -> F) -> T {
+    wait_for_within(PATIENCE, what, look).await
+}
+
+/// [`wait_for`] with its own time limit.
+pub async fn wait_for_within<T, F: Future<Output = Option<T>>>(
+    limit: Duration,
     what: &str,
     mut look: impl FnMut() -> F,
 ) -> T {
@@ -253,7 +259,7 @@ pub async fn wait_for<T, F: Future<Output = Option<T>>>(
             return found;
         }
         let waited = began.elapsed();
-        assert!(waited < PATIENCE, "{what} did not happen");
+        assert!(waited < limit, "{what} did not happen");
         let interval = (waited / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         tokio::time::sleep(interval).await; // wait_until
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::{TcpSocket, UdpSocket};
 
-use crate::support::{Node, command, free_port, wait_for, wait_until};
+use crate::support::{Node, PATIENCE, command, free_port, wait_for, wait_for_within, wait_until};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
 
@@ -91,9 +91,10 @@ async fn reserve_peers(expected: &Value) -> Vec<(UdpSocket, TcpSocket)> {
 }
 
 /// Binds `address` without listening, so that no other process gets what is sent there.
-/// Waits while another run of this test has it.
+/// Waits while another test has it, which may be for the whole of that test.
 async fn reserve(address: &str) -> (UdpSocket, TcpSocket) {
-    wait_for(&format!("the reservation of {address}"), || async {
+    let what = format!("the reservation of {address}");
+    wait_for_within(5 * PATIENCE, &what, || async {
         let udp = UdpSocket::bind(address).await.ok()?;
         let tcp = TcpSocket::new_v4().unwrap();
         tcp.set_reuseaddr(true).unwrap();
