@@ -148,7 +148,7 @@ fn a_password_file_is_read_as_editors_save_it() {
         (&b"\n"[..], "is empty"),
         (b"admin\npassword\n", "one line"),
         (b"p\xe4ssword", "not UTF-8"),
-        (&vec![b'x'; 2 << 20], "larger than"),
+        (&vec![b'x'; 5 << 20], "larger than"),
     ] {
         let error = read(bytes).unwrap_err().to_string();
         assert!(error.contains(why), "{error}");

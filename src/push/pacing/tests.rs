@@ -1,3 +1,5 @@
+//! Tests of the pacing of deliveries.
+
 use super::*;
 
 const START: Duration = Duration::ZERO;
