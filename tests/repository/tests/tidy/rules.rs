@@ -57,6 +57,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/group/",
     "crates/core/src/queue/",
     "crates/schema/src/",
+    "crates/kafka-wire/src/",
     "crates/core/src/placement/",
     "crates/core/src/scaling/",
     "crates/core/src/producer/",

@@ -1,0 +1,115 @@
+//! Fetch and ListOffsets.
+
+use bytes::Bytes;
+
+use crate::ErrorCode;
+use crate::declare::messages;
+
+messages! {
+    /// Reads records.
+    FetchRequest {
+        replica_id: i32 = -1,
+        max_wait_ms: i32,
+        min_bytes: i32,
+        max_bytes: i32 = i32::MAX,
+        /// 0 for `read_uncommitted`, 1 for `read_committed`.
+        isolation_level: i8,
+        session_id: i32 [7..],
+        session_epoch: i32 [7..] = -1,
+        topics: Vec<FetchRequestTopic>,
+        forgotten_topics_data: Vec<FetchRequestForgottenTopic> [7..],
+        rack_id: String [11..],
+    }
+    /// The partitions to read of one topic.
+    FetchRequestTopic {
+        topic: String,
+        partitions: Vec<FetchRequestPartition>,
+    }
+    /// Where to read one partition, and how much.
+    FetchRequestPartition {
+        partition: i32,
+        current_leader_epoch: i32 [9..] = -1,
+        fetch_offset: i64,
+        last_fetched_epoch: i32 [12..] = -1,
+        log_start_offset: i64 [5..] = -1,
+        partition_max_bytes: i32,
+    }
+    /// Partitions that leave a fetch session.
+    FetchRequestForgottenTopic {
+        topic: String,
+        partitions: Vec<i32>,
+    }
+    /// The records of each partition.
+    FetchResponse {
+        throttle_time_ms: i32,
+        error_code: ErrorCode [7..],
+        session_id: i32 [7..],
+        responses: Vec<FetchResponseTopic>,
+    }
+    /// The records of one topic.
+    FetchResponseTopic {
+        topic: String,
+        partitions: Vec<FetchResponsePartition>,
+    }
+    /// The records and offsets of one partition.
+    FetchResponsePartition {
+        partition_index: i32,
+        error_code: ErrorCode,
+        high_watermark: i64,
+        last_stable_offset: i64 = -1,
+        log_start_offset: i64 [5..] = -1,
+        aborted_transactions: Option<Vec<FetchResponseAbortedTransaction>> = Some(Vec::new()),
+        preferred_read_replica: i32 [11..] = -1,
+        /// See [`BatchWriter`](crate::BatchWriter). The default is empty, because not every client accepts null.
+        records: Option<Bytes> = Some(Bytes::new()),
+    }
+    /// A transaction whose records the consumer must skip.
+    FetchResponseAbortedTransaction {
+        producer_id: i64,
+        first_offset: i64,
+    }
+
+    /// Looks up offsets by time.
+    ListOffsetsRequest {
+        replica_id: i32,
+        isolation_level: i8 [2..],
+        topics: Vec<ListOffsetsRequestTopic>,
+    }
+    /// The lookups in one topic.
+    ListOffsetsRequestTopic {
+        name: String,
+        partitions: Vec<ListOffsetsRequestPartition>,
+    }
+    /// The lookup in one partition.
+    ListOffsetsRequestPartition {
+        partition_index: i32,
+        current_leader_epoch: i32 [4..] = -1,
+        /// Milliseconds since the Unix epoch, [`Self::LATEST`] or [`Self::EARLIEST`].
+        timestamp: i64,
+    }
+    /// The offset for each partition.
+    ListOffsetsResponse {
+        throttle_time_ms: i32 [2..],
+        topics: Vec<ListOffsetsResponseTopic>,
+    }
+    /// The offsets for one topic.
+    ListOffsetsResponseTopic {
+        name: String,
+        partitions: Vec<ListOffsetsResponsePartition>,
+    }
+    /// The offset for one partition, and the timestamp of its record.
+    ListOffsetsResponsePartition {
+        partition_index: i32,
+        error_code: ErrorCode,
+        timestamp: i64 = -1,
+        offset: i64 = -1,
+        leader_epoch: i32 [4..] = -1,
+    }
+}
+
+impl ListOffsetsRequestPartition {
+    /// The timestamp that asks for the end of the log.
+    pub const LATEST: i64 = -1;
+    /// The timestamp that asks for the start of the log.
+    pub const EARLIEST: i64 = -2;
+}

@@ -1,0 +1,23 @@
+//! The requests and responses, with the field names of Kafka's protocol guide.
+//!
+//! Build one with `..Default::default()`. A field that a version lacks is not written, and reads as its default. Tagged
+//! fields are skipped and never written; none of those in the supported versions concerns a client of ours.
+
+mod connection;
+mod fetch;
+mod groups;
+mod metadata;
+mod offsets;
+mod produce;
+mod topics;
+
+pub use connection::*;
+pub use fetch::*;
+pub use groups::*;
+pub use metadata::*;
+pub use offsets::*;
+pub use produce::*;
+pub use topics::*;
+
+/// The value of an `authorized_operations` field that was not requested.
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
