@@ -11,7 +11,6 @@ use crate::{DecodeError, ErrorCode, Malformed};
 const PREALLOCATED: usize = 64;
 
 /// A value in a message. Other crates cannot name this trait, which seals those that build on it.
-#[expect(unreachable_pub, reason = "a supertrait of public traits")]
 pub trait Field: Sized {
     /// Reads the value in the reader's version.
     fn read(reader: &mut Reader) -> Result<Self, DecodeError>;

@@ -47,7 +47,6 @@ pub struct DecodeError {
 
 /// A position in a message of one version.
 #[derive(Debug)]
-#[expect(unreachable_pub, reason = "named by the sealed trait `Field`")]
 pub struct Reader {
     rest: Bytes,
     pub(crate) version: i16,

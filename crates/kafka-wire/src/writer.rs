@@ -39,7 +39,6 @@ pub enum EncodeError {
 
 /// A frame that is being written in one version. [`Writer::finish`] reports the first error.
 #[derive(Debug)]
-#[expect(unreachable_pub, reason = "named by the sealed trait `Field`")]
 pub struct Writer {
     /// Pairs of written bytes and the shared bytes that follow them.
     chunks: Vec<(BytesMut, Bytes)>,
