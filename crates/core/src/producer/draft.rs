@@ -8,6 +8,14 @@ use super::state::{
 use crate::record::Mark;
 use crate::types::{Offset, Timestamp};
 
+/// Sequence numbers are compared modulo this: Kafka's producers wrap around at 2^31, and ours at 2^32.
+const SEQUENCES: u32 = 1 << 31;
+
+/// The steps forward from one sequence number to another.
+fn distance(from: u32, to: u32) -> u32 {
+    to.wrapping_sub(from) % SEQUENCES
+}
+
 /// Where a batch stands that is sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Original {
@@ -110,18 +118,18 @@ impl<'a> Draft<'a> {
             };
         }
         let expected = known.next();
-        let ahead = stamp.base_sequence.wrapping_sub(expected);
+        let ahead = distance(expected, stamp.base_sequence);
         if ahead == 0 {
             return Verdict::Fresh;
         }
         // Sequence numbers wrap around: the nearer half of the circle lies ahead.
-        if ahead <= u32::MAX / 2 {
+        if ahead < SEQUENCES / 2 {
             return Verdict::Early { expected };
         }
         let same_place = known
             .recent
             .iter()
-            .find(|recent| recent.base_sequence == stamp.base_sequence);
+            .find(|recent| distance(recent.base_sequence, stamp.base_sequence) == 0);
         match same_place {
             Some(recent)
                 if (recent.fingerprint, recent.place.count) == (mark.fingerprint, mark.count) =>
@@ -131,7 +139,7 @@ impl<'a> Draft<'a> {
             Some(_) => Verdict::SequenceReused,
             None => {
                 let oldest = known.recent.front().map_or(expected, |r| r.base_sequence);
-                match oldest.wrapping_sub(stamp.base_sequence) <= u32::MAX / 2 {
+                match distance(stamp.base_sequence, oldest) < SEQUENCES / 2 {
                     true => Verdict::TooOld,
                     false => Verdict::SequenceReused,
                 }

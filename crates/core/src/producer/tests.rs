@@ -144,6 +144,27 @@ fn sequence_numbers_go_on_behind_their_greatest() {
 }
 
 #[test]
+fn sequence_numbers_may_wrap_around_where_kafkas_do() {
+    let last = i32::MAX.cast_unsigned();
+    for (count, next) in [(2, 0), (4, 2)] {
+        let mut state = Producers::default();
+        let before = mark(1, 0, last - 1, count);
+        state.apply(&before, Offset(0), Timestamp(0));
+        let after = mark(1, 0, next, 1);
+        assert_eq!(judge(&state, 0, &after), Verdict::Fresh);
+        state.apply(&after, Offset(count.into()), Timestamp(0));
+        for retry in [before, after] {
+            assert!(matches!(judge(&state, 0, &retry), Verdict::Again(_)));
+        }
+        assert_eq!(judge(&state, 0, &mark(1, 0, last - 2, 1)), Verdict::TooOld);
+        assert_eq!(
+            judge(&state, 0, &mark(1, 0, next + 2, 1)),
+            Verdict::Early { expected: next + 1 }
+        );
+    }
+}
+
+#[test]
 fn a_key_is_one_request_and_no_other() {
     let mut state = Producers::default();
     assert_eq!(judge(&state, 0, &keyed(1, 1)), Verdict::Fresh);
