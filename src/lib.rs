@@ -93,7 +93,8 @@ pub mod group {
 /// The REST API over the embedded broker.
 #[cfg(feature = "server")]
 pub mod http {
-    pub use pilgrimage_http::{Options, TlsError, TlsFiles, document};
+    pub use pilgrimage_http::{Options, document};
+    pub use pilgrimage_tls::{TlsError, TlsFiles};
 
     /// The listener.
     pub mod serve {

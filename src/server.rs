@@ -27,7 +27,8 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tasks::{Tasks, Unfinished};
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{AddressRange, InvalidSettings};
-use pilgrimage_http::{self as http, App, Tls, TlsError, serve};
+use pilgrimage_http::{self as http, App, serve};
+use pilgrimage_tls::{Tls, TlsError};
 
 pub use logging::log_to_stderr;
 

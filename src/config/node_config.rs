@@ -13,8 +13,8 @@ use super::{Config, ConfigError, Options, scaler, security, units};
 use crate::autoscale::Scaler;
 use pilgrimage_broker::AuthOptions;
 use pilgrimage_core::types::{AddressRange, HostPattern, InvalidAddressRange, Secret};
-use pilgrimage_http::TlsFiles;
 use pilgrimage_metadata::{EncryptionError, MasterKeys};
+use pilgrimage_tls::TlsFiles;
 
 /// All settings as they were given; an absent one has its default. The file has them all at its top level.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -11,7 +11,7 @@ use pilgrimage_broker::{AuthOptions, OidcOptions};
 use pilgrimage_core::auth::names;
 use pilgrimage_core::text_file;
 use pilgrimage_core::types::Secret;
-use pilgrimage_http::TlsFiles;
+use pilgrimage_tls::TlsFiles;
 
 const SESSION_TTL: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(365 * 24 * 3600);

@@ -1,15 +1,18 @@
-//! A node's memory budgets for requests and responses. All protocols draw on the same ones.
+//! A node's budgets for connections, requests and responses. All protocols draw on the same ones.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::connections::Connections;
 use pilgrimage_core::types::limits;
 
-/// Both budgets. Clones share them.
+/// All budgets. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Budgets {
+    /// For file descriptors.
+    pub connections: Connections,
     /// For request bodies that wait to be appended.
     pub requests: Admission,
     /// For responses that clients have not read yet.
@@ -19,6 +22,7 @@ pub struct Budgets {
 impl Default for Budgets {
     fn default() -> Self {
         Self {
+            connections: Connections::default(),
             requests: Admission::new(limits::INFLIGHT_PRODUCE_BYTES),
             responses: Memory::new(limits::UNREAD_ANSWER_BYTES, Duration::from_secs(10)),
         }

@@ -9,6 +9,7 @@ mod auth;
 mod brokers;
 pub mod budget;
 mod compaction;
+pub mod connections;
 mod coordinator_host;
 mod coordinators;
 mod embedded;

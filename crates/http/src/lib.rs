@@ -28,7 +28,7 @@ pub mod serve;
 mod subscriptions;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 
 use axum::http::HeaderValue;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -41,8 +41,6 @@ use pilgrimage_core::auth::Policy;
 use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
 
 pub use self::assets::Console;
-pub use self::conn::tls::Tls;
-pub use self::conn::tls::{TlsError, TlsFiles};
 pub use self::produce::forward::serve_passed;
 pub use self::routes::document;
 pub use self::routes::router;
@@ -78,8 +76,6 @@ pub struct App {
     publish_meter: router::Meter,
     /// Requests answered so far.
     requests: AtomicU64,
-    /// Connections open now.
-    connections: AtomicUsize,
 }
 
 impl App {
@@ -118,7 +114,6 @@ impl App {
             prometheus,
             publish_meter: router::Meter::new(produce::shortcut::ROUTE.to_owned()),
             requests: AtomicU64::new(0),
-            connections: AtomicUsize::new(0),
         })
     }
 

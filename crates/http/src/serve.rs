@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
@@ -15,8 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rustix::process::{Resource, getrlimit};
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -26,12 +24,14 @@ use tokio_util::sync::CancellationToken;
 use super::App;
 use super::conn::middleware::{self, Peer};
 use super::conn::timeouts::{Activity, Patience, PatientIo};
-use super::conn::tls::{self, Tls, TlsStream};
+use super::conn::tls;
 use super::error::ApiError;
+use pilgrimage_broker::connections::{Connections, Slot, accept};
 use pilgrimage_core::auth::Principal;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
-use pilgrimage_core::types::{Code, limits};
+use pilgrimage_core::types::Code;
+use pilgrimage_tls::{Tls, TlsStream, client_name};
 
 /// Connections that the kernel may hold for us while we are busy accepting.
 const BACKLOG: i32 = 4096;
@@ -79,18 +79,11 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             patience: Patience::default(),
-            connections: connection_limit(getrlimit(Resource::Nofile).current),
+            connections: Connections::limit(),
             drain: Duration::from_secs(10),
             tls: None,
         }
     }
-}
-
-/// Connections that leave the logs their file descriptors. Segments take up to half of `open_files`; an eighth
-/// stays free for directories, indexes, SQLite and other nodes.
-fn connection_limit(open_files: Option<u64>) -> usize {
-    let share = open_files.and_then(|files| usize::try_from(files / 8 * 3).ok());
-    share.unwrap_or(usize::MAX).min(limits::CONNECTIONS)
 }
 
 #[cfg(test)]
@@ -120,33 +113,22 @@ pub async fn serve(
     let mut refusals = JoinSet::new();
     let gauge = metrics::gauge!(telemetry::CONNECTIONS);
     loop {
-        let accepted = tokio::select! {
+        let (stream, from) = tokio::select! {
             () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
+            accepted = accept(&listener) => accepted,
             Some(_) = connections.join_next() => continue,
             Some(_) = refusals.join_next() => continue,
         };
-        let (stream, from) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                pause_after(&error).await;
-                continue;
-            }
-        };
-        if settings.connections <= app.connections.load(Ordering::Relaxed) {
+        let Some(slot) = app.budgets.connections.try_take(settings.connections) else {
             turn_away(stream, settings.tls.as_ref(), &mut refusals);
             continue;
-        }
-        app.connections.fetch_add(1, Ordering::Relaxed);
+        };
         gauge.increment(1.0);
         let (app, router, gauge, stop) = (app.clone(), router.clone(), gauge.clone(), stop.clone());
         let (tls, patience) = (settings.tls.clone(), settings.patience);
         connections.spawn(async move {
             // Counts the connection out however its task ends.
-            let _counted = Counted {
-                app: app.clone(),
-                gauge,
-            };
+            let _counted = Counted { _slot: slot, gauge };
             let Some(mut peer) = meet(&app, &stream, from) else {
                 return;
             };
@@ -157,7 +139,7 @@ pub async fn serve(
             Box::pin(async move {
                 if let Some(stream) = handshake(&tls, stream, from, patience.head, &stop).await {
                     peer.is_tls = true;
-                    peer.certificate_name = tls::client_name(&stream);
+                    peer.certificate_name = client_name(&stream);
                     serve_connection(Box::new(stream), peer, app, router, patience, stop).await;
                 }
             })
@@ -176,29 +158,14 @@ pub async fn serve(
 }
 
 struct Counted {
-    app: Arc<App>,
+    _slot: Slot,
     gauge: metrics::Gauge,
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.app.connections.fetch_sub(1, Ordering::Relaxed);
         self.gauge.decrement(1.0);
     }
-}
-
-/// A connection that broke before it was accepted is nobody's loss. When the process has no file
-/// descriptors left, accepting again at once would only spin.
-async fn pause_after(error: &io::Error) {
-    use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
-    if matches!(
-        error.kind(),
-        ConnectionAborted | ConnectionReset | Interrupted
-    ) {
-        return;
-    }
-    tracing::error!(%error, "accept failed");
-    tokio::time::sleep(Duration::from_millis(50)).await;
 }
 
 /// Tells everybody that the node is starting, until it is dropped. Whoever asks whether the process is alive
@@ -226,14 +193,11 @@ pub async fn hold_off(
     };
     let mut waiting = FuturesUnordered::new();
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept(), if waiting.len() < HELD_OFF => accepted,
+        let (stream, _) = tokio::select! {
+            accepted = accept(listener), if waiting.len() < HELD_OFF => accepted,
             Some(()) = waiting.next() => continue,
         };
-        match accepted {
-            Ok((stream, _)) => waiting.push(respond_once(stream, tls, &response)),
-            Err(error) => pause_after(&error).await,
-        }
+        waiting.push(respond_once(stream, tls, &response));
     }
 }
 
@@ -250,9 +214,7 @@ async fn respond_once(
         let Some(tls) = tls else {
             return exchange(stream, HEAD_WAIT, response).await;
         };
-        // Or the response would wait for the acknowledgement of the handshake's last message.
-        stream.set_nodelay(true)?;
-        let stream = tls.accept_http1(stream).await?;
+        let stream = tls::accept(tls, stream, tls::HTTP1).await?;
         // With TLS 1.2 the request is a round trip behind the handshake.
         exchange(stream, REFUSAL_TIMEOUT / 2, response).await
     };
@@ -307,7 +269,7 @@ async fn handshake(
     timeout: Duration,
     stop: &CancellationToken,
 ) -> Option<TlsStream> {
-    let accept = tokio::time::timeout(timeout, tls.accept(stream));
+    let accept = tokio::time::timeout(timeout, tls::accept(tls, stream, tls::ANY_HTTP));
     let accepted = stop.run_until_cancelled(accept).await?;
     accepted
         .unwrap_or_else(|elapsed| Err(elapsed.into()))
@@ -315,12 +277,8 @@ async fn handshake(
         .ok()
 }
 
-/// Sets a new connection's socket up and sees who is there.
+/// Sees who is at the other end of a new connection.
 fn meet(app: &App, stream: &TcpStream, from: SocketAddr) -> Option<Peer> {
-    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
-    // Both are about speed and tidiness, not about correctness.
-    let _ = stream.set_nodelay(true);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
     let here = stream.local_addr().ok()?;
     Some(Peer {
         principal: Principal::Anonymous {

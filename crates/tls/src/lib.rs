@@ -1,10 +1,12 @@
-//! Certificates, and which of them the HTTP clients and the listener of this project trust.
+//! Certificates, and which of them the HTTP clients and the listeners of this project trust.
 //!
 //! This crate is internal to `pilgrimage`. A reqwest client starts with no roots of ours: it gets them here.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod certificate;
+mod expiry;
 mod identity;
+mod listener;
 mod verify;
 
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 pub use certificate::Fields;
 pub use identity::certified_key;
+pub use listener::{Tls, TlsError, TlsFiles, TlsStream, client_name, starts_handshake};
 use pilgrimage_core::text_file;
 use verify::ServerVerifier;
 pub use verify::client_verifier;

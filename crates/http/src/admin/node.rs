@@ -48,7 +48,7 @@ pub(crate) async fn get_node(State(app): State<Arc<App>>) -> axum::Json<Node> {
         fsyncs: read(&stats.fsyncs),
         fsync_seconds: read(&stats.fsync_nanos) as f64 / 1e9,
         requests: app.requests.load(Ordering::Relaxed),
-        connections: app.connections.load(Ordering::Relaxed) as u64,
+        connections: app.budgets.connections.open() as u64,
         state: match problems(&app).first() {
             None => "ready".into(),
             Some(problem) => problem.clone(),

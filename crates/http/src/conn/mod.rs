@@ -1,6 +1,5 @@
 //! What applies to every connection and request: middleware, timeouts and memory budgets.
 
-mod expiry;
 pub(super) mod middleware;
 pub(super) mod response_budget;
 pub(super) mod tcp_acks;

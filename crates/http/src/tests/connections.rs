@@ -232,12 +232,7 @@ async fn slow_heads_silent_connections_and_unread_answers_are_cut_off() {
         "GET /v1/topics/t/records?limit=100&max_bytes=67108864 HTTP/1.1\r\nhost: localhost\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
     let gone = async {
-        while node
-            .app
-            .connections
-            .load(std::sync::atomic::Ordering::Relaxed)
-            != 0
-        {
+        while node.app.budgets.connections.open() != 0 {
             tokio::task::yield_now().await;
         }
     };

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
+use crate::Fields;
 use pilgrimage_core::telemetry::TLS_CERTIFICATE_EXPIRY;
 use pilgrimage_core::types::Timestamp;
-use pilgrimage_tls::Fields;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// How long before the expiry the warnings begin.
