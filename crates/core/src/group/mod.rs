@@ -17,6 +17,7 @@
 //!   nothing, so that it may be repeated (G5).
 
 mod balance;
+pub mod classic;
 mod poll;
 mod share;
 mod state;

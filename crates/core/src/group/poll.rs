@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Change, Group, Member, Offsets, Plan};
-use super::{MemberId, Subscription, Topics};
+use super::{MemberId, Subscription, Topics, classic};
 use crate::types::{Code, Offset, Partition, Timestamp, TopicId, limits};
 
 /// Older processes under one instance name that are known again. Each retry of a first poll may
@@ -316,6 +316,9 @@ impl Group {
 
     /// Whether somebody may join.
     fn admit(&self, poll: &Poll) -> Result<(), Refusal> {
+        if 0 < classic::member_count(self) {
+            self.check_empty()?;
+        }
         self.check_not_replaced(poll.member)?;
         match self.members.len() < limits::GROUP_MEMBERS || self.predecessor(poll).is_some() {
             true => Ok(()),

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::classic::{self, Classic};
 use super::{Start, Subscription};
 use crate::types::{Offset, Partition, Timestamp, TopicId, TopicName};
 
@@ -62,6 +63,9 @@ pub struct Group {
     pub(super) shared: BTreeMap<TopicId, Shared>,
     #[serde(rename = "o", default)]
     pub(super) offsets: BTreeMap<TopicId, Finished>,
+    /// Members in Kafka's classic protocol. A group has those or `members`, never both.
+    #[serde(rename = "k", default, skip_serializing_if = "classic::is_unstored")]
+    pub(super) classic: Option<Box<Classic>>,
     /// When the session of each member ends.
     #[serde(skip)]
     pub(super) sessions: BTreeMap<MemberId, u64>,
@@ -76,6 +80,7 @@ impl PartialEq for Group {
             && self.members == other.members
             && self.shared == other.shared
             && self.offsets == other.offsets
+            && self.stored_classic() == other.stored_classic()
     }
 }
 
@@ -156,6 +161,9 @@ pub(super) struct Next {
 pub(super) struct Finished {
     #[serde(rename = "o")]
     pub(super) offsets: BTreeMap<Partition, Offset>,
+    /// What Kafka clients committed with these offsets.
+    #[serde(rename = "m", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) metadata: BTreeMap<Partition, String>,
     /// Since when nobody reads it.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(super) unused: Option<Timestamp>,
@@ -346,7 +354,16 @@ impl Group {
                 }
             }
         }
+        if let Some(classic) = &mut self.classic {
+            classic.resume(now);
+        }
         self.wake = now;
+    }
+
+    fn stored_classic(&self) -> Option<&classic::Generation> {
+        let classic = self.classic.as_ref();
+        let classic = classic.filter(|_| !classic::is_unstored(&self.classic));
+        classic.map(|classic| &classic.stored)
     }
 
     /// A member has given a sign of life.
@@ -390,10 +407,17 @@ impl Group {
     }
 
     fn place(&mut self, offsets: &Offsets) {
+        // Metadata describes the offset that it came with. Classic members often repeat it, and replace it themselves.
+        let keeps_metadata = self.stored_classic().is_some_and(|it| it.has_members());
         for (topic, offsets) in offsets {
             let shared = self.slots(*topic).len() as u32;
             let finished = self.offsets.entry(*topic).or_default();
             finished.offsets.extend(offsets);
+            if !keeps_metadata {
+                finished
+                    .metadata
+                    .retain(|partition, _| !offsets.contains_key(partition));
+            }
             finished.unused = None;
             finished.partitions = finished.partitions.max(shared);
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::poll::Refusal;
 use super::state::{Change, Group, MemberId, Offsets, Plan};
-use super::{Subscription, Topics};
+use super::{Subscription, Topics, classic};
 use crate::types::{Offset, Partition, Timestamp, TopicId};
 
 /// How long offsets are kept that nobody reads on from, at least: as long as their topic keeps records.
@@ -14,7 +14,7 @@ pub const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 /// How often it is looked for them.
 const LOOK_MS: u64 = 3_600_000;
 /// A coordinator that looks at the time this much late could not hear its members either.
-const ASLEEP_MS: u64 = 1_000;
+pub(super) const ASLEEP_MS: u64 = 1_000;
 
 /// What a group is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl Group {
     /// # Errors
     /// [`Refusal::NotEmpty`] while members read it.
     pub fn forget(&mut self, topic: TopicId, now: u64) -> Result<Vec<Change>, Refusal> {
-        if self.shared.contains_key(&topic) {
+        if self.is_read(topic) {
             self.check_empty()?;
         }
         let mut changes = Vec::new();
@@ -137,7 +137,7 @@ impl Group {
     /// # Errors
     /// [`Refusal::NotEmpty`].
     pub fn check_empty(&self) -> Result<(), Refusal> {
-        match self.members.len() {
+        match self.members.len() + classic::member_count(self) {
             0 => Ok(()),
             members => Err(Refusal::NotEmpty(members)),
         }
@@ -165,7 +165,13 @@ impl Group {
 
     /// Whether there is nothing left to remember.
     pub fn is_unused(&self) -> bool {
-        self.members.is_empty() && self.offsets.is_empty()
+        self.members.is_empty() && self.offsets.is_empty() && !classic::needs_ticks(self)
+    }
+
+    /// Whether members of either protocol read the topic.
+    fn is_read(&self, topic: TopicId) -> bool {
+        let classic = self.classic.as_ref();
+        self.shared.contains_key(&topic) || classic.is_some_and(|classic| classic.uses(topic))
     }
 
     /// What time has brought about: sessions end, and offsets that nobody reads on from are
@@ -200,14 +206,18 @@ impl Group {
         self.wake
     }
 
-    /// The group as it is.
-    pub fn describe(&self) -> Description {
+    /// The phase of the members that poll.
+    pub(super) fn phase(&self) -> Phase {
         let mut slots = self.shared.values().flat_map(|shared| &shared.slots);
-        let phase = match self.members.is_empty() {
+        match self.members.is_empty() {
             true => Phase::Empty,
             false if slots.any(|slot| slot.next.is_some()) => Phase::Reconciling,
             false => Phase::Stable,
-        };
+        }
+    }
+
+    /// The group as it is.
+    pub fn describe(&self) -> Description {
         let members = self.members.iter().map(|(id, member)| {
             let mut partitions: BTreeMap<TopicId, Vec<Partition>> = BTreeMap::new();
             for (topic, partition) in &member.owns {
@@ -223,14 +233,18 @@ impl Group {
             }
         });
         let offsets = self.offsets.iter();
-        Description {
-            phase,
+        let mut description = Description {
+            phase: self.phase(),
             generation: self.generation,
             members: members.collect(),
             offsets: offsets
                 .map(|(topic, f)| (*topic, f.offsets.clone()))
                 .collect(),
+        };
+        if let Some(classic) = &self.classic {
+            classic.describe_in(&mut description);
         }
+        description
     }
 
     fn lose(&mut self, members: Vec<MemberId>, now: u64) -> Vec<Change> {
@@ -256,7 +270,7 @@ impl Group {
         };
         let (mut unused, mut over) = (Vec::new(), Vec::new());
         for (topic, finished) in &self.offsets {
-            if self.shared.contains_key(topic) {
+            if self.is_read(*topic) {
                 continue;
             }
             match finished.unused {

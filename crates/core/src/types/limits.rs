@@ -10,6 +10,16 @@ pub const GROUP_NAME_BYTES: usize = 249;
 pub const GROUP_MEMBERS: usize = 1_000;
 /// Most names and patterns of topics that one member of a group asks for.
 pub const SUBSCRIPTION_TOPICS: usize = 100;
+/// Greatest sum of the metadata of a Kafka group's members, and of their assignments, in bytes.
+pub const CLASSIC_GROUP_BYTES: usize = 4 * 1024 * 1024;
+/// Most assignment protocols of one member of a Kafka group.
+pub const CLASSIC_PROTOCOLS: usize = 16;
+/// Longest instance id, protocol type or protocol name in a Kafka group, in bytes.
+pub const CLASSIC_NAME_BYTES: usize = 255;
+/// Longest metadata of one committed offset, in bytes.
+pub const OFFSET_METADATA_BYTES: usize = 4 * 1024;
+/// Greatest sum of the metadata of one group's offsets, in bytes.
+pub const GROUP_OFFSET_METADATA_BYTES: usize = 1024 * 1024;
 /// Most partitions of one topic.
 pub const PARTITIONS_PER_TOPIC: u32 = 10_000;
 /// Most partitions over all topics of one node.

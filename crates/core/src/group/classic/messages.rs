@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::group::MemberId;
-use crate::types::{Offset, limits};
+use crate::types::{Offset, Partition, TopicId, limits};
 
 /// An assignment protocol that a member supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,7 +138,7 @@ pub struct Committed {
 }
 
 /// Committed offsets by topic and partition.
-pub type Commits = BTreeMap<(crate::types::TopicId, crate::types::Partition), Committed>;
+pub type Commits = BTreeMap<(TopicId, Partition), Committed>;
 
 /// The state of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,7 +212,10 @@ pub enum Refusal {
     )]
     TooLarge,
     /// `OFFSET_METADATA_TOO_LARGE` (12).
-    #[error("the metadata of an offset has at most {} bytes", limits::OFFSET_METADATA_BYTES)]
+    #[error(
+        "the metadata of an offset has at most {} bytes",
+        limits::OFFSET_METADATA_BYTES
+    )]
     OffsetMetadataTooLarge,
     /// `ILLEGAL_GENERATION` (22).
     #[error("the group is in another generation; join again")]

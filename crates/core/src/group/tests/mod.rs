@@ -1,7 +1,7 @@
 //! Promises of groups, one by one; then all at once, by simulation.
 
 mod balance;
-mod sim;
+pub(super) mod sim;
 
 use uuid::Uuid;
 

@@ -59,7 +59,7 @@ const MUTANTS: [Mutant; 10] = [
 
 /// Random numbers from a seed (SplitMix64).
 #[derive(Debug, Clone)]
-pub(super) struct Rng(pub(super) u64);
+pub(in crate::group) struct Rng(pub(in crate::group) u64);
 
 impl Rng {
     fn next(&mut self) -> u64 {
@@ -70,7 +70,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    pub(super) fn below(&mut self, n: u64) -> u64 {
+    pub(in crate::group) fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
@@ -78,7 +78,7 @@ impl Rng {
         from + self.below(to - from)
     }
 
-    pub(super) fn percent(&mut self, chance: u64) -> bool {
+    pub(in crate::group) fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 }
@@ -87,7 +87,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<Seen, String> {
     World::new(seed, mutant).run()
 }
 
-fn number(name: &str) -> Option<u64> {
+pub(in crate::group) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 

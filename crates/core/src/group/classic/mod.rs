@@ -1,0 +1,158 @@
+//! Kafka's classic group protocol (pure), in which a member computes the assignment (PROTOCOL G7 to G9).
+//!
+//! A rebalance has two rounds. The group holds every join until all members have rejoined, then begins a generation
+//! and sends the leader everyone's metadata. It holds every sync until the leader's has brought the assignments. Eager
+//! and cooperative rebalancing differ only in what clients put into those bytes.
+//!
+//! Only completed generations are stored. A new coordinator starts from the last one, and members repeat a rebalance
+//! that was under way. No reply may be sent before all [`Effects`] so far are committed.
+
+mod membership;
+mod messages;
+mod offsets;
+mod rebalance;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use messages::{
+    Assignment, Commits, Committed, Described, DescribedMember, Join, Joined, JoinedMember,
+    Leaving, Protocol, Refusal, Sender, State, Summary, SyncRequest, Synced,
+};
+pub use offsets::offset_metadata;
+pub(super) use rebalance::Classic;
+pub(super) use stored::{Generation, is_unstored};
+pub use view::{describe, summary};
+
+use super::{Change, Group, MemberId, Topics};
+
+/// Identifies a join or sync until its reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(pub u64);
+
+/// The reply to a join or sync.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reply {
+    /// A join succeeded.
+    Joined(Joined),
+    /// A sync succeeded.
+    Synced(Synced),
+    /// Either failed.
+    Refused(Refusal),
+}
+
+/// What the coordinator must do after a request or a tick.
+#[derive(Debug, Default, PartialEq)]
+pub struct Effects {
+    /// Whether to store the whole group, which includes `changes`.
+    pub store: bool,
+    /// What to append otherwise.
+    pub changes: Vec<Change>,
+    /// What to send once that is committed. Every ticket gets exactly one reply, now or later.
+    pub replies: Vec<(Ticket, Reply)>,
+}
+
+/// A [`Group`] at one moment, as members in the classic protocol use it.
+#[derive(Debug)]
+pub struct ClassicGroup<'a> {
+    group: &'a mut Group,
+    now: u64,
+    effects: Effects,
+}
+
+impl<'a> ClassicGroup<'a> {
+    /// `now` is in milliseconds of the coordinator's monotonic clock.
+    pub fn new(group: &'a mut Group, now: u64) -> Self {
+        let effects = Effects::default();
+        Self {
+            group,
+            now,
+            effects,
+        }
+    }
+
+    /// Joins or rejoins. `fresh` is a random id, which a new member gets.
+    pub fn join(&mut self, ticket: Ticket, join: &Join, fresh: MemberId) {
+        let joined = if self.group.members.is_empty() {
+            let classic = self.group.classic.get_or_insert_default();
+            classic.join(ticket, join, fresh, self.now, &mut self.effects)
+        } else {
+            let why = "the group has members that use HTTP";
+            Err(Refusal::InconsistentProtocol(why))
+        };
+        self.refuse(ticket, joined);
+    }
+
+    /// Requests a member's assignment. Of the partitions named for display, only those in `topics` are kept.
+    pub fn sync(&mut self, ticket: Ticket, sync: &SyncRequest, topics: &Topics) {
+        let synced = match &mut self.group.classic {
+            Some(classic) => classic.sync(ticket, sync, topics, self.now, &mut self.effects),
+            None => Err(Refusal::UnknownMember),
+        };
+        self.refuse(ticket, synced);
+    }
+
+    /// Renews a member's session.
+    ///
+    /// # Errors
+    /// [`Refusal::RebalanceInProgress`] tells the member to rejoin, and also renews its session.
+    pub fn heartbeat(&mut self, sender: &Sender) -> Result<(), Refusal> {
+        let classic = self.group.classic.as_mut().ok_or(Refusal::UnknownMember)?;
+        classic.heartbeat(sender, self.now)
+    }
+
+    /// Removes members, with one rebalance for all, and gives a result for each.
+    pub fn leave(&mut self, members: &[Leaving]) -> Vec<Result<(), Refusal>> {
+        match &mut self.group.classic {
+            Some(classic) => classic.leave(members, self.now, &mut self.effects),
+            None => vec![Err(Refusal::UnknownMember); members.len()],
+        }
+    }
+
+    /// Applies the timeouts. To be called several times a second while [`needs_ticks`] holds.
+    pub fn tick(&mut self) {
+        if let Some(classic) = &mut self.group.classic {
+            classic.tick(self.now, &mut self.effects);
+        }
+    }
+
+    /// What the calls so far require.
+    pub fn finish(self) -> Effects {
+        if let Some(classic) = self.group.classic.as_ref().filter(|_| self.effects.store) {
+            for (topic, finished) in &mut self.group.offsets {
+                // Retention starts again when the topic's readers are gone.
+                finished.unused.take_if(|_| classic.stored.reads(*topic));
+            }
+        }
+        self.effects
+    }
+
+    fn refuse(&mut self, ticket: Ticket, result: Result<(), Refusal>) {
+        if let Err(refusal) = result {
+            self.effects.replies.push((ticket, Reply::Refused(refusal)));
+        }
+    }
+}
+
+/// Whether the group has classic members, or has handed out an id that is still to be used.
+pub fn needs_ticks(group: &Group) -> bool {
+    let classic = group.classic.as_ref();
+    classic.is_some_and(|classic| !classic.members.is_empty() || !classic.pending.is_empty())
+}
+
+/// How many classic members the group has.
+pub fn member_count(group: &Group) -> usize {
+    let classic = group.classic.as_ref();
+    classic.map_or(0, |classic| classic.members.len())
+}
+
+/// Roughly the bytes that classic members and the metadata of offsets add to the stored group.
+pub fn stored_bytes(group: &Group) -> usize {
+    let members = group
+        .classic
+        .iter()
+        .flat_map(|it| it.stored.members.values());
+    let members = members.map(|member| member.join_bytes() + member.assigned.size());
+    members.sum::<usize>() + offsets::metadata_bytes(group)
+}
