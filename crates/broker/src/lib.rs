@@ -48,6 +48,8 @@ pub use enforcement::Decoded;
 pub use enforcement::Decoder;
 pub use enforcement::{DecodedRecord, TopicSchemaError};
 pub use error::{FetchError, ProduceError};
+#[doc(hidden)]
+pub use groups::{ByTopic, ClassicError, ClassicGroups};
 pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,

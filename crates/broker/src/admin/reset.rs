@@ -53,7 +53,8 @@ fn places(resets: &[OffsetReset]) -> Vec<Place> {
 
 impl Broker {
     /// Sets a group's offsets, forward or back, also while members read: they go on from there. With a topic,
-    /// a group that does not exist is made. Answers what was set; nothing if there is no such partition.
+    /// a group that does not exist is made. Answers what was set; nothing if there is no such partition. Refused
+    /// while the group has Kafka members.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -97,6 +98,7 @@ impl Broker {
                 group: group.clone(),
                 offsets: self.offsets_of(&places(&resets)).await?,
                 seen: seen.map(|seen| seen.group.offsets.clone()),
+                truncated: false,
             };
             self.consult(group, reset).await?;
         }
@@ -251,6 +253,7 @@ impl Broker {
                     group: group.clone(),
                     offsets,
                     seen: None,
+                    truncated: true,
                 };
                 (group.clone(), self.consult(&group, reset).await)
             })

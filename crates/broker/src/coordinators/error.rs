@@ -26,6 +26,9 @@ pub enum Denial {
     /// Groups and queues share their names.
     #[error("{0} is a consumer group, not a queue")]
     IsGroup(GroupName),
+    /// Only Kafka clients can join the group or move its offsets now. Occurs from cluster level 3.
+    #[error("group {0} has members that use the Kafka protocol; stop them first")]
+    HasKafkaMembers(GroupName),
     /// Another transaction was sent under this key.
     #[error("this idempotency key was already used for a different transaction")]
     KeyReused,
@@ -120,6 +123,7 @@ impl GroupError {
             Self::Denied(denial) => match denial {
                 Denial::NotFound(_) | Denial::NoQueue(_) => Code::GroupNotFound,
                 Denial::IsQueue(_) | Denial::IsGroup(_) => Code::Conflict,
+                Denial::HasKafkaMembers(_) => Code::GroupNotEmpty,
                 Denial::KeyReused => Code::IdempotencyKeyReuse,
                 Denial::EarlierUnfinished | Denial::TooLate | Denial::KeyOrdered => {
                     Code::Overloaded

@@ -173,10 +173,22 @@ impl Broker {
         coordinator: &Coordinator,
         question: Q,
     ) -> Result<(Result<Q::Answer, Denial>, Standing), Lost> {
+        let work = move |desk: &mut Desk<'_>| question.answer(desk);
+        self.begin_work(handle, coordinator, Q::CONFIRMED, work)
+            .await
+    }
+
+    /// As [`begin`](Self::begin), for a request that no other node sends. See [`Question::CONFIRMED`].
+    pub(super) async fn begin_work<T: Send + 'static>(
+        &self,
+        handle: &PartitionHandle,
+        coordinator: &Coordinator,
+        confirmed: bool,
+        work: impl FnOnce(&mut Desk<'_>) -> T + Send + 'static,
+    ) -> Result<(T, Standing), Lost> {
         let role = handle.role();
-        let asked = coordinator.begin(move |desk| question.answer(desk));
-        let (answer, keeping) = asked.await?;
-        let confirms = match Q::CONFIRMED && !keeping.changes() {
+        let (answer, keeping) = coordinator.begin(work).await?;
+        let confirms = match confirmed && !keeping.changes() {
             true => {
                 let round = self.node().next_round().await;
                 Some((round, handle.clone(), role, coordinator.clone()))

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
-use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
+use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics, classic};
 use pilgrimage_core::types::{GroupName, TopicId};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
@@ -24,7 +24,13 @@ fn act<T>(
     act: impl FnOnce(&mut Group, &Topics, u64) -> Result<(T, Vec<Change>), Refusal>,
 ) -> Result<T, Denial> {
     let (topics, now) = (desk.topics.clone(), desk.now);
-    let (answer, changes) = act(find(desk, &name)?, &topics, now)?;
+    let group = find(desk, &name)?;
+    let (answer, changes) = match act(group, &topics, now) {
+        Err(Refusal::NotEmpty(_)) if 0 < classic::member_count(group) => {
+            return Err(Denial::HasKafkaMembers(name));
+        }
+        acted => acted?,
+    };
     if !changes
         .iter()
         .all(|change| matches!(change, Change::Committed(_)))
@@ -146,10 +152,17 @@ pub(crate) struct Reset {
     pub(crate) group: GroupName,
     pub(crate) offsets: Offsets,
     pub(crate) seen: Option<Offsets>,
+    /// The log has lost the records at the old offsets, so Kafka members are no reason to refuse.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) truncated: bool,
 }
 
 question!(Reset, "/group/reset", (), |asked, desk| {
     act_or_make(desk, asked.group, |group, _, now| {
+        // Kafka members would not hear of the reset, and their next commit would undo it.
+        if 0 < classic::member_count(group) && !asked.truncated {
+            group.check_empty()?;
+        }
         for (topic, offsets) in asked.seen.iter().flat_map(|_| &asked.offsets) {
             let seen = asked.seen.as_ref().and_then(|seen| seen.get(topic));
             for partition in offsets.keys() {
@@ -171,24 +184,28 @@ question!(
     group::Description,
     |asked, desk| {
         let mut described = find(desk, &asked.0)?.describe();
-        // Offsets that a transaction commits are told with its records.
-        for (_, transaction) in desk.unfinished() {
-            if let Some((group, before)) = &transaction.before
-                && *group == asked.0
-            {
-                for (topic, partition) in &transaction.sources {
-                    let offsets = described.offsets.entry(*topic).or_default();
-                    match before.get(topic).and_then(|offsets| offsets.get(partition)) {
-                        Some(offset) => offsets.insert(*partition, *offset),
-                        None => offsets.remove(partition),
-                    };
-                }
-            }
-        }
+        hide_unfinished(desk, &asked.0, &mut described.offsets);
         Ok(described)
     },
     confirmed
 );
+
+/// Takes back the offsets of transactions whose records are not visible yet.
+pub(super) fn hide_unfinished(desk: &Desk<'_>, name: &GroupName, offsets: &mut Offsets) {
+    for (_, transaction) in desk.unfinished() {
+        if let Some((group, before)) = &transaction.before
+            && *group == *name
+        {
+            for (topic, partition) in &transaction.sources {
+                let offsets = offsets.entry(*topic).or_default();
+                match before.get(topic).and_then(|offsets| offsets.get(partition)) {
+                    Some(offset) => offsets.insert(*partition, *offset),
+                    None => offsets.remove(partition),
+                };
+            }
+        }
+    }
+}
 
 /// The group forgets how far it is in a topic; without a topic, the group goes.
 #[derive(Debug, Clone, Serialize, Deserialize)]

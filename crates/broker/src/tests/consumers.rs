@@ -1,5 +1,6 @@
 //! What consumers of an embedded broker are told, on real files.
 
+mod classic;
 mod consumer;
 mod harm;
 mod letters;

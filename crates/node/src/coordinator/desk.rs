@@ -1,7 +1,8 @@
-//! A request's access to the coordinator's state.
+//! The coordinator's state, as one request sees it.
 
 use std::sync::Arc;
 
+use super::classic::Waiters;
 use super::fold::{Entry, Fold, Held, Subject};
 use super::transaction::Transaction;
 use pilgrimage_core::group::Topics;
@@ -10,6 +11,7 @@ use pilgrimage_core::types::{GroupName, Timestamp};
 /// The state, for as long as one request looks at it.
 pub struct Desk<'a> {
     pub(super) fold: &'a mut Fold,
+    pub(super) waiters: &'a mut Waiters,
     pub(super) entries: Vec<(Subject, Entry)>,
     pub(super) stirs: bool,
     /// The topics that exist, at least as new as the metadata that gave this node the lead.

@@ -383,6 +383,7 @@ impl Entry {
                 let batches = transaction.appends.iter().map(|append| append.batch.len());
                 batches.sum::<usize>() / 3 * 4
             }
+            Self::Whole(Held::Group(group)) => group::classic::stored_bytes(group) / 3 * 4,
             Self::Whole(_) | Self::Group(_) | Self::Queue(_) | Self::Gone => 0,
         }
     }

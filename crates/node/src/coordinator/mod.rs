@@ -11,6 +11,7 @@
 //! and trims what stands before the oldest one that is needed.
 
 mod audit;
+mod classic;
 mod desk;
 mod fold;
 mod handle;

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::audit::{Audit, Folded};
+use super::classic::Waiters;
 use super::desk::Desk;
 use super::fold::{Entry, Fold, Subject, record};
 use super::handle::{Coordinator, Lost, Release, Work};
@@ -134,6 +135,15 @@ impl Gathered {
     /// into one batch.
     fn take_each(&mut self, entries: Vec<(Subject, Entry)>) {
         entries.into_iter().for_each(|entry| self.take(vec![entry]));
+    }
+
+    /// Holds responses until everything that they may have seen is committed.
+    fn hold(&mut self, releases: impl IntoIterator<Item = Release>, flight: &mut Option<Flight>) {
+        match flight {
+            _ if !self.entries.is_empty() => self.releases.extend(releases),
+            Some(flight) => flight.releases.extend(releases),
+            None => releases.into_iter().for_each(|release| release(Ok(()))),
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -292,6 +302,7 @@ impl Owner {
     ) -> bool {
         let mut gathered = Gathered::default();
         let mut flight: Option<Flight> = None;
+        let mut waiters = Waiters::new(&fold);
         let mut is_to_shorten = false;
         let (mut audit, mut audited) = (Audit::begin(), None);
         let mut ticks = tokio::time::interval(TICK);
@@ -388,11 +399,19 @@ impl Owner {
                     let ticked = fold.tick(self.now(), self.clock.now(), deletes_by, kept);
                     gathered.stirs |= !ticked.is_empty();
                     gathered.take_each(ticked);
+                    let mut desk = self.desk(&mut fold, &mut waiters);
+                    desk.tick_classic();
+                    gathered.take_each(desk.entries);
+                    gathered.hold(waiters.take_replies(), &mut flight);
                     is_to_shorten = true;
                 }
                 work = self.requests.recv(), if !gathered.is_full() && !self.notes.are_late(&fold) => {
                     let Some(work) = work else { return false };
-                    self.work(work, &mut fold, &mut gathered, &mut flight);
+                    let mut desk = self.desk(&mut fold, &mut waiters);
+                    let release = work(Some(&mut desk));
+                    gathered.stirs |= desk.stirs;
+                    gathered.take(desk.entries);
+                    gathered.hold(release.into_iter().chain(waiters.take_replies()), &mut flight);
                 }
                 folded = audit.folded(&self.partition), if audited.is_none() => audited = folded,
             }
@@ -441,32 +460,16 @@ impl Owner {
         fold.topics_changed(&self.topics, self.now())
     }
 
-    fn work(
-        &self,
-        work: Work,
-        fold: &mut Fold,
-        gathered: &mut Gathered,
-        flight: &mut Option<Flight>,
-    ) {
-        let mut desk = Desk {
+    fn desk<'a>(&self, fold: &'a mut Fold, waiters: &'a mut Waiters) -> Desk<'a> {
+        Desk {
             fold,
+            waiters,
             entries: Vec::new(),
             stirs: false,
             topics: self.topics.clone(),
             now: self.now(),
             wall: self.clock.now(),
             restored_at: self.restored_at,
-        };
-        let release = work(Some(&mut desk));
-        let (entries, stirs) = (desk.entries, desk.stirs);
-        gathered.take(entries);
-        gathered.stirs |= stirs;
-        let Some(release) = release else { return };
-        // An answer waits for everything that it may have seen.
-        match flight {
-            _ if !gathered.entries.is_empty() => gathered.releases.push(release),
-            Some(flight) => flight.releases.push(release),
-            None => release(Ok(())),
         }
     }
 

@@ -3,14 +3,36 @@
 //! The types of requests and responses are in `pilgrimage_core::group::classic` (`messages.rs`).
 
 mod error;
+mod offsets;
 
 pub use error::ClassicError;
 
-use crate::{Broker, UserBroker};
+use futures_util::future::try_join_all;
+use uuid::Uuid;
+
+use crate::coordinators::error::Denial;
+use crate::{Broker, GroupError, UserBroker};
+use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::classic::{
-    Committed, Described, Join, Joined, Leaving, Refusal, Sender, Summary, SyncRequest, Synced,
+    self, ClassicGroup, Described, Join, Joined, Leaving, Refusal, Reply, Sender, Summary,
+    SyncRequest, Synced, Ticket,
 };
-use pilgrimage_core::types::{GroupName, NodeId};
+use pilgrimage_core::group::{Group, MemberId, Topics};
+use pilgrimage_core::types::{GroupName, NodeId, limits};
+use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
+use pilgrimage_node::node::Site;
+
+/// The cluster level from which groups may store classic members and the metadata of offsets.
+const LEVEL: u32 = 3;
+
+/// Whether a response that changes nothing waits for proof that this node still coordinates the group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leadership {
+    /// For membership: a member that a former coordinator misleads cannot commit.
+    Assumed,
+    /// For offsets.
+    Confirmed,
+}
 
 /// A value for each partition, by topic name.
 pub type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
@@ -32,23 +54,53 @@ impl<'a> ClassicGroups<'a> {
 
     /// The node that coordinates the group, which need not exist. Needs `describe` on the group.
     pub async fn find_coordinator(&self, group: &str) -> Result<NodeId, ClassicError> {
-        todo!()
+        let name = self.authorize(Operation::Describe, group).await?;
+        self.check_level()?;
+        let (topic, partition) = self.broker.coordinator_of(&name).await?;
+        let node = self.broker.node();
+        match node
+            .site(&topic, partition)
+            .await
+            .map_err(GroupError::from)?
+        {
+            Site::Here(_) => Ok(node.id()),
+            Site::There(leader) => Ok(leader),
+        }
     }
 
     /// Joins the group, and returns once the rebalance has all its members, which may take as long as their rebalance
     /// timeouts. Dropping the future leaves the member in the group. Needs `read` on the group.
     pub async fn join(&self, group: &str, join: Join) -> Result<Joined, ClassicError> {
-        todo!()
+        let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
+        let request = move |group: &mut ClassicGroup<'_>, ticket, _: &Topics| {
+            group.join(ticket, &join, fresh)
+        };
+        match self.wait(group, request).await? {
+            Reply::Joined(joined) => Ok(joined),
+            Reply::Refused(refusal) => Err(refusal.into()),
+            Reply::Synced(_) => Err(Refusal::RebalanceInProgress.into()),
+        }
     }
 
     /// Returns the member's assignment once the leader has sent it and it is stored. Needs `read` on the group.
     pub async fn sync(&self, group: &str, sync: SyncRequest) -> Result<Synced, ClassicError> {
-        todo!()
+        let request = move |group: &mut ClassicGroup<'_>, ticket, topics: &Topics| {
+            group.sync(ticket, &sync, topics)
+        };
+        match self.wait(group, request).await? {
+            Reply::Synced(synced) => Ok(synced),
+            Reply::Refused(refusal) => Err(refusal.into()),
+            Reply::Joined(_) => Err(Refusal::RebalanceInProgress.into()),
+        }
     }
 
     /// Renews a member's session. Needs `read` on the group.
     pub async fn heartbeat(&self, group: &str, sender: Sender) -> Result<(), ClassicError> {
-        todo!()
+        let name = self.authorize(Operation::Read, group).await?;
+        let beat = self.run(name, Leadership::Assumed, move |desk, name| {
+            desk.classic(name, |group| group.heartbeat(&sender))
+        });
+        Ok(beat.await??)
     }
 
     /// Removes members, and gives a result for each, in order. Needs `read` on the group.
@@ -57,38 +109,151 @@ impl<'a> ClassicGroups<'a> {
         group: &str,
         members: Vec<Leaving>,
     ) -> Result<Vec<Result<(), Refusal>>, ClassicError> {
-        todo!()
-    }
-
-    /// Commits offsets, which may move backwards or past the end, and gives a result for each, in order. The outer
-    /// error applies to every partition. Needs `read` on the group and on each topic.
-    pub async fn commit_offsets(
-        &self,
-        group: &str,
-        sender: Sender,
-        offsets: ByTopic<Committed>,
-    ) -> Result<ByTopic<Result<(), ClassicError>>, ClassicError> {
-        todo!()
-    }
-
-    /// The committed offsets of the named partitions, in order, or of all topics that the caller may describe. An
-    /// unknown group, topic or partition has no offset, which is no error. Needs `describe` on the group and on each
-    /// named topic.
-    pub async fn fetch_offsets(
-        &self,
-        group: &str,
-        topics: Option<Vec<(String, Vec<i32>)>>,
-    ) -> Result<ByTopic<Result<Option<Committed>, ClassicError>>, ClassicError> {
-        todo!()
+        let name = self.authorize(Operation::Read, group).await?;
+        if limits::GROUP_MEMBERS < members.len() {
+            return Err(Refusal::Full.into());
+        }
+        let left = self.run(name, Leadership::Assumed, move |desk, name| {
+            desk.classic(name, |group| group.leave(&members))
+        });
+        left.await
     }
 
     /// The group and its members; none if it does not exist, which Kafka calls `Dead`. Needs `describe` on the group.
     pub async fn describe(&self, group: &str) -> Result<Option<Described>, ClassicError> {
-        todo!()
+        let name = self.authorize(Operation::Describe, group).await?;
+        let described = self.run(name, Leadership::Assumed, |desk, name| {
+            Some(find(desk, name)?.map(classic::describe))
+        });
+        described.await
     }
 
     /// The groups that this node coordinates and the caller may describe, by name, including those of HTTP consumers.
     pub async fn list(&self) -> Result<Vec<(GroupName, Summary)>, ClassicError> {
-        todo!()
+        if !self.broker.has_groups() {
+            return Ok(Vec::new());
+        }
+        let topic = self.broker.groups_topic().await?;
+        let hosted = self.broker.parts.coordinators.hosted();
+        let mut lists = Vec::new();
+        for handle in topic.hosted().filter(|handle| handle.role().leads) {
+            let host = hosted.get(&handle.name().partition);
+            let (_, coordinator) = host.ok_or(ClassicError::CoordinatorLoading)?;
+            lists.push(coordinator.ask(|desk| summaries(desk)));
+        }
+        // Clients retry this error in a list, but not `NotCoordinator`.
+        let lists = try_join_all(lists)
+            .await
+            .map_err(|_| ClassicError::CoordinatorLoading)?;
+        let mut groups: Vec<_> = lists.into_iter().flatten().collect();
+        groups.retain(|(name, _)| {
+            name.subscription().is_none() && self.may_describe(&Resource::Group(name.clone()))
+        });
+        groups.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(groups)
     }
+
+    /// Checks the group's name and the caller's right to it.
+    async fn authorize(
+        &self,
+        operation: Operation,
+        group: &str,
+    ) -> Result<GroupName, ClassicError> {
+        let name = GroupName::try_from(group)
+            .map_err(|error| ClassicError::InvalidGroupId(error.to_string()))?;
+        if name.subscription().is_some() {
+            return Err(ClassicError::InvalidGroupId(format!(
+                "{name} is reserved for a push subscription"
+            )));
+        }
+        if let Some(user) = self.user {
+            let allowed = user
+                .authorize(operation, &Resource::Group(name.clone()))
+                .await;
+            allowed.map_err(|error| {
+                ClassicError::from_auth(&error, ClassicError::GroupAuthorizationFailed)
+            })?;
+        }
+        Ok(name)
+    }
+
+    fn may_describe(&self, resource: &Resource) -> bool {
+        self.user
+            .is_none_or(|user| user.may(Operation::Describe, resource))
+    }
+
+    fn check_level(&self) -> Result<(), ClassicError> {
+        match self.broker.node().store().catalog().level() {
+            LEVEL.. => Ok(()),
+            level => Err(ClassicError::CoordinatorNotAvailable(format!(
+                "Kafka groups need cluster level {LEVEL}, and the cluster is at level {level}: upgrade every node, \
+                 then run `pilgrimage cluster finalize`"
+            ))),
+        }
+    }
+
+    /// Runs `work` in the group's coordinator, and returns once all that it changed or saw is committed. `work`
+    /// returns none if the name is that of a queue.
+    async fn run<T: Send + 'static>(
+        &self,
+        name: GroupName,
+        leadership: Leadership,
+        work: impl FnOnce(&mut Desk<'_>, &GroupName) -> Option<T> + Send + 'static,
+    ) -> Result<T, ClassicError> {
+        self.check_level()?;
+        let (topic, partition) = self.broker.coordinator_of(&name).await?;
+        // It may also have just become the leader, and have no coordinator yet.
+        let absent = || match topic.leading(partition) {
+            Ok(Some(_)) => ClassicError::CoordinatorLoading,
+            Ok(None) | Err(_) => ClassicError::NotCoordinator,
+        };
+        let hosted = self.broker.parts.coordinators.hosted();
+        let (handle, coordinator) = hosted.get(&partition).ok_or_else(absent)?;
+        let work = move |desk: &mut Desk<'_>| {
+            work(desk, &name)
+                .ok_or_else(|| ClassicError::InvalidGroupId(Denial::IsQueue(name).to_string()))
+        };
+        let confirmed = leadership == Leadership::Confirmed;
+        let (response, standing) = match self
+            .broker
+            .begin_work(handle, coordinator, confirmed, work)
+            .await
+        {
+            Err(Lost::NotHere) => return Err(absent()),
+            begun => begun?,
+        };
+        self.broker.stands(Some(standing)).await?;
+        response
+    }
+
+    /// Runs a join or sync, and waits outside the coordinator's task for its reply.
+    async fn wait(
+        &self,
+        group: &str,
+        request: impl FnOnce(&mut ClassicGroup<'_>, Ticket, &Topics) + Send + 'static,
+    ) -> Result<Reply, ClassicError> {
+        let name = self.authorize(Operation::Read, group).await?;
+        let reply = self.run(name, Leadership::Assumed, |desk, name| {
+            let topics = desk.topics.clone();
+            desk.classic_waiting(name, |group, ticket| request(group, ticket, &topics))
+        });
+        reply.await?.await.map_err(|_| ClassicError::NotCoordinator)
+    }
+}
+
+/// The group of that name, if there is one; none if it is a queue.
+fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Option<Option<&'a Group>> {
+    match desk.held(&Subject::Group(name.clone())) {
+        Some(Held::Group(group)) => Some(Some(group)),
+        Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => None,
+        None => Some(None),
+    }
+}
+
+fn summaries(desk: &Desk<'_>) -> Vec<(GroupName, Summary)> {
+    let groups = desk.groups().filter_map(|(name, held)| match held {
+        Held::Group(group) => Some((name.clone(), classic::summary(group))),
+        Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+    });
+    groups.collect()
 }

@@ -1,0 +1,149 @@
+//! Committing and fetching offsets for Kafka clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ByTopic, ClassicError, ClassicGroups, Leadership, find};
+use crate::groups::requests::hide_unfinished;
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::group::classic::{Commits, Committed, Sender, offset_metadata};
+use pilgrimage_core::types::{GroupName, Partition, Shape, TopicId, TopicName};
+
+/// The partition with this index, if the topic has it.
+fn locate(topic: Shape, index: i32) -> Option<(TopicId, Partition)> {
+    let index = u32::try_from(index)
+        .ok()
+        .filter(|it| *it < topic.partitions)?;
+    Some((topic.id, Partition(index)))
+}
+
+impl ClassicGroups<'_> {
+    /// Commits offsets, which may move backwards or past the end, and gives a result for each, in order. The outer
+    /// error applies to every partition. Needs `read` on the group and on each topic.
+    pub async fn commit_offsets(
+        &self,
+        group: &str,
+        sender: Sender,
+        offsets: ByTopic<Committed>,
+    ) -> Result<ByTopic<Result<(), ClassicError>>, ClassicError> {
+        let name = self.authorize(Operation::Read, group).await?;
+        let (mut commits, mut results) = (Commits::new(), Vec::new());
+        for (topic_name, partitions) in offsets {
+            let topic = self.topic(Operation::Read, &topic_name).await;
+            let partitions = partitions.into_iter().map(|(index, commit)| {
+                let accepted = topic.clone().and_then(|topic| {
+                    let key = topic.and_then(|topic| locate(topic, index));
+                    let key = key.ok_or(ClassicError::UnknownTopicOrPartition)?;
+                    commit.validate()?;
+                    commits.insert(key, commit);
+                    Ok(())
+                });
+                (index, accepted)
+            });
+            results.push((topic_name, partitions.collect()));
+        }
+        let committed = self.run(name, Leadership::Confirmed, move |desk, name| {
+            desk.classic(name, |group| group.commit(&sender, &commits))
+        });
+        committed.await??;
+        Ok(results)
+    }
+
+    /// The committed offsets of the named partitions, in order, or of all topics that the caller may describe. An
+    /// unknown group, topic or partition has no offset, which is no error. Needs `describe` on the group and on each
+    /// named topic.
+    pub async fn fetch_offsets(
+        &self,
+        group: &str,
+        topics: Option<Vec<(String, Vec<i32>)>>,
+    ) -> Result<ByTopic<Result<Option<Committed>, ClassicError>>, ClassicError> {
+        let name = self.authorize(Operation::Describe, group).await?;
+        let Some(topics) = topics else {
+            return Ok(self.by_topic(self.committed(name, None).await?));
+        };
+        let mut found = Vec::new();
+        for (topic_name, _) in &topics {
+            found.push(self.topic(Operation::Describe, topic_name).await);
+        }
+        let ids = found.iter().flatten().flatten().map(|topic| topic.id);
+        let commits = self.committed(name, Some(ids.collect())).await?;
+        let topics = topics
+            .into_iter()
+            .zip(found)
+            .map(|((name, partitions), topic)| {
+                let partitions = partitions.into_iter().map(|index| {
+                    let commit = topic
+                        .clone()
+                        .map(|topic| commits.get(&locate(topic?, index)?).cloned());
+                    (index, commit)
+                });
+                (name, partitions.collect())
+            });
+        Ok(topics.collect())
+    }
+
+    /// Checks the caller's right to a topic, and then looks it up.
+    async fn topic(&self, operation: Operation, name: &str) -> Result<Option<Shape>, ClassicError> {
+        let Some(name) = TopicName::try_from(name)
+            .ok()
+            .filter(|it| !it.is_internal())
+        else {
+            return Ok(None);
+        };
+        if let Some(user) = self.user {
+            let allowed = user
+                .authorize(operation, &Resource::Topic(name.clone()))
+                .await;
+            allowed.map_err(|error| {
+                ClassicError::from_auth(&error, ClassicError::TopicAuthorizationFailed)
+            })?;
+        }
+        Ok(self.broker.node().find_topic(&name).map(|topic| Shape {
+            id: topic.entry.id,
+            partitions: topic.entry.settings.partitions,
+        }))
+    }
+
+    /// The group's offsets in these topics, or in all.
+    async fn committed(
+        &self,
+        name: GroupName,
+        topics: Option<BTreeSet<TopicId>>,
+    ) -> Result<Commits, ClassicError> {
+        let commits = self.run(name, Leadership::Confirmed, move |desk, name| {
+            let mut offsets = find(desk, name)?
+                .map(|group| group.describe().offsets)
+                .unwrap_or_default();
+            hide_unfinished(desk, name, &mut offsets);
+            offsets.retain(|topic, _| topics.as_ref().is_none_or(|it| it.contains(topic)));
+            let group = find(desk, name)?;
+            let commits = offsets.into_iter().flat_map(|(topic, offsets)| {
+                offsets.into_iter().map(move |(partition, offset)| {
+                    let metadata = group.map_or("", |it| offset_metadata(it, topic, partition));
+                    let metadata = metadata.to_owned();
+                    ((topic, partition), Committed { offset, metadata })
+                })
+            });
+            Some(commits.collect())
+        });
+        commits.await
+    }
+
+    /// Those of the offsets whose topics exist and may be described, by topic name.
+    fn by_topic(&self, commits: Commits) -> ByTopic<Result<Option<Committed>, ClassicError>> {
+        let mut names = self
+            .broker
+            .node()
+            .names(commits.keys().map(|(topic, _)| *topic));
+        names.retain(|_, name| {
+            !name.is_internal() && self.may_describe(&Resource::Topic(name.clone()))
+        });
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for ((topic, partition), commit) in commits {
+            if let Some(name) = names.get(&topic) {
+                let partitions = topics.entry(name.to_string()).or_default();
+                partitions.push((partition.0.cast_signed(), Ok(Some(commit))));
+            }
+        }
+        topics.into_iter().collect()
+    }
+}

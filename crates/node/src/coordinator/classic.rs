@@ -1,0 +1,118 @@
+//! Runs groups in Kafka's classic protocol: stores what they change, and holds the joins and syncs that wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
+
+use tokio::sync::oneshot;
+
+use super::desk::Desk;
+use super::fold::{Entry, Fold, Held, Subject};
+use super::handle::Release;
+use pilgrimage_core::group::Group;
+use pilgrimage_core::group::classic::{self, ClassicGroup, Reply, Ticket};
+use pilgrimage_core::types::GroupName;
+
+/// The requests that wait, at most one for each member. Dropping this, as a coordinator does when it loses its
+/// leadership, fails them all.
+#[derive(Default)]
+pub(super) struct Waiters {
+    next_ticket: u64,
+    // `Desk` is a released type, and stays `RefUnwindSafe`.
+    waiting: AssertUnwindSafe<BTreeMap<Ticket, oneshot::Sender<Reply>>>,
+    /// Replies that are decided, but not yet tied to an append.
+    ready: Vec<(Ticket, Reply)>,
+    /// The groups whose timeouts run.
+    active: BTreeSet<GroupName>,
+}
+
+impl Waiters {
+    pub(super) fn new(fold: &Fold) -> Self {
+        let active = fold.groups().filter_map(|held| match held {
+            (Subject::Group(name), Held::Group(group)) if classic::needs_ticks(group) => {
+                Some(name.clone())
+            }
+            _ => None,
+        });
+        Self {
+            active: active.collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Sends the decided replies when it is called with success; none if there are none.
+    pub(super) fn take_replies(&mut self) -> Option<Release> {
+        if self.ready.is_empty() {
+            return None;
+        }
+        let ready = self.ready.drain(..);
+        let replies: Vec<_> = ready
+            .filter_map(|(ticket, reply)| Some((self.waiting.remove(&ticket)?, reply)))
+            .collect();
+        Some(Box::new(move |committed| {
+            for (sender, reply) in replies.into_iter().filter(|_| committed.is_ok()) {
+                // The client may have disconnected.
+                let _ = sender.send(reply);
+            }
+        }))
+    }
+}
+
+impl Desk<'_> {
+    /// Runs a request on a group, which is created if the request leaves something to remember. None if the name is
+    /// that of a queue.
+    #[doc(hidden)]
+    pub fn classic<T>(
+        &mut self,
+        name: &GroupName,
+        request: impl FnOnce(&mut ClassicGroup<'_>) -> T,
+    ) -> Option<T> {
+        let subject = Subject::Group(name.clone());
+        let mut created = None;
+        let group = match self.fold.held(&subject) {
+            Some(Held::Group(group)) => group,
+            Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+            None => created.insert(Box::<Group>::default()),
+        };
+        let mut classic = ClassicGroup::new(group, self.now);
+        let response = request(&mut classic);
+        let effects = classic.finish();
+        self.waiters.ready.extend(effects.replies);
+        if classic::needs_ticks(group) {
+            self.waiters.active.insert(name.clone());
+        }
+        let entry = match effects.store {
+            true => Entry::Whole(Held::Group(group.clone())),
+            false => Entry::Group(effects.changes),
+        };
+        match created {
+            Some(group) if group.is_unused() => {}
+            Some(group) => self.put(subject, Held::Group(group)),
+            None => self.write(subject, entry),
+        }
+        Some(response)
+    }
+
+    /// As [`classic`](Self::classic), for a join or sync. The reply arrives once all that it shows is committed. The
+    /// channel closes instead if that fails, or if this node stops coordinating the group.
+    #[doc(hidden)]
+    pub fn classic_waiting(
+        &mut self,
+        name: &GroupName,
+        request: impl FnOnce(&mut ClassicGroup<'_>, Ticket),
+    ) -> Option<oneshot::Receiver<Reply>> {
+        let ticket = Ticket(self.waiters.next_ticket);
+        self.waiters.next_ticket += 1;
+        self.classic(name, |group| request(group, ticket))?;
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.waiting.insert(ticket, sender);
+        Some(receiver)
+    }
+
+    /// Applies the timeouts of all classic groups.
+    pub(super) fn tick_classic(&mut self) {
+        // A group that still needs ticks is added again.
+        for name in std::mem::take(&mut self.waiters.active) {
+            self.classic(&name, |group| group.tick());
+        }
+    }
+}
