@@ -36,7 +36,7 @@ enum Action {
         /// The group's name.
         group: GroupName,
     },
-    /// Move a group's offsets forward or back. Members continue from there.
+    /// Move a group's offsets forward or back. HTTP members continue from there; Kafka members must stop first.
     Reset {
         /// The group's name.
         group: GroupName,

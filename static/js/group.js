@@ -7,7 +7,7 @@ import { single } from "./directory.js";
 import { button, gauge, h, iconButton, pagedTable, painted, setText, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, span } from "./format.js";
-import { doneOf, groupFindings, groupStateOf, lagOf, learn, memberName, placeOf } from "./groups.js";
+import { doneOf, groupFindings, groupStateOf, lagOf, learn, memberName, placeOf, usesKafka } from "./groups.js";
 import { pace } from "./pace.js";
 import { decode, recordFacts } from "./record.js";
 import { resetDialog } from "./reset.js";
@@ -70,7 +70,9 @@ export function group(root, signal, name) {
   const ageOf = (at) => at.lag_ms ?? null;
   const greatest = (lags) => lags.reduce((most, lag) => Math.max(most, lag ?? 0), 0);
   const offsetsOf = (chosen) => resetDialog({ group: name }, found.offsets, {
-    intro: found.members.length === 0 ? "The group's next consumer starts at the new offsets." : "The members continue at the new offsets immediately. Their uncommitted progress is discarded.",
+    intro: found.members.length === 0 ? "The group's next consumer starts at the new offsets."
+      : usesKafka(found) ? "The group has Kafka members: stop them first, or its offsets cannot be set."
+        : "The members continue at the new offsets immediately. Their uncommitted progress is discarded.",
     chosen,
     done: () => load(),
   });

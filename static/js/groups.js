@@ -24,6 +24,13 @@ export const placeOf = ({ topic, partition }) => `${topic}/${partition}`;
 /** What a member is called by people. */
 export const memberName = ({ instance, member }) => instance ?? member;
 
+/**
+ * Whether a group's members are Kafka clients.
+ * @param {{ members: { client?: string }[] }} group
+ * @returns {boolean}
+ */
+export const usesKafka = ({ members }) => members.some(({ client }) => client?.startsWith("Kafka client ") ?? false);
+
 /** Everything below is finished, or was deleted before it could be; `null` if the leader does not say. */
 export const doneOf = (at) => (at.lag === undefined ? null : at.high_watermark - at.lag);
 
@@ -67,7 +74,10 @@ export function groupFindings(group, steps, ageOf = () => null) {
       });
     }
     if (group.state === "reconciling") {
-      found.push({ severity: "notice", text: "the group is rebalancing", hint: "a member releases its partitions at its next poll, or when its session expires" });
+      const hint = usesKafka(group)
+        ? "the rebalance ends when every member has rejoined or timed out"
+        : "a member releases its partitions at its next poll, or when its session expires";
+      found.push({ severity: "notice", text: "the group is rebalancing", hint });
     }
     const left = group.state === "stable" ? waiting.filter((at) => at.member === undefined) : [];
     for (const topic of new Set(left.map((at) => at.topic))) {
@@ -82,7 +92,8 @@ export function groupFindings(group, steps, ageOf = () => null) {
     const oldest = still.length === 0 && waiting.filter((at) => OLD_MS <= ageOf(at)).sort((a, b) => ageOf(b) - ageOf(a))[0];
     if (oldest) found.push({ severity: "notice", text: `in ${placeOf(oldest)} the group is ${span(ageOf(oldest))} and ${behind(oldest)}`, at: oldest });
     const idle = group.members.filter((one) => one.assignment.length === 0);
-    if (group.state === "stable" && idle.length !== 0) {
+    // Kafka groups that do not consume, such as Kafka Connect's, have no partitions at all.
+    if (group.state === "stable" && idle.length !== 0 && !(usesKafka(group) && idle.length === group.members.length)) {
       const why = idle.length === group.members.length ? "none of the subscribed topics exists" : "there are more members than partitions";
       found.push({ severity: "notice", text: `${plural(idle.length, "member")} of ${count(group.members.length)} ${idle.length === 1 ? "has" : "have"} no partition: ${why}` });
     }
