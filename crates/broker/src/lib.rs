@@ -33,6 +33,8 @@ mod transactions;
 mod write;
 
 pub use admin::autoscaler;
+#[doc(hidden)]
+pub use admin::{AnnounceError, KafkaAddress, KafkaBrokers};
 pub use admin::{
     Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, Lags, ListedGroup,
     ListedQueue, Load, MetadataReport, NodeDescription, NodeReport, OffsetReset, Page,
@@ -67,11 +69,15 @@ pub use pilgrimage_node::replica::{DamageState, DamagedRange};
 pub use queues::feed::Feed;
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
+#[doc(hidden)]
+pub use topics::{LedPartition, LocalTopics};
 pub use topics::{PartitionStatus, TopicDescription};
 pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
 pub use write::{
     Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,
 };
+#[doc(hidden)]
+pub use write::{OrderedAppend, OrderedBatch};
 
 use std::sync::{Arc, Weak};
 

@@ -100,6 +100,16 @@ pub const REQUEST_SECONDS: &str = "request_duration_seconds";
 pub const REQUESTS: &str = "pilgrimage_requests_total";
 /// Connections open now.
 pub const CONNECTIONS: &str = "pilgrimage_connections";
+/// Kafka connections open now.
+pub const KAFKA_CONNECTIONS: &str = "pilgrimage_kafka_connections";
+/// Kafka requests, by API.
+pub const KAFKA_REQUESTS: &str = "pilgrimage_kafka_requests_total";
+/// Kafka responses that had an error, by API and error.
+pub const KAFKA_ERRORS: &str = "pilgrimage_kafka_errors_total";
+/// Bytes of Kafka requests.
+pub const KAFKA_RECEIVED_BYTES: &str = "pilgrimage_kafka_received_bytes_total";
+/// Bytes of Kafka responses.
+pub const KAFKA_SENT_BYTES: &str = "pilgrimage_kafka_sent_bytes_total";
 /// Record bytes appended.
 pub const BYTES_IN: &str = "pilgrimage_bytes_in_total";
 /// Record bytes handed to readers.

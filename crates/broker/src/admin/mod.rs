@@ -3,6 +3,7 @@
 pub mod autoscaler;
 pub(super) mod consumers;
 mod health;
+mod kafka;
 mod level;
 pub(super) mod load;
 pub(super) mod reassign;
@@ -14,6 +15,7 @@ mod status;
 
 pub use consumers::{Lags, ListedGroup, ListedQueue, Page};
 pub use health::{Finding, Severity};
+pub use kafka::{AnnounceError, KafkaAddress, KafkaBrokers};
 pub use load::{Load, Process};
 pub use recover::Recovered;
 pub use report::{MetadataReport, NodeReport, PartitionProgress};
@@ -288,6 +290,9 @@ impl Broker {
         };
         status.findings = health::findings(&status, &ailing);
         status.findings.extend(self.autoscaler_findings());
+        status
+            .findings
+            .extend(KafkaBrokers::of(self).findings(&status.nodes));
         status.findings.sort_by_key(|finding| finding.severity);
         status
     }

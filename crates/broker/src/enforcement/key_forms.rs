@@ -160,7 +160,7 @@ impl Converter {
                     let converted = self.convert(schemas, &key);
                     if converted.map_err(|why| self.refusal(count, &why))? != key {
                         let why = "this key has another form, and binary batches are not converted \
-                                   or encoded; send the records as JSON";
+                                   or encoded, nor are Kafka's; send the records as JSON";
                         return Err(self.refusal(count, why));
                     }
                 }

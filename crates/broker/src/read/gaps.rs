@@ -6,7 +6,7 @@ use pilgrimage_core::record::with_records;
 use pilgrimage_core::types::{FetchPosition, Partition, ReadReplica, TopicName};
 
 /// Least bytes of a read within a gap, which may consist of many empty batches.
-const GAP_READ_BYTES: usize = 64 * 1024;
+pub(super) const GAP_READ_BYTES: usize = 64 * 1024;
 
 impl Source {
     /// As [`fetch`](Self::fetch), but every batch has a record at or after `from`. No batches means that there is no

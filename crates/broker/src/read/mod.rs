@@ -3,6 +3,7 @@
 mod follower;
 mod gaps;
 pub(super) mod keys;
+mod led;
 pub(super) mod peer;
 pub(super) mod positions;
 mod records;
@@ -261,6 +262,17 @@ impl Broker {
         position: FetchPosition,
         max_bytes: usize,
     ) -> Result<Result<Fetched, FetchError>, NotLeader> {
+        let read = self.read_here(handle, position, max_bytes).await?;
+        Ok(read.map(|(batches, end)| self.fetched(batches, position, end)))
+    }
+
+    /// The batches of a fetch and the end of what readers may see, not yet counted as given out.
+    async fn read_here(
+        &self,
+        handle: &PartitionHandle,
+        position: FetchPosition,
+        max_bytes: usize,
+    ) -> Result<Result<(Bytes, Offset), FetchError>, NotLeader> {
         if let Err(error) = self.check_kept(handle, position) {
             return Ok(Err(error));
         }
@@ -300,11 +312,7 @@ impl Broker {
             {
                 return Ok(Err(error.into()));
             }
-            return Ok(Ok(Fetched {
-                batches: Bytes::new(),
-                next: position,
-                high_watermark: from,
-            }));
+            return Ok(Ok((Bytes::new(), from)));
         }
         let batches = match handle.read(from, max_bytes).await {
             Ok(batches) => batches,
@@ -315,7 +323,7 @@ impl Broker {
                 return Ok(Err(self.unread(handle, from, error)));
             }
         };
-        Ok(Ok(self.fetched(batches, position, end)))
+        Ok(Ok((batches, end)))
     }
 
     /// R3: confirms that no other replica leads by now, unless there is none.

@@ -62,7 +62,7 @@ impl Broker {
     }
 
     /// Settings of a topic that is made now and says nothing else.
-    fn defaults(&self) -> TopicSettings {
+    pub(super) fn defaults(&self) -> TopicSettings {
         let options = self.node().options();
         let mut defaults = options.defaults.clone();
         if options.spread {

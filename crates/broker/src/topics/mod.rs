@@ -1,6 +1,9 @@
 //! Describing and trimming topics.
 
 mod changes;
+mod local;
+
+pub use local::{LedPartition, LocalTopics};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,6 +4,7 @@ pub(super) mod batching;
 mod client_batches;
 pub(super) mod forward;
 mod idempotence;
+mod ordered;
 pub(super) mod peer;
 mod retry_lookup;
 mod streamed;
@@ -12,6 +13,7 @@ pub(super) mod validate;
 
 pub use forward::{Elsewhere, Passed, PassedAnswer, PassedRequest};
 pub use idempotence::{Once, Produce};
+pub use ordered::{OrderedAppend, OrderedBatch};
 pub use streamed::RecordList;
 
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use pilgrimage_core::types::{
 use pilgrimage_node::node::rpc::{Append, NotLeader};
 use pilgrimage_node::node::{RouteError, Topic};
 use pilgrimage_node::partition::{
-    ASKS, AppendError, AppendRequest, Appended, PartitionHandle, Reservation,
+    ASKS, AppendError, AppendRequest, Appended, Enqueued, PartitionHandle, Reservation,
 };
 
 /// The place of one record.
@@ -381,6 +383,20 @@ impl Broker {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendError> {
+        let enqueued = self.enqueue_reserved(handle, reservation, request, acks)?;
+        match acks {
+            Acks::None => Ok(Vec::new()),
+            Acks::All | Acks::Leader => self.acknowledged(handle, enqueued).await,
+        }
+    }
+
+    fn enqueue_reserved(
+        &self,
+        handle: &PartitionHandle,
+        reservation: Reservation<'_>,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Enqueued, AppendError> {
         // Readers of the other partitions wait for the rest of a transaction, and it was accepted when
         // there was room.
         let is_part = |batch: &BytesMut| {
@@ -393,12 +409,15 @@ impl Broker {
         }
         let batches = request.batches.iter();
         self.node().space().spend(batches.map(BytesMut::len).sum());
-        let appended = match acks {
-            Acks::None => reservation
-                .append_unacknowledged(request)
-                .map(|()| Vec::new()),
-            Acks::All | Acks::Leader => reservation.append(request, acks).await,
-        };
+        reservation.enqueue(request, acks)
+    }
+
+    async fn acknowledged(
+        &self,
+        handle: &PartitionHandle,
+        enqueued: Enqueued,
+    ) -> Result<Vec<Appended>, AppendError> {
+        let appended = enqueued.wait(handle.name()).await;
         if let Err(AppendError::OffsetMismatch { .. }) = &appended
             && !matches!(Box::pin(self.node().confirm_end(handle)).await, Ok(Ok(())))
         {

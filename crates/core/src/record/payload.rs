@@ -62,7 +62,7 @@ pub struct RecordRef<'a> {
 
 impl<'a> RecordRef<'a> {
     /// Names and values of the headers, in order.
-    pub fn headers(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
+    pub fn headers(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> + Clone + use<'a> {
         let mut rest = self.headers;
         // Taken apart once already when the record was parsed, so every step succeeds.
         (0..self.header_count).map_while(move |_| take_header(&mut rest))

@@ -2,11 +2,12 @@
 
 use bytes::BytesMut;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::Instant;
 
-use super::handle::{AppendRequest, Appended, Message, PartitionHandle, Reply, State};
+use super::handle::{AppendRequest, Appended, Message, PartitionHandle, State};
 use super::pause::POLL_INTERVAL;
 use super::{AppendError, encrypt};
-use pilgrimage_core::types::{Acks, limits};
+use pilgrimage_core::types::{Acks, TopicPartition, limits};
 
 /// A request costs at least this much room, so that tiny ones are bounded in number too.
 const REQUEST_ROOM: usize = 512;
@@ -16,6 +17,28 @@ const REQUEST_ROOM: usize = 512;
 pub struct Reservation<'a> {
     partition: &'a PartitionHandle,
     room: OwnedSemaphorePermit,
+}
+
+/// An append in a partition's mailbox. Dropping this does not withdraw it.
+#[derive(Debug)]
+pub struct Enqueued {
+    answer: oneshot::Receiver<Result<Vec<Appended>, AppendError>>,
+    deadline: Instant,
+}
+
+impl Enqueued {
+    /// Waits for the acknowledgement. `name` names the partition in errors.
+    pub async fn wait(self, name: &TopicPartition) -> Result<Vec<Appended>, AppendError> {
+        match tokio::time::timeout_at(self.deadline, self.answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(AppendError::Closed {
+                partition: name.clone(),
+            }),
+            Err(_) => Err(AppendError::AckTimeout {
+                partition: name.clone(),
+            }),
+        }
+    }
 }
 
 impl PartitionHandle {
@@ -51,7 +74,7 @@ impl PartitionHandle {
     pub fn append_unacknowledged(&self, request: AppendRequest) -> Result<(), AppendError> {
         let reservation = self.reserve_unless_paused(&request)?;
         let reservation = reservation.ok_or_else(|| self.not_leader())?;
-        reservation.append_unacknowledged(request)
+        reservation.enqueue(request, Acks::None).map(drop)
     }
 
     /// Reserves room for `request`. None if the leadership is elsewhere or is moving: the caller still has the
@@ -99,31 +122,13 @@ impl Reservation<'_> {
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendError> {
         let name = self.partition.name();
-        let (reply, answer) = oneshot::channel();
-        self.send(request, acks, reply)?;
-        match tokio::time::timeout(limits::ACK_WAIT, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AppendError::Closed {
-                partition: name.clone(),
-            }),
-            Err(_) => Err(AppendError::AckTimeout {
-                partition: name.clone(),
-            }),
-        }
+        self.enqueue(request, acks)?.wait(name).await
     }
 
-    pub fn append_unacknowledged(self, request: AppendRequest) -> Result<(), AppendError> {
-        let (reply, _) = oneshot::channel();
-        self.send(request, Acks::None, reply)
-    }
-
-    fn send(
-        self,
-        mut request: AppendRequest,
-        acks: Acks,
-        reply: Reply<Vec<Appended>, AppendError>,
-    ) -> Result<(), AppendError> {
+    /// Puts the request into the mailbox, behind all that were enqueued before.
+    pub fn enqueue(self, mut request: AppendRequest, acks: Acks) -> Result<Enqueued, AppendError> {
         let Self { partition, room } = self;
+        let (reply, answer) = oneshot::channel();
         let unmasked = encrypt::early(partition.reader(), &mut request, room.num_permits());
         let append = Message::Append {
             request,
@@ -136,6 +141,8 @@ impl Reservation<'_> {
         sent.map_err(|_| AppendError::Offline {
             partition: partition.name().clone(),
             reason: "closing".into(),
-        })
+        })?;
+        let deadline = Instant::now() + limits::ACK_WAIT;
+        Ok(Enqueued { answer, deadline })
     }
 }

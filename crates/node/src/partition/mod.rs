@@ -24,7 +24,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub use append::Reservation;
+pub use append::{Enqueued, Reservation};
 pub(crate) use group_commit::GroupCommit;
 pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,

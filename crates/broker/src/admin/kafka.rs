@@ -1,0 +1,240 @@
+//! The cluster as Kafka clients see it: a small id for each node, and the addresses of those that have a listener.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Finding, NodeDescription, Severity};
+use crate::Broker;
+use pilgrimage_core::types::NodeId;
+use pilgrimage_metadata::{Catalog, NodeEntry, View};
+use pilgrimage_node::node::CatalogError;
+
+/// The catalog entry that holds the [`Roster`].
+const KEY: &str = "kafka/brokers";
+/// The cluster level from which it may be written.
+const LEVEL: u32 = 3;
+
+/// Where clients reach a node's Kafka listener.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KafkaAddress {
+    /// A name or an IP address, without brackets.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+}
+
+impl fmt::Display for KafkaAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+/// Why a node's address is not in the catalog.
+#[derive(Debug, thiserror::Error)]
+pub enum AnnounceError {
+    /// The cluster may still roll back.
+    #[error(
+        "Kafka clients need cluster level {LEVEL}, and the cluster is at level {0}: upgrade every node, then run \
+         `pilgrimage cluster finalize`"
+    )]
+    Level(u32),
+    /// The metadata did not take it.
+    #[error("cannot record the node's Kafka address: {0}")]
+    Catalog(#[from] CatalogError),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Roster {
+    /// Ids are never reused, because clients cache connections by id.
+    last_id: i32,
+    nodes: BTreeMap<NodeId, Member>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Member {
+    id: i32,
+    /// The process that listens, and where. It lapses with the node's next start, which may have no listener.
+    listener: Option<(Uuid, KafkaAddress)>,
+}
+
+impl Roster {
+    fn read(catalog: &Catalog) -> Self {
+        let stored = catalog.get(KEY).map(|json| serde_json::from_str(json));
+        stored.and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// With an id for each of `nodes` and for no other, and with the listener of `own`.
+    fn updated(&self, nodes: &[&NodeEntry], own: NodeId, address: &KafkaAddress) -> Self {
+        let (mut last_id, mut nodes) = (self.last_id, nodes.to_vec());
+        nodes.sort_by_key(|node| &node.name);
+        let members = nodes.iter().map(|node| {
+            let mut member = self.nodes.get(&node.id).cloned().unwrap_or_else(|| {
+                last_id += 1;
+                Member {
+                    id: last_id,
+                    listener: None,
+                }
+            });
+            if node.id == own {
+                member.listener = Some((node.process, address.clone()));
+            }
+            (node.id, member)
+        });
+        let nodes = members.collect();
+        Self { last_id, nodes }
+    }
+
+    fn address(&self, node: &NodeEntry) -> Option<&KafkaAddress> {
+        let (process, address) = self.nodes.get(&node.id)?.listener.as_ref()?;
+        (*process == node.process).then_some(address)
+    }
+}
+
+/// The brokers at one moment.
+#[derive(Debug)]
+pub struct KafkaBrokers {
+    /// The cluster's identity.
+    pub cluster_id: Uuid,
+    roster: Roster,
+    view: Arc<View>,
+}
+
+impl KafkaBrokers {
+    /// As `broker` knows them now.
+    pub fn of(broker: &Broker) -> Self {
+        let node = broker.node();
+        Self {
+            cluster_id: node.store().identity().cluster_id,
+            roster: Roster::read(&node.store().catalog()),
+            view: node.view(),
+        }
+    }
+
+    /// Fails unless the cluster's level allows Kafka clients.
+    pub fn check_level(broker: &Broker) -> Result<(), AnnounceError> {
+        match broker.node().store().catalog().level() {
+            LEVEL.. => Ok(()),
+            level => Err(AnnounceError::Level(level)),
+        }
+    }
+
+    /// Records the address of `broker`, and gives new nodes their ids. It asks no other node if nothing is to be done.
+    pub async fn announce(broker: &Broker, address: &KafkaAddress) -> Result<(), AnnounceError> {
+        Self::check_level(broker)?;
+        let node = broker.node();
+        let writes = |catalog: &Catalog| {
+            let (known, view) = (Roster::read(catalog), node.view());
+            let nodes: Vec<_> = view.nodes().map(Arc::as_ref).collect();
+            let wanted = Some(known.updated(&nodes, node.id(), address));
+            let changed = wanted.filter(|wanted| *wanted != known);
+            let json = changed.and_then(|roster| serde_json::to_string(&roster).ok());
+            Vec::from_iter(json.map(|json| (KEY.to_owned(), Some(json.into()))))
+        };
+        if writes(&node.store().catalog()).is_empty() {
+            return Ok(());
+        }
+        let decide = |catalog: Arc<Catalog>| std::future::ready(Ok((writes(&catalog), ())));
+        node.edit_catalog(KEY, decide).await
+    }
+
+    /// A node's id; none for a moment after it has joined.
+    pub fn id(&self, node: NodeId) -> Option<i32> {
+        Some(self.roster.nodes.get(&node)?.id)
+    }
+
+    /// The address that a node's latest process has announced, even if it is offline now.
+    pub fn address(&self, node: NodeId) -> Option<&KafkaAddress> {
+        self.roster.address(self.view.node(node)?)
+    }
+
+    /// Whether a node may lead and be in sync.
+    pub fn is_live(&self, node: NodeId) -> bool {
+        self.view.node(node).is_some_and(|it| it.status.is_live())
+    }
+
+    /// The id and address of a node that is live and has a listener.
+    pub fn reachable(&self, node: NodeId) -> Option<(i32, &KafkaAddress)> {
+        let address = self.address(node).filter(|_| self.is_live(node))?;
+        Some((self.id(node)?, address))
+    }
+
+    /// The same for all such nodes, with their racks.
+    pub fn all_reachable(&self) -> impl Iterator<Item = (i32, &KafkaAddress, Option<&str>)> {
+        self.view.nodes().filter_map(|node| {
+            let (id, address) = self.reachable(node.id)?;
+            Some((id, address, node.rack.as_deref()))
+        })
+    }
+
+    /// Names the leaders without a listener, if other nodes have one.
+    pub(super) fn findings(&self, nodes: &[NodeDescription]) -> Vec<Finding> {
+        let is_in_use = self.all_reachable().next().is_some();
+        let unreachable = nodes
+            .iter()
+            .filter(|node| is_in_use && node.leads != 0 && self.address(node.entry.id).is_none());
+        let finding = |NodeDescription { name, .. }: &NodeDescription| Finding {
+            severity: Severity::Warning,
+            text: format!(
+                "node {name} has no Kafka listener: Kafka clients cannot use the partitions and groups that it leads"
+            ),
+            hint: Some(format!(
+                "start it with --kafka-listen, or drain it: pilgrimage node drain {name}"
+            )),
+            node: Some(name.clone()),
+            topic: None,
+        };
+        unreachable.map(finding).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::types::{Incarnation, Timestamp};
+    use pilgrimage_metadata::NodeStatus;
+
+    fn node(id: u32, name: &str, process: u128) -> NodeEntry {
+        NodeEntry {
+            id: NodeId(id),
+            name: name.parse().unwrap(),
+            disk: Uuid::nil(),
+            process: Uuid::from_u128(process),
+            incarnation: Incarnation(1),
+            status: NodeStatus::Active,
+            draining: false,
+            successor: None,
+            written_off: false,
+            http: String::new(),
+            peer: String::new(),
+            rack: None,
+            registered_at: Timestamp(0),
+            last_clean: true,
+        }
+    }
+
+    #[test]
+    fn ids_are_never_reused_and_an_address_lapses_with_its_process() {
+        let address = KafkaAddress {
+            host: "::1".into(),
+            port: 9092,
+        };
+        let (a, b, c) = (node(u32::MAX, "a", 1), node(7, "b", 1), node(5, "c", 1));
+        let first = Roster::default().updated(&[&b, &a], a.id, &address);
+        let second = first.updated(&[&a, &c], a.id, &address);
+        assert_eq!(
+            serde_json::to_string(&second).unwrap(),
+            r#"{"last_id":3,"nodes":{"5":{"id":3,"listener":null},"4294967295":{"id":1,"listener":["00000000-0000-0000-0000-000000000001",{"host":"::1","port":9092}]}}}"#
+        );
+        let stored = serde_json::to_string(&second).unwrap();
+        assert_eq!(serde_json::from_str::<Roster>(&stored).unwrap(), second);
+        assert_eq!(second.address(&a).unwrap().to_string(), "[::1]:9092");
+        assert_eq!(second.address(&node(u32::MAX, "a", 2)), None);
+    }
+}

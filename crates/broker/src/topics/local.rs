@@ -1,0 +1,94 @@
+//! Topics as this node knows them, for a protocol whose clients go to each partition's leader themselves.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::Broker;
+use pilgrimage_core::types::{Partition, TopicConfig, TopicId, TopicName};
+use pilgrimage_node::node::{RouteError, Site, Topic, TopicError};
+use pilgrimage_node::partition::PartitionHandle;
+
+/// This node's topic table, without the internal topics.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalTopics<'a>(pub &'a Broker);
+
+impl LocalTopics<'_> {
+    /// All topics, by name.
+    pub fn all(self) -> Vec<Arc<Topic>> {
+        let topics = self.0.node().topics();
+        let public = topics.values().filter(|it| !it.entry.name.is_internal());
+        public.cloned().collect()
+    }
+
+    /// The topic with this name, even if another node has only just created it.
+    pub async fn by_name(self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+        if name.is_internal() {
+            return Err(TopicError::Reserved(name.clone()));
+        }
+        self.0.node().existing_topic(name).await
+    }
+
+    /// The topic with this id.
+    pub fn by_id(self, id: TopicId) -> Option<Arc<Topic>> {
+        let topic = self.0.node().topic_by_id(id);
+        topic.filter(|it| !it.entry.name.is_internal())
+    }
+
+    /// The settings of a topic that is created now without any.
+    pub fn defaults(self) -> TopicConfig {
+        self.0.defaults().into()
+    }
+
+    /// A partition that this node leads; [`RouteError::NoLeader`] if it does not.
+    pub async fn led(
+        self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+    ) -> Result<LedPartition, RouteError> {
+        let node = self.0.node();
+        let is_elected = topic.place(partition)?.record.leader == Some(node.id());
+        let site = match topic.leading(partition)? {
+            Some(handle) => Some(Site::Here(handle.clone())),
+            // Its task is about to hear of it.
+            None if is_elected => Some(Box::pin(node.site(topic, partition)).await?),
+            None => None,
+        };
+        let Some(Site::Here(handle)) = site else {
+            let partition = topic.name_of(partition);
+            return Err(RouteError::NoLeader { partition });
+        };
+        Ok(LedPartition {
+            broker: self.0.clone(),
+            topic: topic.clone(),
+            handle,
+        })
+    }
+}
+
+/// A partition that this node led when it was looked up. Its reads and appends are never forwarded: they fail with
+/// `no_leader` once the leadership has moved.
+#[derive(Clone)]
+pub struct LedPartition {
+    pub(crate) broker: Broker,
+    pub(crate) topic: Arc<Topic>,
+    pub(crate) handle: PartitionHandle,
+}
+
+impl LedPartition {
+    /// Its topic at the time of the lookup.
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// Changes whenever readers may see more of a partition of the topic that is led here, or its leaders change.
+    pub fn progress(&self) -> watch::Receiver<u64> {
+        self.topic.led.subscribe()
+    }
+}
+
+impl std::fmt::Debug for LedPartition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "LedPartition({})", self.handle.name())
+    }
+}
