@@ -1,7 +1,7 @@
 //! The cluster: `cluster status|reassign|lead|finalize|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{Cluster, ClusterLevel, Copying, Finding};
+use pilgrimage::api::v1::{ClusterDetails, ClusterLevel, Copying, Finding};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
 use serde::Serialize;
 use serde_json::json;
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
         Action::Recover(args) => recover::run(args, output).await,
         Action::Status => {
             let client = client()?;
-            let (cluster, level) = tokio::join!(client.cluster(), client.cluster_level());
+            let (cluster, level) = tokio::join!(client.cluster_details(), client.cluster_level());
             let level = match level {
                 // A node of an older version has no such route.
                 Err(error) if error.status() == Some(404) => None,
@@ -144,7 +144,7 @@ pub(crate) fn copied(copy: &Copying) -> String {
 #[derive(Serialize)]
 struct Status {
     #[serde(flatten)]
-    cluster: Cluster,
+    cluster: ClusterDetails,
     levels: Option<ClusterLevel>,
 }
 
@@ -183,7 +183,7 @@ fn shown(Status { cluster, levels }: &Status) -> String {
             format!("see below\n\n{}\n", findings.join("\n"))
         }
     };
-    let mut text = output::fields(&[
+    let mut fields = vec![
         ("Cluster", cluster.cluster_id.clone()),
         (
             "Controller",
@@ -205,10 +205,20 @@ fn shown(Status { cluster, levels }: &Status) -> String {
                 counts.under_min_in_sync
             ),
         ),
-        ("Health", health),
-    ]);
+    ];
+    let listeners = cluster
+        .nodes
+        .iter()
+        .filter_map(|it| Some(format!("{} ({})", it.kafka_address.as_ref()?, it.node.id)));
+    let listeners: Vec<_> = listeners.collect();
+    if !listeners.is_empty() {
+        fields.push(("Kafka", listeners.join(", ")));
+    }
+    fields.push(("Health", health));
+    let mut text = output::fields(&fields);
+    let nodes: Vec<_> = cluster.nodes.iter().map(|it| it.node.clone()).collect();
     text.push_str("\n\n");
-    text.push_str(&crate::node::table(&cluster.nodes));
+    text.push_str(&crate::node::table(&nodes));
     if !cluster.moves.is_empty() {
         let mut rows = Vec::new();
         for moving in &cluster.moves {

@@ -89,8 +89,8 @@ pub(super) struct ValuesHeader {
     values: Option<String>,
 }
 
-/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`, and the further members to `Problem`. Their
-/// Rust types cannot gain fields, and generated clients depend on their names.
+/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`, and the further members to `Problem` and
+/// `ClusterNode`. Their Rust types cannot gain fields, and generated clients depend on their names.
 pub(super) fn add_later_fields(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
@@ -99,7 +99,14 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         "compaction",
         Ref::from_schema_name(CompactionStatus::name()),
     );
+    let address = ObjectBuilder::new()
+        .schema_type(Type::String)
+        .description(Some(
+            "The `HOST:PORT` that is advertised to Kafka clients; absent without that listener.",
+        ));
+    let kafka = ObjectBuilder::new().property("kafka_address", address);
     for (name, more) in [
+        ("ClusterNode", kafka.into()),
         ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
         ("TopicPatch", CleanupPatch::schema()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use crate::App;
@@ -13,13 +13,14 @@ use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
 use pilgrimage_api::v1::{
-    Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
+    Cluster, ClusterDetails, ClusterDetailsFields, ClusterNode, ClusterNodeDetails,
+    ClusterNodeDetailsFields, CopyInfo, Copying, DamagedRange, Elect, Finding, HeldPartition,
     HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport, PartitionCounts, Problem,
     Reassign, Recover, Recovered, RecoveredPartition, Replace, ReplicaMove,
 };
 use pilgrimage_broker::{
-    self as broker, Asked, Broker, ClusterError, ClusterStatus, DamageState, NodeDescription,
-    Severity,
+    self as broker, Asked, Broker, ClusterError, ClusterStatus, DamageState, KafkaBrokers,
+    NodeDescription, Severity,
 };
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::types::{
@@ -40,15 +41,21 @@ impl<S: Sync> FromRequestParts<S> for PathNode {
 
 /// Describes the cluster, its nodes and its health.
 #[utoipa::path(get, path = "/v1/cluster", tag = "Cluster", responses((status = 200, body = Cluster)))]
-pub(crate) async fn get_cluster(State(app): State<Arc<App>>) -> axum::Json<Cluster> {
+pub(crate) async fn get_cluster(State(app): State<Arc<App>>) -> axum::Json<ClusterDetails> {
     axum::Json(wire(&app.broker, app.broker.cluster().await))
+}
+
+/// A [`NodeList`] with all fields of its nodes.
+#[derive(Serialize)]
+pub(crate) struct NodeDetailsList {
+    nodes: Vec<ClusterNodeDetails>,
 }
 
 /// Lists the nodes, including offline ones.
 #[utoipa::path(get, path = "/v1/nodes", tag = "Cluster", responses((status = 200, body = NodeList)))]
-pub(crate) async fn list_nodes(State(app): State<Arc<App>>) -> axum::Json<NodeList> {
+pub(crate) async fn list_nodes(State(app): State<Arc<App>>) -> axum::Json<NodeDetailsList> {
     let nodes = wire(&app.broker, app.broker.cluster().await).nodes;
-    axum::Json(NodeList { nodes })
+    axum::Json(NodeDetailsList { nodes })
 }
 
 /// Describes a node, its load and its role in the cluster.
@@ -61,10 +68,10 @@ pub(crate) async fn list_nodes(State(app): State<Arc<App>>) -> axum::Json<NodeLi
 pub(crate) async fn describe_node(
     State(app): State<Arc<App>>,
     PathNode(name): PathNode,
-) -> Result<axum::Json<ClusterNode>, ApiError> {
+) -> Result<axum::Json<ClusterNodeDetails>, ApiError> {
     let id = app.broker.node_named(&name)?;
     let nodes = wire(&app.broker, app.broker.cluster().await).nodes;
-    let node = nodes.into_iter().find(|node| node.number == id.0);
+    let node = nodes.into_iter().find(|it| it.node.number == id.0);
     // It was removed in between.
     let node = node.ok_or(ClusterError::NodeNotFound(name))?;
     Ok(axum::Json(node))
@@ -170,7 +177,7 @@ pub(crate) fn copy(
     }
 }
 
-fn wire(broker: &Broker, status: ClusterStatus) -> Cluster {
+fn wire(broker: &Broker, status: ClusterStatus) -> ClusterDetails {
     let name = |node: NodeId| broker.name_of(node);
     let controller = status.controller;
     let moves = status.moves.iter().map(|moving| ReplicaMove {
@@ -205,18 +212,21 @@ fn wire(broker: &Broker, status: ClusterStatus) -> Cluster {
         node: finding.node,
         topic: finding.topic.map(|topic| topic.to_string()),
     });
-    Cluster {
+    let kafka = KafkaBrokers::of(broker);
+    let nodes = status.nodes.into_iter().map(|node| {
+        ClusterNodeDetails::from(ClusterNodeDetailsFields {
+            kafka_address: kafka.address(node.entry.id).map(ToString::to_string),
+            node: wire_node(broker, node, controller),
+        })
+    });
+    ClusterDetails::from(ClusterDetailsFields {
         cluster_id: status.cluster_id.to_string(),
         node: name(status.node),
         controller: controller.map(name),
         term: status.term,
         applied: status.applied,
         moves: moves.collect(),
-        nodes: status
-            .nodes
-            .into_iter()
-            .map(|node| wire_node(broker, node, controller))
-            .collect(),
+        nodes: nodes.collect(),
         partitions: PartitionCounts {
             total: status.partitions.total,
             without_leader: status.partitions.without_leader,
@@ -224,7 +234,7 @@ fn wire(broker: &Broker, status: ClusterStatus) -> Cluster {
             under_min_in_sync: status.partitions.under_min_in_sync,
         },
         findings: findings.collect(),
-    }
+    })
 }
 
 fn wire_node(broker: &Broker, node: NodeDescription, controller: Option<NodeId>) -> ClusterNode {

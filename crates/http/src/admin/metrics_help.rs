@@ -42,7 +42,7 @@ const HELP: &[(&str, &str)] = &[
         COMPRESSION_SAVED_BYTES,
         "Bytes saved by recompressing segments.",
     ),
-    (CONNECTIONS, "Open client connections."),
+    (CONNECTIONS, "Open HTTP connections."),
     (CONTROLLER, "1 on the controller."),
     (
         COORDINATORS_ASTRAY,
@@ -64,6 +64,14 @@ const HELP: &[(&str, &str)] = &[
         INVARIANT_VIOLATIONS,
         "Refusals to truncate committed records.",
     ),
+    (KAFKA_CONNECTIONS, "Open Kafka connections."),
+    (
+        KAFKA_ERRORS,
+        "Kafka responses that had an error, by API and error.",
+    ),
+    (KAFKA_RECEIVED_BYTES, "Bytes of Kafka requests."),
+    (KAFKA_REQUESTS, "Kafka requests, by API."),
+    (KAFKA_SENT_BYTES, "Bytes of Kafka responses."),
     (NODES_FENCED, "Nodes that this controller declared dead."),
     (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
     (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
