@@ -4,6 +4,7 @@
 //! and `PILGRIMAGE_ALLOWED_HOSTS` in the environment. The command line counts most, then the
 //! environment, then the file, then the default.
 
+mod kafka;
 mod node_config;
 mod nodes;
 mod scaler;
@@ -24,6 +25,7 @@ use pilgrimage_core::types::{
     majority_above_two,
 };
 
+pub use kafka::KafkaListener;
 pub use node_config::{NodeConfig, NodeConfigError, NodeOptions};
 pub(crate) use nodes::PEER_PORT;
 

@@ -1,5 +1,6 @@
 //! Composition root: starts a node in order and ends it in order.
 
+mod kafka;
 mod logging;
 
 use std::convert::Infallible;
@@ -15,7 +16,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 
 use crate::autoscale::{self, Provider, Scaler};
-use crate::config::{Config, NodeConfig, PEER_PORT};
+use crate::config::{Config, KafkaListener, NodeConfig, PEER_PORT};
 use crate::push;
 use pilgrimage_broker::budget::Budgets;
 use pilgrimage_broker::{
@@ -103,6 +104,7 @@ struct Console;
 #[derive(Debug)]
 pub struct Running {
     address: SocketAddr,
+    kafka_address: Option<SocketAddr>,
     storage: PathBuf,
     password_file: Option<PathBuf>,
     brokers: Brokers,
@@ -126,7 +128,8 @@ impl Running {
     /// See [`ServerError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let no_auth = |_| std::future::ready(Ok(None));
-        let running = Self::launch(config, ExtraOptions::default(), None, false, no_auth).await;
+        let running =
+            Self::launch(config, ExtraOptions::default(), None, None, false, no_auth).await;
         running.map(|running| running.with_autoscaler(Scaler::unsupervised()))
     }
 
@@ -149,17 +152,20 @@ impl Running {
             scaler,
             push_allow,
             push_hosts,
+            kafka,
         } = config;
         let provider = scaler.provider(&base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
             Some(files) => Some(Tls::load(files).await?),
             None => None,
         };
-        if auth.is_some() && tls.is_none() && !base.listen.ip().to_canonical().is_loopback() {
-            tracing::warn!(
-                address = %base.listen,
-                "TLS is off: passwords and tokens reach this address unencrypted"
-            );
+        for address in [base.listen]
+            .into_iter()
+            .chain(kafka.as_ref().map(|it| it.listen))
+        {
+            if auth.is_some() && tls.is_none() && !address.ip().to_canonical().is_loopback() {
+                tracing::warn!(%address, "TLS is off: passwords and tokens reach this address unencrypted");
+            }
         }
         let is_secured = auth.is_some();
         let enable_auth = |broker: Broker| async move {
@@ -173,7 +179,7 @@ impl Running {
         extra.master_keys = master_keys;
         extra.push_allow = push_allow;
         extra.push_hosts = push_hosts;
-        Self::launch(base, extra, tls, is_secured, enable_auth)
+        Self::launch(base, extra, kafka, tls, is_secured, enable_auth)
             .await
             .map(|running| running.with_autoscaler(provider))
     }
@@ -189,6 +195,7 @@ impl Running {
     async fn launch<E, F>(
         config: Config,
         mut extra: ExtraOptions,
+        kafka: Option<KafkaListener>,
         tls: Option<Tls>,
         is_secured: bool,
         enable_auth: impl FnOnce(Broker) -> F,
@@ -220,6 +227,7 @@ impl Running {
                 source,
             })?;
 
+        let kafka = kafka.map(kafka::bind).transpose()?;
         let mut options = broker::Options::new(config.id.clone(), config.storage.clone());
         options.defaults = config.topic_defaults().map_err(ServerError::from)?;
         options.spread = config.spread;
@@ -260,6 +268,7 @@ impl Running {
             );
         }
         let stop = CancellationToken::new();
+        let budgets = Budgets::default();
         let face = http::Options {
             policy: config.policy(),
             allowed_hosts: config.allowed_hosts,
@@ -268,7 +277,7 @@ impl Running {
         let app = match App::new(
             brokers.clone(),
             face,
-            Budgets::default(),
+            budgets.clone(),
             Console::get,
             prometheus.clone(),
             stop.clone(),
@@ -299,6 +308,17 @@ impl Running {
                 stop.clone(),
             ),
         );
+        let kafka_address = kafka.as_ref().map(|kafka| kafka.address);
+        if let Some(kafka) = kafka {
+            let options = pilgrimage_kafka::Options {
+                advertised: kafka.advertised,
+                tls: tls.clone(),
+                budgets,
+                allow_anonymous: config.allow_anonymous,
+            };
+            let server = pilgrimage_kafka::Server::new(brokers.own().clone(), options).await;
+            tasks.spawn("kafka", server.serve(kafka.listener, stop.clone()));
+        }
         let pushing = push::run(brokers.own().clone(), tasks.clone(), stop.clone());
         tasks.spawn("push", pushing);
         if tls.is_some() {
@@ -314,6 +334,7 @@ impl Running {
         }
         Ok(Self {
             address,
+            kafka_address,
             storage: config.storage,
             password_file,
             brokers,
@@ -326,6 +347,11 @@ impl Running {
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Where it listens for Kafka clients, if it does.
+    pub fn kafka_address(&self) -> Option<SocketAddr> {
+        self.kafka_address
     }
 
     /// Where other nodes reach it: what they give to `--join`.

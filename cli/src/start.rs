@@ -1,5 +1,6 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
+mod kafka;
 mod push;
 mod scaler;
 mod security;
@@ -235,6 +236,8 @@ pub(crate) struct StartArgs {
     scaler: scaler::ScalerArgs,
     #[command(flatten)]
     push: push::PushArgs,
+    #[command(flatten)]
+    kafka: kafka::KafkaArgs,
 }
 
 impl StartArgs {
@@ -265,6 +268,7 @@ impl StartArgs {
         options.base = self.options();
         self.scaler.apply(&mut options);
         self.push.apply(&mut options);
+        self.kafka.apply(&mut options);
         options.bootstrap_expect = self.bootstrap_expect;
         options
     }
@@ -497,6 +501,11 @@ fn greeting(config: &Config, running: &Running, url: &str) -> String {
         ("  Docs", format!("{url}/docs")),
         ("  Data", storage.display().to_string()),
     ];
+    fields.extend(
+        running
+            .kafka_address()
+            .map(|at| ("  Kafka", at.to_string())),
+    );
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
-use super::{Config, ConfigError, Options, scaler, security, units};
+use super::{Config, ConfigError, KafkaListener, Options, kafka, scaler, security, units};
 use crate::autoscale::Scaler;
 use pilgrimage_broker::AuthOptions;
 use pilgrimage_core::types::{AddressRange, HostPattern, InvalidAddressRange, Secret};
@@ -68,6 +68,10 @@ pub struct NodeOptions {
     pub push_hosts: Option<Vec<String>>,
     /// Whether push subscriptions can be created and deliver. Default true.
     pub push: Option<bool>,
+    /// The address for Kafka clients, `IP:PORT` or `PORT`. Default: no Kafka listener.
+    pub kafka_listen: Option<String>,
+    /// The `HOST:PORT` that is advertised to Kafka clients. Default: derived from `kafka_listen`.
+    pub kafka_advertise: Option<String>,
 }
 
 /// The keys of the file that are not those of [`Options`].
@@ -92,6 +96,8 @@ const OWN_KEYS: &[&str] = &[
     "push_allow",
     "push_hosts",
     "push",
+    "kafka_listen",
+    "kafka_advertise",
 ];
 
 /// Why [`NodeConfig::load`] refused a configuration.
@@ -164,6 +170,8 @@ impl NodeOptions {
             push_allow: self.push_allow.or(below.push_allow),
             push_hosts: self.push_hosts.or(below.push_hosts),
             push: self.push.or(below.push),
+            kafka_listen: self.kafka_listen.or(below.kafka_listen),
+            kafka_advertise: self.kafka_advertise.or(below.kafka_advertise),
             scaler: self.scaler.or(below.scaler),
             scaler_command: self.scaler_command.or(below.scaler_command),
             scaler_service_account: self.scaler_service_account.or(below.scaler_service_account),
@@ -243,6 +251,8 @@ pub struct NodeConfig {
     /// The only hosts that push subscriptions may send to. None allows every host, and an empty list turns push
     /// subscriptions off.
     pub push_hosts: Option<Vec<HostPattern>>,
+    /// The listener for Kafka clients, if there is one.
+    pub kafka: Option<KafkaListener>,
 }
 
 impl NodeConfig {
@@ -263,6 +273,7 @@ impl NodeConfig {
         if let Some(keys) = &master_keys {
             keys.check_outside(&base.storage)?;
         }
+        let kafka = kafka::listener(&options, &base)?;
         Ok(Self {
             master_keys,
             bootstrap_expect: options.bootstrap_expect,
@@ -270,7 +281,8 @@ impl NodeConfig {
             push_hosts: push_hosts(&options)?,
             scaler: scaler::scaler(&options)?,
             tls: security::tls(&options, &base)?,
-            auth: security::auth(&options, &base)?,
+            auth: security::auth(&options, &base, kafka.as_ref())?,
+            kafka,
             base,
         })
     }
@@ -344,6 +356,7 @@ impl From<Config> for NodeConfig {
             scaler: Scaler::default(),
             push_allow: Vec::new(),
             push_hosts: None,
+            kafka: None,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::NodeConfigError::{self, Conflict, Invalid, Requires};
-use super::{Config, NodeOptions};
+use super::{Config, ConfigError, KafkaListener, NodeOptions};
 use pilgrimage_broker::{AuthOptions, OidcOptions};
 use pilgrimage_core::auth::names;
 use pilgrimage_core::text_file;
@@ -50,9 +50,15 @@ pub(super) fn tls(
 pub(super) fn auth(
     options: &NodeOptions,
     base: &Config,
+    kafka: Option<&KafkaListener>,
 ) -> Result<Option<AuthOptions>, NodeConfigError> {
     let oidc = oidc(options)?;
-    let is_exposed = !base.listen.ip().to_canonical().is_loopback();
+    let mut addresses = [base.listen].into_iter().chain(kafka.map(|it| it.listen));
+    let exposed = addresses.find(|address| !address.ip().to_canonical().is_loopback());
+    let guarded = exposed.filter(|_| !base.allow_anonymous);
+    if let (Some(address), Some(false)) = (guarded, options.auth) {
+        return Err(ConfigError::Exposed(address).into());
+    }
     let asked_by = first_given([
         ("auth", options.auth == Some(true)),
         ("oidc_issuer", oidc.is_some()),
@@ -64,7 +70,7 @@ pub(super) fn auth(
             return Err(Conflict(setting, "auth = false"));
         }
         Some(_) => {}
-        None if is_exposed && !base.allow_anonymous => {}
+        None if guarded.is_some() => {}
         None => {
             // Not the password itself: it may be in the environment for another node.
             let unused = first_given([
@@ -78,8 +84,11 @@ pub(super) fn auth(
             return unused.map_or(Ok(None), |setting| Err(Requires(setting, "auth (--auth)")));
         }
     }
-    if is_exposed && options.tls_cert.is_none() && options.allow_plaintext != Some(true) {
-        return Err(NodeConfigError::Plaintext(base.listen));
+    if let Some(address) = exposed
+        && options.tls_cert.is_none()
+        && options.allow_plaintext != Some(true)
+    {
+        return Err(NodeConfigError::Plaintext(address));
     }
     if let Some(ttl) = options.session_ttl
         && !SESSION_TTL.contains(&ttl)

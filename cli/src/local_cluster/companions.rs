@@ -66,8 +66,8 @@ impl Companions {
         config.base.peer_listen = Some(peer);
         let fleet = companions.fleet(listen, peer);
         for id in added {
-            let base = fleet.configure(&id).map_err(Failure::failed)?;
-            fleet.start(base, &[id], Orders::Run);
+            let placed = fleet.configure(&id).map_err(Failure::failed)?;
+            fleet.start(placed, &[id], Orders::Run);
         }
         Ok(companions)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use pilgrimage::autoscale::Resize;
 use pilgrimage::cluster::SECRET_FILE_NAME;
-use pilgrimage::config::{Config, NodeConfig};
+use pilgrimage::config::{Config, KafkaListener, NodeConfig};
 use pilgrimage::server;
 use pilgrimage::types::{BrokerId, limits};
 use tokio::sync::{mpsc, watch};
@@ -46,6 +46,13 @@ pub(super) struct Template {
     pub(super) requested: Vec<BrokerId>,
 }
 
+/// The settings in which nodes differ.
+#[derive(Debug, Clone)]
+pub(super) struct Placed {
+    pub(super) base: Config,
+    pub(super) kafka: Option<SocketAddr>,
+}
+
 #[derive(Debug)]
 pub(super) struct Fleet {
     template: Template,
@@ -80,10 +87,11 @@ impl Fleet {
     }
 
     /// Starts a node. Its reports say when the nodes `awaited` are active.
-    pub(super) fn start(&self, base: Config, awaited: &[BrokerId], orders: Orders) -> Arc<Node> {
+    pub(super) fn start(&self, placed: Placed, awaited: &[BrokerId], orders: Orders) -> Arc<Node> {
         let is_first = self.ids().is_empty();
         let mut config = self.template.config.clone();
-        (config.base, config.bootstrap_expect) = (base, None);
+        (config.base, config.bootstrap_expect) = (placed.base, None);
+        config.kafka = placed.kafka.map(KafkaListener::new);
         if let Some(auth) = &mut config.auth {
             // Otherwise each node would generate a password of its own.
             auth.reset_admin_password &= is_first;
@@ -104,7 +112,7 @@ impl Fleet {
     }
 
     /// The configuration of a node that the autoscaler adds, or has added before a restart.
-    pub(super) fn configure(&self, id: &BrokerId) -> Result<Config, String> {
+    pub(super) fn configure(&self, id: &BrokerId) -> Result<Placed, String> {
         let (template, nodes) = (&self.template, self.nodes());
         let index = self.candidates()?.iter().position(|other| other == id);
         let index = index.unwrap_or(nodes.len() + 1) as u16;
@@ -115,11 +123,18 @@ impl Fleet {
         // Nodes that are still starting have not bound their ports yet.
         let mut taken: Vec<_> = configs.map(|node| node.listen).collect();
         taken.extend(peers.iter().chain([&template.listen]));
+        let kafka_of = |config: &NodeConfig| config.kafka.as_ref().map(|kafka| kafka.listen);
+        let first_kafka = kafka_of(&template.config);
+        taken.extend(nodes.iter().filter_map(|node| kafka_of(&node.config)));
+        taken.extend(first_kafka);
+        let kafka = first_kafka.map(|first| free_address(first, index, &taken));
+        let kafka = kafka.transpose()?;
+        taken.extend(kafka);
         let listen = free_address(template.listen, index, &taken)?;
         taken.push(listen);
         let shared = template.config.base.clone();
         let secret = shared.cluster_secret_file.clone();
-        Ok(Config {
+        let base = Config {
             id: id.clone(),
             storage: template.root.join(id.as_str()),
             nodes: 1,
@@ -131,7 +146,8 @@ impl Fleet {
             peer_advertise: None,
             cluster_secret_file: secret.or_else(|| Some(shared.storage.join(SECRET_FILE_NAME))),
             ..shared
-        })
+        };
+        Ok(Placed { base, kafka })
     }
 
     /// Records which nodes the next start runs.
@@ -177,7 +193,15 @@ impl Fleet {
     /// The ids of the nodes that `resize` adds to `ids`.
     fn choose(&self, resize: &Resize, ids: &[BrokerId]) -> Result<Vec<BrokerId>, String> {
         let (template, config) = (&self.template, &self.template.config.base);
-        if config.advertise.is_some() || config.peer_advertise.is_some() {
+        let kafka_advertise = template
+            .config
+            .kafka
+            .as_ref()
+            .and_then(|it| it.advertise.as_ref());
+        if config.advertise.is_some()
+            || config.peer_advertise.is_some()
+            || kafka_advertise.is_some()
+        {
             return Err(
                 "further nodes cannot share this node's advertised address; choose another --scaler".into(),
             );

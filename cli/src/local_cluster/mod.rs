@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use pilgrimage::config::{Config, ConfigError, NodeConfig};
+use pilgrimage::config::{Config, ConfigError, KafkaListener, NodeConfig};
 use pilgrimage::server::{self, ServerError};
 
-use fleet::{Fleet, Template};
+use fleet::{Fleet, Placed, Template};
 use node::{Node, Orders};
 use storage::{Formed, listed};
 
@@ -55,13 +55,19 @@ pub(crate) async fn run(shared: &NodeConfig) -> Result<(), Failure> {
         drop(reserve(&node)?);
     }
     let mut configs = place(config, configs)?;
+    let kafka = match &shared.kafka {
+        Some(kafka) => place_kafka(kafka.listen, &configs)?,
+        None => Vec::new(),
+    };
+    let mut shared = shared.clone();
+    shared.kafka = kafka.first().copied().map(KafkaListener::new);
     storage::prepare(config)?;
     // Later on, a node that has lost its storage must not begin another cluster.
     configs[0].bootstrap = formed.is_none();
     let template = Template {
         program: std::env::current_exe()
             .map_err(|error| Failure::failed(format!("find this program: {error}")))?,
-        config: shared.clone(),
+        config: shared,
         root: config.storage.clone(),
         listen: configs[0].listen,
         peer: configs[0].peer_listen.unwrap_or(configs[0].listen),
@@ -71,9 +77,14 @@ pub(crate) async fn run(shared: &NodeConfig) -> Result<(), Failure> {
     let fleet = Fleet::new(template, requests);
     let supervise = async {
         for id in &ids {
-            let placed = configs.iter().find(|node| node.id == *id).cloned();
-            let base = placed.map_or_else(|| fleet.configure(id), Ok);
-            fleet.start(base.map_err(Failure::failed)?, &ids, Orders::Form);
+            let placed = match configs.iter().position(|node| node.id == *id) {
+                Some(index) => Placed {
+                    base: configs[index].clone(),
+                    kafka: kafka.get(index).copied(),
+                },
+                None => fleet.configure(id).map_err(Failure::failed)?,
+            };
+            fleet.start(placed, &ids, Orders::Form);
         }
         let nodes = fleet.nodes();
         tokio::select! {
@@ -126,6 +137,41 @@ fn place(config: &Config, mut nodes: Vec<Config>) -> Result<Vec<Config>, Failure
         nodes = each_node(config)?;
     }
     Ok(nodes)
+}
+
+/// Consecutive free addresses for the nodes' Kafka listeners: from `first`, or from a port of our choice if that is 0.
+fn place_kafka(first: SocketAddr, nodes: &[Config]) -> Result<Vec<SocketAddr>, Failure> {
+    let count_up = |port: u16| {
+        let addresses = (0..nodes.len() as u16).map(|index| {
+            let nodes_count = nodes.len() as u32;
+            let port = port.checked_add(index).ok_or(ConfigError::Ports {
+                nodes: nodes_count,
+                first,
+            })?;
+            let address = SocketAddr::new(first.ip(), port);
+            let mut others = nodes
+                .iter()
+                .flat_map(|node| [Some(node.listen), node.peer_listen]);
+            let bound = match others.any(|other| other.is_some_and(|it| it.port() == port)) {
+                true => Err(std::io::ErrorKind::AddrInUse.into()),
+                false => TcpListener::bind(address),
+            };
+            bound.map(|_| address).map_err(|source| {
+                let failure = Failure::from(ServerError::Listen { address, source });
+                failure.hint("that is a node's Kafka address; --kafka-listen sets the first node's")
+            })
+        });
+        addresses.collect::<Result<Vec<_>, Failure>>()
+    };
+    match first.port() {
+        0 => {
+            let mut attempts = (0..100).map(|_| count_up(random_port()));
+            attempts
+                .find(Result::is_ok)
+                .unwrap_or_else(|| count_up(random_port()))
+        }
+        port => count_up(port),
+    }
 }
 
 /// Takes every address of the nodes for a moment, to see whether all are free.
@@ -190,6 +236,12 @@ fn greeting(config: &Config, nodes: &[Arc<Node>]) -> String {
         ("  Nodes", urls.join(", ")),
         ("  Data", absolute(&config.storage).display().to_string()),
     ];
+    let kafka = nodes.iter().filter_map(|node| node.config.kafka.as_ref());
+    let kafka: Vec<_> = kafka.map(|kafka| kafka.listen.to_string()).collect();
+    if !kafka.is_empty() {
+        // Without spaces, as `bootstrap.servers` takes them.
+        fields.push(("  Kafka", kafka.join(",")));
+    }
     let password_file = nodes.iter().find_map(|node| node.report().password_file);
     fields.extend(password_file.map(login_field));
     fields.push(("  Peers", peers.join(", ")));

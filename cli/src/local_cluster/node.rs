@@ -390,6 +390,10 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
     if let Some(file) = config.master_keys.as_ref().and_then(|keys| keys.file()) {
         say("master-key-file", file.into());
     }
+    // Never an advertised address, which several nodes cannot share.
+    if let Some(kafka) = &config.kafka {
+        say("kafka-listen", kafka.listen.to_string().into());
+    }
     for range in &config.push_allow {
         say("push-allow", range.to_string().into());
     }

@@ -32,7 +32,9 @@ pub(super) async fn run(args: StartArgs) -> Result<(), Failure> {
         base.storage = Some(dir.path().to_owned());
     }
     base.log_level.get_or_insert_with(|| "warn".into());
-    let config = args.load(options)?;
+    let mut config = args.load(options)?;
+    // Its address may be that of a running node.
+    config.kafka = None;
     if config.base.nodes != 1 {
         return Err(Failure::usage(
             "--test-mode tests one node: leave out --nodes",

@@ -46,7 +46,9 @@ fn packages() -> Vec<Package> {
         let manifest = text(&package["manifest_path"]);
         let folder = manifest[root.len() + 1..].trim_end_matches("Cargo.toml");
         let dependencies = package["dependencies"].as_array().unwrap().iter();
-        let ours = dependencies.filter(|dependency| dependency["path"].is_string());
+        // Any test may speak Kafka's protocol as a client.
+        let is_client = |it: &Value| it["name"] == "pilgrimage-kafka-wire" && it["kind"] == "dev";
+        let ours = dependencies.filter(|it| it["path"].is_string() && !is_client(it));
         let targets = package["targets"].as_array().unwrap().iter();
         let inside = |target: &Value| text(&target["src_path"]).split_off(root.len() + 1);
         Package {

@@ -1,0 +1,33 @@
+//! The flags of `start` for Kafka clients.
+
+use clap::Args;
+use pilgrimage::config::NodeOptions;
+
+// No doc comment: clap would show it as the description of `start`.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Kafka clients")]
+pub(super) struct KafkaArgs {
+    /// Also listen for Kafka clients, on IP:PORT or PORT; port 0 = any free one [default: off].
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        env = "PILGRIMAGE_KAFKA_LISTEN",
+        hide_env_values = true
+    )]
+    kafka_listen: Option<String>,
+    /// Address that is advertised to Kafka clients [default: derived from --kafka-listen].
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "PILGRIMAGE_KAFKA_ADVERTISE",
+        hide_env_values = true
+    )]
+    kafka_advertise: Option<String>,
+}
+
+impl KafkaArgs {
+    pub(super) fn apply(&self, options: &mut NodeOptions) {
+        options.kafka_listen = self.kafka_listen.clone();
+        options.kafka_advertise = self.kafka_advertise.clone();
+    }
+}

@@ -1,0 +1,302 @@
+//! Translates between Kafka's configs and our topic settings.
+
+use std::str::FromStr;
+
+use crate::error::Failure;
+use pilgrimage_core::types::{
+    CleanupPolicy, Compression, TimestampType, TopicConfig, TopicConfigPatch, UncleanElection,
+};
+use pilgrimage_kafka_wire::ErrorCode;
+
+/// Kafka's topic configs that tune its own storage and replication. Frameworks set them, so they are accepted.
+const TUNING: &[&str] = &[
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.zstd.level",
+    "file.delete.delay.ms",
+    "flush.messages",
+    "flush.ms",
+    "follower.replication.throttled.replicas",
+    "index.interval.bytes",
+    "leader.replication.throttled.replicas",
+    "max.compaction.lag.ms",
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
+    "min.cleanable.dirty.ratio",
+    "preallocate",
+    "segment.index.bytes",
+    "segment.jitter.ms",
+];
+
+/// The type of a config's value. Its discriminant is its number on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Boolean = 1,
+    String = 2,
+    Int = 3,
+    Long = 5,
+    List = 7,
+}
+
+/// A config's name, type and value.
+pub(crate) type Config = (&'static str, Kind, String);
+
+/// The settings that these configs ask for.
+pub(crate) fn patch<'a>(
+    configs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<TopicConfigPatch, Failure> {
+    let mut patch = TopicConfigPatch::default();
+    for (name, value) in configs {
+        let set = value
+            .ok_or("needs a value")
+            .and_then(|value| set(&mut patch, name, value.trim()));
+        set.map_err(|why| {
+            Failure::new(
+                ErrorCode::INVALID_CONFIG,
+                format!("topic config {name:.100} {why}"),
+            )
+        })?;
+    }
+    // Kafka ignores them too, and tools copy them from topic to topic.
+    if patch.cleanup.cleanup == Some(CleanupPolicy::Compact) {
+        (patch.settings.retention_ms, patch.settings.retention_bytes) = (None, None);
+    }
+    Ok(patch)
+}
+
+fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'static str> {
+    let (settings, cleanup) = (&mut patch.settings, &mut patch.cleanup);
+    match name {
+        "cleanup.policy" => {
+            let policy = value.replace(' ', "").parse();
+            cleanup.cleanup =
+                Some(policy.map_err(|_| "must be delete, compact or compact,delete")?);
+        }
+        "compression.type" => {
+            settings.compression = Some(match value {
+                "producer" | "uncompressed" => Compression::Producer,
+                "gzip" | "lz4" | "snappy" | "zstd" => Compression::Zstd,
+                _ => return Err("must be producer, uncompressed, gzip, lz4, snappy or zstd"),
+            });
+        }
+        "delete.retention.ms" => cleanup.tombstone_retention_ms = Some(number(value)?),
+        "max.message.bytes" => settings.max_record_bytes = Some(number(value)?),
+        "message.timestamp.type" => {
+            settings.timestamp_type = Some(match value {
+                "CreateTime" => TimestampType::Create,
+                "LogAppendTime" => TimestampType::Append,
+                _ => return Err("must be CreateTime or LogAppendTime"),
+            });
+        }
+        "min.compaction.lag.ms" => cleanup.min_compaction_lag_ms = Some(number(value)?),
+        "min.insync.replicas" => settings.min_insync_replicas = Some(number(value)?),
+        "retention.bytes" => settings.retention_bytes = Some(limit(value)?),
+        "retention.ms" => settings.retention_ms = Some(limit(value)?),
+        "segment.bytes" => settings.segment_bytes = Some(number(value)?),
+        "segment.ms" => settings.segment_ms = Some(number(value)?),
+        "unclean.leader.election.enable" => {
+            settings.unclean_election = Some(match value.to_ascii_lowercase().parse() {
+                Ok(true) => UncleanElection::Aggressive,
+                Ok(false) => UncleanElection::Manual,
+                Err(_) => return Err("must be true or false"),
+            });
+        }
+        _ if TUNING.contains(&name) => {}
+        _ => return Err("is not supported"),
+    }
+    Ok(())
+}
+
+fn number<T: FromStr>(value: &str) -> Result<T, &'static str> {
+    value
+        .parse()
+        .map_err(|_| "is not a whole number within its range")
+}
+
+/// A retention limit: negative is none, and ours start at 1.
+fn limit(value: &str) -> Result<Option<u64>, &'static str> {
+    Ok(u64::try_from(number::<i64>(value)?)
+        .ok()
+        .map(|limit| limit.max(1)))
+}
+
+fn unlimited_as_negative(limit: Option<u64>) -> String {
+    limit.map_or_else(|| "-1".into(), |limit| limit.to_string())
+}
+
+/// A topic's configs, always the same ones in the same order.
+pub(crate) fn of_topic(config: &TopicConfig) -> Vec<Config> {
+    let (settings, cleanup) = (&config.settings, &config.cleanup);
+    let compression = match settings.compression {
+        Compression::Producer => "producer",
+        Compression::Zstd => "zstd",
+    };
+    let timestamp_type = match settings.timestamp_type {
+        TimestampType::Create => "CreateTime",
+        TimestampType::Append => "LogAppendTime",
+    };
+    let is_unclean = settings.unclean_election != UncleanElection::Manual;
+    // Clients parse it as a 32-bit number, which our greatest value exceeds by one.
+    let segment_bytes = i32::try_from(settings.segment_bytes).unwrap_or(i32::MAX);
+    vec![
+        ("cleanup.policy", Kind::List, cleanup.cleanup.to_string()),
+        ("compression.type", Kind::String, compression.into()),
+        (
+            "delete.retention.ms",
+            Kind::Long,
+            cleanup.tombstone_retention_ms.to_string(),
+        ),
+        (
+            "max.message.bytes",
+            Kind::Int,
+            settings.max_record_bytes.to_string(),
+        ),
+        (
+            "message.timestamp.type",
+            Kind::String,
+            timestamp_type.into(),
+        ),
+        (
+            "min.compaction.lag.ms",
+            Kind::Long,
+            cleanup.min_compaction_lag_ms.to_string(),
+        ),
+        (
+            "min.insync.replicas",
+            Kind::Int,
+            settings.min_insync_replicas.to_string(),
+        ),
+        (
+            "retention.bytes",
+            Kind::Long,
+            unlimited_as_negative(settings.retention_bytes),
+        ),
+        (
+            "retention.ms",
+            Kind::Long,
+            unlimited_as_negative(settings.retention_ms),
+        ),
+        ("segment.bytes", Kind::Int, segment_bytes.to_string()),
+        ("segment.ms", Kind::Long, settings.segment_ms.to_string()),
+        (
+            "unclean.leader.election.enable",
+            Kind::Boolean,
+            is_unclean.to_string(),
+        ),
+    ]
+}
+
+/// A broker's configs, given its defaults for new topics.
+pub(crate) fn of_broker(defaults: &TopicConfig, auto_create: bool) -> Vec<Config> {
+    let settings = &defaults.settings;
+    vec![
+        (
+            "auto.create.topics.enable",
+            Kind::Boolean,
+            auto_create.to_string(),
+        ),
+        (
+            "default.replication.factor",
+            Kind::Int,
+            settings.replication_factor.to_string(),
+        ),
+        ("delete.topic.enable", Kind::Boolean, true.to_string()),
+        (
+            "log.cleanup.policy",
+            Kind::List,
+            defaults.cleanup.cleanup.to_string(),
+        ),
+        (
+            "log.retention.bytes",
+            Kind::Long,
+            unlimited_as_negative(settings.retention_bytes),
+        ),
+        (
+            "log.retention.ms",
+            Kind::Long,
+            unlimited_as_negative(settings.retention_ms),
+        ),
+        (
+            "message.max.bytes",
+            Kind::Int,
+            settings.max_record_bytes.to_string(),
+        ),
+        (
+            "min.insync.replicas",
+            Kind::Int,
+            settings.min_insync_replicas.to_string(),
+        ),
+        ("num.partitions", Kind::Int, settings.partitions.to_string()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn created(configs: &[(&str, &str)]) -> Result<Vec<(&'static str, String)>, Failure> {
+        let patch = patch(configs.iter().map(|(name, value)| (*name, Some(*value))))?;
+        let described = of_topic(&TopicConfig::default().of_new_topic(&patch)?);
+        Ok(described
+            .into_iter()
+            .map(|(name, _, value)| (name, value))
+            .collect())
+    }
+
+    #[test]
+    fn every_described_config_can_be_set_and_reads_back() {
+        let configs = [
+            ("cleanup.policy", "compact,delete"),
+            ("compression.type", "zstd"),
+            ("delete.retention.ms", "1"),
+            ("max.message.bytes", "2"),
+            ("message.timestamp.type", "LogAppendTime"),
+            ("min.compaction.lag.ms", "3"),
+            ("min.insync.replicas", "1"),
+            ("retention.bytes", "4"),
+            ("retention.ms", "-1"),
+            ("segment.bytes", "5000"),
+            ("segment.ms", "600"),
+            ("unclean.leader.election.enable", "true"),
+        ];
+        let expected = configs.map(|(name, value)| (name, value.to_owned()));
+        assert_eq!(created(&configs), Ok(expected.to_vec()));
+    }
+
+    #[test]
+    fn retention_of_a_compacted_topic_and_tuning_have_no_effect() {
+        let compact = ("cleanup.policy", "compact");
+        let more = [
+            ("retention.ms", "5"),
+            ("min.cleanable.dirty.ratio", "0.1"),
+            compact,
+        ];
+        assert_eq!(created(&more).unwrap(), created(&[compact]).unwrap());
+    }
+
+    #[test]
+    fn a_bad_config_is_named() {
+        for (config, message) in [
+            (
+                ("retention.hours", "1"),
+                "topic config retention.hours is not supported",
+            ),
+            (
+                ("retention.ms", "1h"),
+                "topic config retention.ms is not a whole number within its range",
+            ),
+            (
+                ("segment.ms", "1"),
+                "segment_ms must be between 100 and 9223372036854775807, not 1",
+            ),
+        ] {
+            assert_eq!(
+                created(&[config]),
+                Err(Failure::new(ErrorCode::INVALID_CONFIG, message))
+            );
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! One request's context: who sent it, what they may do, and how it is answered.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{Failure, group_code};
+use crate::frames::Closed;
+use crate::response::{Response, encode};
+use crate::server::Shared;
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::gate::{Ending, Gate, Need};
+use pilgrimage_broker::{
+    AuthError, Broker, ClassicError, ClassicGroups, LedPartition, LocalTopics, TopicError,
+    UserBroker,
+};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_kafka_wire::{ErrorCode, Frame, RequestHeader};
+use pilgrimage_node::node::Topic;
+
+/// What the requests of one connection share.
+pub(crate) struct Session<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) peer: SocketAddr,
+    /// None if the node has no authentication.
+    pub(crate) user: Option<UserBroker>,
+    /// Ends waits and the reading of requests.
+    pub(crate) closing: CancellationToken,
+}
+
+/// An encoded response, with its share of the response budget.
+pub(crate) struct Reply {
+    pub(crate) frame: Frame,
+    pub(crate) share: Share,
+}
+
+impl From<Frame> for Reply {
+    fn from(frame: Frame) -> Self {
+        let share = Share::default();
+        Self { frame, share }
+    }
+}
+
+pub(crate) struct Call<'a> {
+    pub(super) session: &'a Session<'a>,
+    pub(super) header: RequestHeader,
+    /// For how long the user's quota pauses the client.
+    pub(super) throttle: Duration,
+}
+
+impl<'a> Call<'a> {
+    /// Fails if the connection's credentials have expired or were revoked. The client then connects again, and is told.
+    pub(crate) fn new(
+        session: &'a Session<'a>,
+        header: RequestHeader,
+        throttle: Duration,
+    ) -> Result<Self, Closed> {
+        let call = Self {
+            session,
+            header,
+            throttle,
+        };
+        if let Some(Err(error)) = call.user().map(UserBroker::recheck) {
+            call.audit_denial(&error);
+            return Err(Closed::refused(error));
+        }
+        Ok(call)
+    }
+
+    pub(super) fn broker(&self) -> &'a Broker {
+        &self.session.shared.broker
+    }
+
+    pub(super) fn user(&self) -> Option<&'a UserBroker> {
+        self.session.user.as_ref()
+    }
+
+    pub(super) fn topics(&self) -> LocalTopics<'a> {
+        LocalTopics(self.broker())
+    }
+
+    pub(super) fn groups(&self) -> ClassicGroups<'a> {
+        ClassicGroups::new(self.broker(), self.user())
+    }
+
+    pub(super) fn respond(&self, response: impl Response) -> Result<Reply, Closed> {
+        encode(self.session.shared, &self.header, response, self.throttle).map(Reply::from)
+    }
+
+    /// Logs the reason for an error whose response has no room for one.
+    pub(super) fn warn(&self, why: impl Display) {
+        let Session { shared, peer, .. } = self.session;
+        let api = self.header.api;
+        (shared.telemetry).warn(*peer, format_args!("Kafka {api} request refused: {why}"));
+    }
+
+    /// For filtering lists: a refusal is not audited.
+    pub(super) fn may(&self, operation: Operation, resource: &Resource) -> bool {
+        self.user().is_none_or(|user| user.may(operation, resource))
+    }
+
+    /// The caller's rights to a resource, as the bits of Kafka's ACL operations.
+    pub(super) fn authorized_operations(&self, resource: &Resource) -> i32 {
+        use Operation::{Alter, Create, Delete, Describe, Read, Write};
+        let bits: &[_] = match resource {
+            Resource::Topic(_) => &[
+                (Read, 3),
+                (Write, 4),
+                (Create, 5),
+                (Delete, 6),
+                (Alter, 7),
+                (Describe, 8),
+                (Describe, 10),
+                (Alter, 11),
+            ],
+            Resource::Group(_) => &[(Read, 3), (Delete, 6), (Describe, 8)],
+            _ => &[(Describe, 8), (Describe, 10)],
+        };
+        let allowed = bits
+            .iter()
+            .filter(|(operation, _)| self.may(*operation, resource));
+        allowed.map(|(_, bit)| 1 << bit).sum()
+    }
+
+    pub(super) async fn authorize(
+        &self,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), Failure> {
+        let Some(user) = self.user() else {
+            return Ok(());
+        };
+        user.authorize(operation, resource).await.map_err(|error| {
+            self.audit_denial(&error);
+            Failure::denied(resource, &error)
+        })
+    }
+
+    fn audit_denial(&self, error: &AuthError) {
+        if !error.code().retryable() {
+            self.audit_refusal(error);
+        }
+    }
+
+    fn audit_refusal(&self, why: &impl ToString) {
+        if let Some(user) = self.user() {
+            let gate = Gate::new(user, || format!("Kafka {}", self.header.api));
+            gate.finish(Ending::Denied, || Some(why.to_string()));
+        }
+    }
+
+    /// The code of a group's error. A denial is audited, and a mistake in the client's settings is logged.
+    pub(super) fn group_error(&self, error: &ClassicError) -> ErrorCode {
+        let code = group_code(error);
+        match code {
+            ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+                self.audit_refusal(error);
+            }
+            ErrorCode::INVALID_GROUP_ID
+            | ErrorCode::INVALID_REQUEST
+            | ErrorCode::INVALID_SESSION_TIMEOUT
+            | ErrorCode::INCONSISTENT_GROUP_PROTOCOL
+            | ErrorCode::MESSAGE_TOO_LARGE => self.warn(error),
+            _ => {}
+        }
+        code
+    }
+
+    /// Authorises, runs and audits the creation or deletion of a topic.
+    pub(super) async fn change<T>(
+        &self,
+        operation: Operation,
+        topic: &TopicName,
+        change: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let Some(user) = self.user() else {
+            return change.await;
+        };
+        let resource = Resource::Topic(topic.clone());
+        self.authorize(operation, &resource).await?;
+        let mut gate = Gate::new(user, || format!("Kafka {} {topic}", self.header.api));
+        let need = Need {
+            operation,
+            resource: None,
+            is_read_only: false,
+            skips_quota: true,
+        };
+        (gate.admit(need).await).map_err(|error| Failure::denied(&resource, &error))?;
+        let changed = change.await;
+        let ending = match changed.as_ref().map_err(|failure| failure.code) {
+            Ok(_) => Ending::Success,
+            Err(ErrorCode::REQUEST_TIMED_OUT) => Ending::Unknown,
+            Err(_) => Ending::Failure,
+        };
+        gate.finish(ending, || {
+            changed.as_ref().err().map(|it| it.message.clone())
+        });
+        changed
+    }
+
+    /// Checks the caller's right to a topic, and then looks it up.
+    pub(super) async fn topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<Arc<Topic>, Failure> {
+        let name = topic_name(name)?;
+        self.authorize(operation, &Resource::Topic(name.clone()))
+            .await?;
+        Ok(self.topics().by_name(&name).await?)
+    }
+
+    /// A partition of a topic that was looked up, if this node leads it.
+    pub(super) async fn led(
+        &self,
+        topic: &Result<Arc<Topic>, Failure>,
+        index: i32,
+    ) -> Result<LedPartition, Failure> {
+        let topic = topic.as_ref().map_err(Failure::clone)?;
+        // No topic has the partition that a negative index becomes.
+        Ok(self
+            .topics()
+            .led(topic, Partition(index.cast_unsigned()))
+            .await?)
+    }
+}
+
+/// Internal topics do not exist for Kafka clients.
+pub(super) fn topic_name(name: &str) -> Result<TopicName, Failure> {
+    let name = TopicName::try_from(name).map_err(TopicError::from)?;
+    match name.is_internal() {
+        true => Err(TopicError::Reserved(name).into()),
+        false => Ok(name),
+    }
+}

@@ -1,0 +1,250 @@
+//! Fetch: reads the partitions that this node leads, and waits until they have enough records.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Call, Reply};
+use crate::error::Failure;
+use crate::frames::Closed;
+use crate::limits::{FETCH_BYTES, FETCH_WAIT, INLINE_BYTES, SHORTAGE_TIMEOUT};
+use crate::records::{Excerpt, Written};
+use pilgrimage_broker::LedPartition;
+use pilgrimage_broker::budget::{Memory, Share};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::Offset;
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::{
+    FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
+};
+
+/// One partition, and what has been read of it.
+struct Cursor {
+    partition: LedPartition,
+    next: Offset,
+    max_bytes: usize,
+    batches: Vec<u8>,
+    records: u64,
+}
+
+/// A partition's index, and its cursor unless it has failed.
+type Part = (i32, Result<Cursor, Failure>);
+
+/// The size of the response so far.
+struct Total<'a> {
+    memory: &'a Memory,
+    share: Share,
+    bytes: usize,
+    max_bytes: usize,
+    /// No further partition is read, for lack of space or memory.
+    is_full: bool,
+    /// Waiting would not help: a partition has failed, or has more than was read.
+    is_due: bool,
+}
+
+pub(super) async fn fetch(mut call: Call<'_>, request: FetchRequest) -> Result<Reply, Closed> {
+    // Responses name session 0, which tells clients that there is none.
+    if request.session_id != 0 {
+        return call.respond(FetchResponse {
+            error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+            ..FetchResponse::default()
+        });
+    }
+    let wait = Duration::from_millis(size(request.max_wait_ms) as u64);
+    let deadline = Instant::now() + wait.min(FETCH_WAIT);
+    let (mut topics, mut progress) = (Vec::new(), Vec::new());
+    for wanted in request.topics {
+        let topic = call.topic(Operation::Read, &wanted.topic).await;
+        let mut parts: Vec<Part> = Vec::with_capacity(wanted.partitions.len());
+        for at in wanted.partitions {
+            let partition = call.led(&topic, at.partition).await;
+            parts.push((at.partition, partition.and_then(|it| Cursor::new(it, &at))));
+        }
+        let first = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok());
+        progress.extend(first.map(|cursor| cursor.partition.progress()));
+        topics.push((wanted.topic, parts));
+    }
+    let mut total = Total {
+        memory: &call.session.shared.options.budgets.responses,
+        share: Share::default(),
+        bytes: 0,
+        max_bytes: size(request.max_bytes).min(FETCH_BYTES),
+        is_full: false,
+        is_due: false,
+    };
+    loop {
+        read_all(&mut topics, &mut total).await;
+        let is_enough = total.is_due || total.is_full || size(request.min_bytes) <= total.bytes;
+        let is_needed_elsewhere = total.bytes != 0 && total.memory.is_short();
+        let now = Instant::now();
+        if is_enough || is_needed_elsewhere || deadline <= now {
+            break;
+        }
+        let changed = timeout_at(
+            deadline.min(now + SHORTAGE_TIMEOUT),
+            any_changed(&mut progress),
+        );
+        let closing = &call.session.closing;
+        let is_open = closing.run_until_cancelled(changed).await.is_some();
+        recheck_rights(&call, &mut topics).await;
+        if !is_open {
+            break;
+        }
+    }
+    let pause = call
+        .user()
+        .and_then(|user| user.count_bytes(total.bytes as u64));
+    call.throttle = call.throttle.max(pause.unwrap_or_default());
+    let responses = topics.into_iter().map(|(topic, parts)| FetchResponseTopic {
+        topic,
+        partitions: parts.into_iter().map(respond).collect(),
+    });
+    let reply = call.respond(FetchResponse {
+        responses: responses.collect(),
+        ..FetchResponse::default()
+    })?;
+    let share = total.share;
+    Ok(Reply { share, ..reply })
+}
+
+fn size(number: i32) -> usize {
+    usize::try_from(number).unwrap_or(0)
+}
+
+async fn any_changed(all: &mut [watch::Receiver<u64>]) {
+    let mut changes: FuturesUnordered<_> = all.iter_mut().map(watch::Receiver::changed).collect();
+    if changes.next().await.is_none() {
+        std::future::pending().await
+    }
+}
+
+/// A right may be revoked during the wait.
+async fn recheck_rights(call: &Call<'_>, topics: &mut [(String, Vec<Part>)]) {
+    for (_, parts) in topics.iter_mut().filter(|_| call.user().is_some()) {
+        let Some(cursor) = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok()) else {
+            continue;
+        };
+        let topic = Resource::Topic(cursor.partition.topic().entry.name.clone());
+        if let Err(failure) = call.authorize(Operation::Read, &topic).await {
+            parts
+                .iter_mut()
+                .for_each(|part| part.1 = Err(failure.clone()));
+        }
+    }
+}
+
+async fn read_all(topics: &mut [(String, Vec<Part>)], total: &mut Total<'_>) {
+    for (_, parts) in topics {
+        for (_, part) in parts {
+            if let Ok(cursor) = part
+                && !total.is_full
+                && let Err(failure) = cursor.read(total).await
+            {
+                *part = Err(failure);
+            }
+            total.is_due |= part.is_err();
+        }
+    }
+    total.share = total.share.split(total.bytes);
+}
+
+impl Total<'_> {
+    /// Grows the share by `more` beyond the response so far. Only a request that has none waits for it.
+    async fn reserve(&mut self, more: usize) -> bool {
+        let reserved = match self.share.bytes() {
+            0 => (self.memory.take(self.bytes + more).await).map(|share| self.share = share),
+            _ => self.memory.cover(&mut self.share, self.bytes + more),
+        };
+        self.is_full |= reserved.is_err();
+        reserved.is_ok()
+    }
+}
+
+impl Cursor {
+    fn new(partition: LedPartition, at: &FetchRequestPartition) -> Result<Self, Failure> {
+        let negative = |_| Failure::new(ErrorCode::OFFSET_OUT_OF_RANGE, "the offset is negative");
+        Ok(Self {
+            partition,
+            next: Offset(at.fetch_offset.try_into().map_err(negative)?),
+            max_bytes: size(at.partition_max_bytes),
+            batches: Vec::new(),
+            records: 0,
+        })
+    }
+
+    async fn read(&mut self, total: &mut Total<'_>) -> Result<(), Failure> {
+        let total_left = total.max_bytes.saturating_sub(total.bytes);
+        let limit = total_left.min(self.max_bytes.saturating_sub(self.batches.len()));
+        let (from, needs_one) = (self.next, total.bytes == 0);
+        if from < self.partition.last_stable_offset() {
+            if limit == 0 && !needs_one {
+                total.is_due = true;
+                return Ok(());
+            }
+            if !total.reserve(limit).await {
+                return Ok(());
+            }
+        }
+        let fetched = self.partition.read(from, limit.max(1)).await?;
+        let next = fetched.next.offset;
+        if next <= from || !total.reserve(fetched.batches.len()).await {
+            return Ok(());
+        }
+        let excerpt = Excerpt {
+            batches: fetched.batches,
+            from,
+            next,
+            limit,
+            needs_one,
+            timestamp_type: self.partition.topic().entry.settings.timestamp_type,
+        };
+        let before = self.batches.len();
+        let written = self.write(excerpt).await?;
+        (self.next, self.records) = (written.next, self.records + written.records);
+        total.bytes += self.batches.len() - before;
+        total.is_due |= written.next < fetched.high_watermark;
+        total.is_full |= written.next < next && limit == total_left;
+        Ok(())
+    }
+
+    async fn write(&mut self, excerpt: Excerpt) -> Result<Written, Failure> {
+        if excerpt.unpacked_len() <= INLINE_BYTES {
+            return excerpt.write(&mut self.batches);
+        }
+        let mut batches = std::mem::take(&mut self.batches);
+        let write = tokio::task::spawn_blocking(move || (excerpt.write(&mut batches), batches));
+        let failed = |error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error);
+        let (written, batches) = write.await.map_err(failed)?;
+        self.batches = batches;
+        written
+    }
+}
+
+fn respond((partition_index, cursor): Part) -> FetchResponsePartition {
+    let cursor = match cursor {
+        Ok(cursor) => cursor,
+        Err(failure) => {
+            return FetchResponsePartition {
+                partition_index,
+                error_code: failure.code_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                high_watermark: -1,
+                ..FetchResponsePartition::default()
+            };
+        }
+    };
+    let partition = cursor.partition;
+    partition.count_returned(cursor.records, cursor.batches.len() as u64);
+    // No reader sees an unfinished transaction, so both isolation levels have the same end.
+    let end = partition.last_stable_offset().0.cast_signed();
+    FetchResponsePartition {
+        partition_index,
+        high_watermark: end,
+        last_stable_offset: end,
+        log_start_offset: partition.log_start().0.cast_signed(),
+        records: Some(cursor.batches.into()),
+        ..FetchResponsePartition::default()
+    }
+}

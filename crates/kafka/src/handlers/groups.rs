@@ -1,0 +1,279 @@
+//! The classic group protocol, FindCoordinator, DescribeGroups and ListGroups.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+
+use super::{Call, NO_TRANSACTIONS};
+use crate::error::{Failure, refusal_code};
+use pilgrimage_broker::{ClassicError, KafkaBrokers};
+use pilgrimage_core::auth::Resource;
+use pilgrimage_core::group::classic::{
+    Assignment, Described, Join, Leaving, Protocol, Refusal, Sender, SyncRequest,
+};
+use pilgrimage_kafka_wire::messages::*;
+use pilgrimage_kafka_wire::{self as wire, CONSUMER_PROTOCOL_TYPE, ErrorCode};
+
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+
+pub(super) async fn find_coordinator(
+    call: &Call<'_>,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let found = match request.key_type {
+        GROUP_KEY => coordinator(call, &request.key).await,
+        TRANSACTION_KEY => {
+            call.warn(NO_TRANSACTIONS);
+            let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+            Err(Failure::new(code, NO_TRANSACTIONS))
+        }
+        _ => Err(Failure::new(
+            ErrorCode::INVALID_REQUEST,
+            "only consumer groups have a coordinator",
+        )),
+    };
+    found.unwrap_or_else(|failure| FindCoordinatorResponse {
+        error_code: failure.code,
+        error_message: Some(failure.message),
+        node_id: -1,
+        port: -1,
+        ..FindCoordinatorResponse::default()
+    })
+}
+
+async fn coordinator(call: &Call<'_>, group: &str) -> Result<FindCoordinatorResponse, Failure> {
+    let found = call.groups().find_coordinator(group).await;
+    let node = found.map_err(|error| Failure::new(call.group_error(&error), error))?;
+    let brokers = KafkaBrokers::of(call.broker());
+    let (node_id, address) = brokers.reachable(node).ok_or_else(|| {
+        let why = "the group's coordinator is offline or has no Kafka listener";
+        Failure::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, why)
+    })?;
+    Ok(FindCoordinatorResponse {
+        node_id,
+        host: address.host.clone(),
+        port: address.port.into(),
+        ..FindCoordinatorResponse::default()
+    })
+}
+
+/// Ends a wait for the other members when the connection closes. The client then looks for the coordinator again.
+async fn unless_closing<T>(
+    call: &Call<'_>,
+    wait: impl Future<Output = Result<T, ClassicError>>,
+) -> Result<T, ClassicError> {
+    let waited = call.session.closing.run_until_cancelled(wait).await;
+    waited.unwrap_or(Err(ClassicError::NotCoordinator))
+}
+
+/// A copy for the group to keep. A slice would keep its whole frame in memory.
+fn detached(bytes: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}
+
+pub(super) async fn join(call: &Call<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
+    let protocols = request.protocols.into_iter().map(|protocol| Protocol {
+        metadata: detached(&protocol.metadata),
+        name: protocol.name,
+    });
+    let join = Join {
+        member: request.member_id.clone(),
+        instance: request.group_instance_id,
+        require_member_id: 4 <= call.header.version,
+        client_id: call.header.client_id.clone().unwrap_or_default(),
+        host: call.session.peer.ip().to_canonical().to_string(),
+        session_timeout_ms: request.session_timeout_ms,
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        protocol_type: request.protocol_type,
+        protocols: protocols.collect(),
+    };
+    match unless_closing(call, call.groups().join(&request.group_id, join)).await {
+        Ok(joined) => {
+            let members = joined
+                .members
+                .into_iter()
+                .map(|it| JoinGroupResponseMember {
+                    member_id: it.member.to_string(),
+                    group_instance_id: it.instance,
+                    metadata: it.metadata,
+                });
+            JoinGroupResponse {
+                generation_id: joined.generation,
+                protocol_type: Some(joined.protocol_type),
+                protocol_name: Some(joined.protocol),
+                leader: joined.leader.to_string(),
+                member_id: joined.member.to_string(),
+                members: members.collect(),
+                ..JoinGroupResponse::default()
+            }
+        }
+        Err(error) => JoinGroupResponse {
+            error_code: call.group_error(&error),
+            member_id: match error {
+                ClassicError::Refused(Refusal::MemberIdRequired(id)) => id.to_string(),
+                _ => request.member_id,
+            },
+            ..JoinGroupResponse::default()
+        },
+    }
+}
+
+pub(super) async fn sync(call: &Call<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
+    let kind = request.protocol_type.as_deref();
+    let may_be_consumer = kind.is_none_or(|kind| kind == CONSUMER_PROTOCOL_TYPE);
+    let assignments = request.assignments.into_iter().map(|it| {
+        let decoded = may_be_consumer.then(|| wire::Assignment::decode(&it.assignment).ok());
+        let partitions = decoded.flatten().map(|decoded| {
+            let topics = decoded.assigned_partitions.into_iter();
+            topics.map(|it| (it.topic, it.partitions)).collect()
+        });
+        Assignment {
+            bytes: detached(&it.assignment),
+            member: it.member_id,
+            partitions,
+        }
+    });
+    let sync = SyncRequest {
+        sender: Sender {
+            member: request.member_id,
+            instance: request.group_instance_id,
+            generation: request.generation_id,
+        },
+        protocol_type: request.protocol_type,
+        protocol: request.protocol_name,
+        assignments: assignments.collect(),
+    };
+    match unless_closing(call, call.groups().sync(&request.group_id, sync)).await {
+        Ok(synced) => SyncGroupResponse {
+            protocol_type: Some(synced.protocol_type),
+            protocol_name: Some(synced.protocol),
+            assignment: synced.assignment,
+            ..SyncGroupResponse::default()
+        },
+        Err(error) => SyncGroupResponse {
+            error_code: call.group_error(&error),
+            ..SyncGroupResponse::default()
+        },
+    }
+}
+
+pub(super) async fn heartbeat(call: &Call<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
+    let sender = Sender {
+        member: request.member_id,
+        instance: request.group_instance_id,
+        generation: request.generation_id,
+    };
+    let failed = call
+        .groups()
+        .heartbeat(&request.group_id, sender)
+        .await
+        .err();
+    HeartbeatResponse {
+        error_code: failed.map_or(ErrorCode::NONE, |error| call.group_error(&error)),
+        ..HeartbeatResponse::default()
+    }
+}
+
+pub(super) async fn leave(call: &Call<'_>, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
+    let is_single = call.header.version < 3;
+    if is_single {
+        request.members.push(LeaveGroupRequestMember {
+            member_id: request.member_id,
+            group_instance_id: None,
+        });
+    }
+    let leaving = request.members.iter().map(|it| Leaving {
+        member: it.member_id.clone(),
+        instance: it.group_instance_id.clone(),
+    });
+    let (mut response, leaving) = (LeaveGroupResponse::default(), leaving.collect());
+    match call.groups().leave(&request.group_id, leaving).await {
+        Ok(results) => {
+            let members = request.members.into_iter().zip(results);
+            let members = members.map(|(it, result)| LeaveGroupResponseMember {
+                member_id: it.member_id,
+                group_instance_id: it.group_instance_id,
+                error_code: result.err().as_ref().map_or(ErrorCode::NONE, refusal_code),
+            });
+            response.members = members.collect();
+        }
+        Err(error) => response.error_code = call.group_error(&error),
+    }
+    if is_single && let Some(member) = response.members.pop() {
+        response.error_code = member.error_code;
+    }
+    response
+}
+
+pub(super) async fn describe(
+    call: &Call<'_>,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    let (mut response, mut seen) = (DescribeGroupsResponse::default(), HashSet::new());
+    for id in request.groups {
+        if !seen.insert(id.clone()) {
+            continue;
+        }
+        let mut group = DescribeGroupsResponseGroup::default();
+        match call.groups().describe(&id).await {
+            Ok(Some(described)) => group = described_group(described),
+            Ok(None) => group.group_state = "Dead".into(),
+            Err(error) => group.error_code = call.group_error(&error),
+        }
+        if request.include_authorized_operations
+            && let Ok(name) = id.parse()
+        {
+            group.authorized_operations = call.authorized_operations(&Resource::Group(name));
+        }
+        group.group_id = id;
+        response.groups.push(group);
+    }
+    response
+}
+
+fn described_group(described: Described) -> DescribeGroupsResponseGroup {
+    let members = described
+        .members
+        .into_iter()
+        .map(|it| DescribeGroupsResponseMember {
+            member_id: it.member.to_string(),
+            group_instance_id: it.instance,
+            client_id: it.client_id,
+            client_host: it.host,
+            member_metadata: it.metadata,
+            member_assignment: it.assignment,
+        });
+    DescribeGroupsResponseGroup {
+        group_state: described.summary.state.as_str().into(),
+        protocol_type: described.summary.protocol_type,
+        protocol_data: described.protocol,
+        members: members.collect(),
+        ..DescribeGroupsResponseGroup::default()
+    }
+}
+
+pub(super) async fn list(call: &Call<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
+    let states: HashSet<_> = request
+        .states_filter
+        .iter()
+        .map(|it| it.to_lowercase())
+        .collect();
+    let mut response = ListGroupsResponse::default();
+    match call.groups().list().await {
+        Ok(groups) => {
+            let all = groups
+                .into_iter()
+                .map(|(name, summary)| ListGroupsResponseGroup {
+                    group_id: name.into(),
+                    protocol_type: summary.protocol_type,
+                    group_state: summary.state.as_str().into(),
+                });
+            let wanted = all
+                .filter(|it| states.is_empty() || states.contains(&it.group_state.to_lowercase()));
+            response.groups = wanted.collect();
+        }
+        Err(error) => response.error_code = call.group_error(&error),
+    }
+    response
+}

@@ -1,0 +1,64 @@
+//! The APIs. A handler takes its request apart, calls the broker and builds the response.
+
+mod call;
+mod fetch;
+mod groups;
+mod metadata;
+mod offsets;
+mod produce;
+mod topics;
+
+pub(crate) use call::{Call, Reply, Session};
+pub(crate) use produce::produce;
+
+use crate::frames::Closed;
+use pilgrimage_kafka_wire::messages::{
+    ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+};
+use pilgrimage_kafka_wire::{ErrorCode, Request};
+
+const NO_TRANSACTIONS: &str = "Kafka transactions are not supported: remove transactional.id from the producer's \
+                               settings. Idempotent producers are supported";
+
+/// Handles any request but Produce.
+pub(crate) async fn handle(call: Call<'_>, request: Request) -> Result<Reply, Closed> {
+    match request {
+        Request::ApiVersions(_) => call.respond(ApiVersionsResponse::supported()),
+        Request::Metadata(it) => call.respond(metadata::metadata(&call, it).await),
+        Request::InitProducerId(it) => call.respond(produce::init_producer_id(&call, it).await),
+        Request::Fetch(it) => fetch::fetch(call, it).await,
+        Request::ListOffsets(it) => call.respond(offsets::list(&call, it).await),
+        Request::OffsetCommit(it) => call.respond(offsets::commit(&call, it).await),
+        Request::OffsetFetch(it) => call.respond(offsets::committed(&call, it).await),
+        Request::FindCoordinator(it) => call.respond(groups::find_coordinator(&call, it).await),
+        Request::JoinGroup(it) => call.respond(groups::join(&call, it).await),
+        Request::SyncGroup(it) => call.respond(groups::sync(&call, it).await),
+        Request::Heartbeat(it) => call.respond(groups::heartbeat(&call, it).await),
+        Request::LeaveGroup(it) => call.respond(groups::leave(&call, it).await),
+        Request::DescribeGroups(it) => call.respond(groups::describe(&call, it).await),
+        Request::ListGroups(it) => call.respond(groups::list(&call, it).await),
+        Request::CreateTopics(it) => call.respond(topics::create(&call, it).await),
+        Request::DeleteTopics(it) => call.respond(topics::delete(&call, it).await),
+        Request::DescribeConfigs(it) => call.respond(topics::describe_configs(&call, it).await),
+        Request::SaslHandshake(_) => {
+            call.warn(unexpected_sasl(&call));
+            call.respond(SaslHandshakeResponse {
+                error_code: ErrorCode::ILLEGAL_SASL_STATE,
+                mechanisms: Vec::new(),
+            })
+        }
+        Request::SaslAuthenticate(_) => call.respond(SaslAuthenticateResponse {
+            error_code: ErrorCode::ILLEGAL_SASL_STATE,
+            error_message: Some(unexpected_sasl(&call).into()),
+            ..SaslAuthenticateResponse::default()
+        }),
+        Request::Produce(_) => Err(Closed::refused("a produce request was not pipelined")),
+    }
+}
+
+fn unexpected_sasl(call: &Call<'_>) -> &'static str {
+    match call.user() {
+        Some(_) => "the connection is already authenticated",
+        None => "the node has no authentication: set security.protocol to PLAINTEXT or SSL",
+    }
+}

@@ -1,0 +1,260 @@
+//! Produce and InitProducerId.
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
+use tokio::time::timeout;
+
+use super::{Call, NO_TRANSACTIONS, Reply};
+use crate::error::Failure;
+use crate::frames::Closed;
+use crate::limits::{DECOMPRESSED_BYTES, INLINE_BYTES, SHORTAGE_TIMEOUT};
+use crate::records;
+use pilgrimage_broker::budget::{Exhausted, Share};
+use pilgrimage_broker::{Acks, LedPartition, Once, OrderedAppend};
+use pilgrimage_core::auth::{Operation, Scope};
+use pilgrimage_core::record::{Batch, Fingerprint, Producer};
+use pilgrimage_core::types::{TimestampType, limits};
+use pilgrimage_kafka_wire::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
+    ProduceResponsePartition, ProduceResponseRecordError, ProduceResponseTopic,
+};
+use pilgrimage_kafka_wire::{self as wire, Compression, ErrorCode};
+
+/// The first version with record batches.
+const FIRST_VERSION: i16 = 3;
+
+/// One partition of a request, after it was enqueued or refused.
+struct Part {
+    index: i32,
+    append: Result<(LedPartition, OrderedAppend), Failure>,
+}
+
+/// Enqueues the request's batches, and returns what waits for their acknowledgements; none with `acks=0`.
+pub(crate) async fn produce(
+    call: Call<'_>,
+    request: ProduceRequest,
+    share: Share,
+) -> Result<Option<BoxFuture<'_, Result<Reply, Closed>>>, Closed> {
+    let acks = acks(call.header.version, request.acks);
+    let mut intake = Intake {
+        call: &call,
+        share,
+        decompressed: 0,
+    };
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for sent in request.topic_data {
+        let topic = call.topic(Operation::Write, &sent.name).await;
+        let mut parts = Vec::with_capacity(sent.partition_data.len());
+        for data in sent.partition_data {
+            let append = async {
+                let acks = acks.clone()?;
+                let partition = call.led(&topic, data.index).await?;
+                let batch = intake
+                    .convert(&partition, data.records.unwrap_or_default())
+                    .await?;
+                let append = partition.enqueue(batch, acks).await?;
+                Ok((partition, append))
+            };
+            let (index, append) = (data.index, append.await);
+            parts.push(Part { index, append });
+        }
+        topics.push((sent.name, parts));
+    }
+    if request.acks == 0 {
+        return unacknowledged(&call, &topics).map(|()| None);
+    }
+    let share = intake.share;
+    let acknowledged = async move {
+        let mut response = ProduceResponse::default();
+        for (name, parts) in topics {
+            let mut partition_responses = Vec::with_capacity(parts.len());
+            for part in parts {
+                partition_responses.push(acknowledge(&call, part).await);
+            }
+            response.responses.push(ProduceResponseTopic {
+                name,
+                partition_responses,
+            });
+        }
+        drop(share);
+        call.respond(response)
+    };
+    Ok(Some(acknowledged.boxed()))
+}
+
+fn acks(version: i16, acks: i16) -> Result<Acks, Failure> {
+    match acks {
+        _ if version < FIRST_VERSION => Err(Failure::new(
+            ErrorCode::UNSUPPORTED_VERSION,
+            "the record formats from before Kafka 0.11 are not supported",
+        )),
+        -1 => Ok(Acks::All),
+        0 => Ok(Acks::None),
+        1 => Ok(Acks::Leader),
+        _ => Err(Failure::new(
+            ErrorCode::INVALID_REQUIRED_ACKS,
+            "acks must be all, 1 or 0",
+        )),
+    }
+}
+
+/// Without a response, closing the connection is the only way to tell the client of an error.
+fn unacknowledged(call: &Call<'_>, topics: &[(String, Vec<Part>)]) -> Result<(), Closed> {
+    let mut parts = topics.iter().flat_map(|(_, parts)| parts);
+    let Some(failure) = parts.find_map(|part| part.append.as_ref().err()) else {
+        return Ok(());
+    };
+    let telemetry = &call.session.shared.telemetry;
+    telemetry.errors(call.header.api, std::iter::once(failure.code));
+    let why = format!("a produce request with acks=0 failed: {}", failure.message);
+    Err(Closed::Refused(why))
+}
+
+async fn acknowledge(call: &Call<'_>, part: Part) -> ProduceResponsePartition {
+    let mut response = ProduceResponsePartition {
+        index: part.index,
+        base_offset: -1,
+        ..ProduceResponsePartition::default()
+    };
+    let acknowledged = async {
+        let (partition, append) = part.append?;
+        // Also with an error: Java's producer needs it to recover from `UNKNOWN_PRODUCER_ID`.
+        response.log_start_offset = partition.log_start().0.cast_signed();
+        let appended = append.wait().await?;
+        response.base_offset = appended.base_offset.0.cast_signed();
+        if partition.topic().entry.settings.timestamp_type == TimestampType::Append {
+            response.log_append_time_ms = appended.append_time.0;
+        }
+        Ok::<_, Failure>(())
+    };
+    if let Err(failure) = acknowledged.await {
+        // librdkafka and older clients show only the code.
+        if failure.code == ErrorCode::INVALID_RECORD {
+            call.warn(&failure.message);
+        }
+        let error = failure.record.map(|index| ProduceResponseRecordError {
+            batch_index: index as i32,
+            batch_index_error_message: Some(failure.message.clone()),
+        });
+        response.record_errors.extend(error);
+        (response.error_code, response.error_message) = (failure.code, Some(failure.message));
+    }
+    response
+}
+
+/// Converts the batches of one request, and accounts for their memory.
+struct Intake<'a> {
+    call: &'a Call<'a>,
+    share: Share,
+    decompressed: usize,
+}
+
+impl Intake<'_> {
+    async fn convert(
+        &mut self,
+        partition: &LedPartition,
+        records: Bytes,
+    ) -> Result<Batch, Failure> {
+        let sent = wire::Batch::produced(records)?;
+        if sent.is_transactional || sent.is_control {
+            return Err(Failure::new(ErrorCode::INVALID_RECORD, NO_TRANSACTIONS));
+        }
+        let mut once = sent.producer.map_or(Ok(Once::No), sequence)?;
+        if let Some(user) = self.call.user() {
+            once = once.within(Scope(user.name().as_bytes()));
+        }
+        if sent.compression != Compression::None {
+            return self.decompress(partition, sent, once).await;
+        }
+        match sent.payload.len() <= INLINE_BYTES {
+            true => build(partition, &sent, &once),
+            false => build_blocking(partition, sent, once).await,
+        }
+    }
+
+    async fn decompress(
+        &mut self,
+        partition: &LedPartition,
+        sent: wire::Batch,
+        once: Once,
+    ) -> Result<Batch, Failure> {
+        let retry = || Failure::new(ErrorCode::REQUEST_TIMED_OUT, Exhausted::Requests);
+        if DECOMPRESSED_BYTES <= self.decompressed {
+            return Err(retry());
+        }
+        let (shared, before) = (self.call.session.shared, self.decompressed);
+        let _permit = shared.decompressions.acquire().await;
+        // One that fails may have cost as much as the largest.
+        self.decompressed += limits::BATCH_BYTES;
+        let sent_len = sent.payload.len();
+        let batch = build_blocking(partition, sent, once).await?;
+        let growth = batch.bytes().len().saturating_sub(sent_len);
+        // With a timeout, because requests that all have a share and wait for more would wait for ever.
+        let more = timeout(
+            SHORTAGE_TIMEOUT,
+            shared.options.budgets.requests.take(growth),
+        );
+        self.share.add(more.await.map_err(|_| retry())?);
+        self.decompressed = before + batch.header.unpacked_len as usize;
+        Ok(batch)
+    }
+}
+
+fn sequence(producer: wire::Producer) -> Result<Once, Failure> {
+    match (producer.epoch.try_into(), producer.base_sequence.try_into()) {
+        (Ok(epoch), Ok(base_sequence)) if producer.id != 0 => Ok(Once::Sequence(Producer {
+            id: producer.id.cast_unsigned(),
+            epoch,
+            base_sequence,
+        })),
+        _ => Err(Failure::new(
+            ErrorCode::INVALID_RECORD,
+            "an idempotent batch needs an id from InitProducerId, an epoch and a sequence number",
+        )),
+    }
+}
+
+async fn build_blocking(
+    partition: &LedPartition,
+    sent: wire::Batch,
+    once: Once,
+) -> Result<Batch, Failure> {
+    let partition = partition.clone();
+    let built = tokio::task::spawn_blocking(move || build(&partition, &sent, &once)).await;
+    built.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))?
+}
+
+fn build(partition: &LedPartition, sent: &wire::Batch, once: &Once) -> Result<Batch, Failure> {
+    let records = sent.records(limits::BATCH_BYTES)?;
+    // Without the batch's base timestamp, which kafkajs sets anew when it retries.
+    let fingerprint = || {
+        let mut sum = Fingerprint::default();
+        sum.add_bytes(records.bytes());
+        sum.finish()
+    };
+    let mut batch = partition.batch(records.bytes().len() + 256, once, fingerprint)?;
+    for (index, record) in records.iter().enumerate() {
+        let record = records::from_kafka(record?, records.bytes());
+        batch.push(record.map_err(|why| Failure::of_record(index, why))?)?;
+    }
+    (batch.finish()).ok_or_else(|| wire::BatchError::NotOneBatch.into())
+}
+
+/// Needs no right, as over HTTP: the id is of no use without the right to write to a topic.
+pub(super) async fn init_producer_id(
+    call: &Call<'_>,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let mut response = InitProducerIdResponse::default();
+    // Clients give up on this code at once, and retry most others until their timeout.
+    if request.transactional_id.is_some_and(|id| !id.is_empty()) {
+        call.warn(NO_TRANSACTIONS);
+        response.error_code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+        return response;
+    }
+    match call.broker().new_producer().await {
+        Ok(producer) => response.producer_id = producer.id.cast_signed(),
+        Err(_) => response.error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    }
+    response
+}

@@ -1,0 +1,268 @@
+//! CreateTopics, DeleteTopics and DescribeConfigs.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use super::Call;
+use super::call::topic_name;
+use crate::configs::{self, Config};
+use crate::error::Failure;
+use pilgrimage_broker::{KafkaBrokers, TopicError};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{TopicConfig, TopicConfigPatch, TopicId, TopicName};
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::*;
+use pilgrimage_node::node::Topic;
+
+// Where a config's value comes from.
+const FROM_TOPIC: i8 = 1;
+const FROM_BROKER: i8 = 4;
+const FROM_DEFAULT: i8 = 5;
+
+/// The topic with this id. One that the caller may not describe looks like none, so its name stays secret.
+pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<Arc<Topic>, Failure> {
+    let is_visible =
+        |it: &Arc<Topic>| call.may(Operation::Describe, &Resource::Topic(it.entry.name.clone()));
+    let found = call.topics().by_id(id).filter(is_visible);
+    found.ok_or_else(|| {
+        Failure::new(
+            ErrorCode::UNKNOWN_TOPIC_ID,
+            "there is no topic with this id",
+        )
+    })
+}
+
+pub(super) async fn create(call: &Call<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let mut counts = HashMap::<_, usize>::new();
+    for wanted in &request.topics {
+        *counts.entry(&wanted.name).or_default() += 1;
+    }
+    let mut response = CreateTopicsResponse::default();
+    for wanted in &request.topics {
+        let created = match counts.remove(&wanted.name) {
+            None => continue,
+            Some(1) => create_one(call, wanted, request.validate_only).await,
+            Some(_) => Err(Failure::new(
+                ErrorCode::INVALID_REQUEST,
+                "the request names the topic twice",
+            )),
+        };
+        let mut topic = created.unwrap_or_else(|failure| CreateTopicsResponseTopic {
+            error_code: failure.code,
+            error_message: Some(failure.message),
+            ..CreateTopicsResponseTopic::default()
+        });
+        topic.name.clone_from(&wanted.name);
+        response.topics.push(topic);
+    }
+    response
+}
+
+async fn create_one(
+    call: &Call<'_>,
+    wanted: &CreateTopicsRequestTopic,
+    validate_only: bool,
+) -> Result<CreateTopicsResponseTopic, Failure> {
+    let name = topic_name(&wanted.name)?;
+    let mut topic = CreateTopicsResponseTopic::default();
+    let config = if validate_only {
+        call.authorize(Operation::Create, &Resource::Topic(name.clone()))
+            .await?;
+        let patch = patch(call, &name, wanted).await?;
+        call.topics().defaults().of_new_topic(&patch)?
+    } else {
+        let create = async {
+            let patch = patch(call, &name, wanted).await?;
+            match call.broker().put_topic_with(&name, &patch).await? {
+                (true, created) => Ok(created),
+                (false, _) => Err(TopicError::Exists(name.clone()).into()),
+            }
+        };
+        let created = call.change(Operation::Create, &name, create).await?;
+        topic.topic_id = created.id.0;
+        call.broker().topic_config(&created)
+    };
+    let configs = with_sources(call, &config).map(|((name, _, value), config_source)| {
+        CreateTopicsResponseConfig {
+            name: name.into(),
+            value: Some(value),
+            config_source,
+            ..CreateTopicsResponseConfig::default()
+        }
+    });
+    topic.configs = Some(configs.collect());
+    topic.num_partitions = config.settings.partitions.cast_signed();
+    topic.replication_factor = config.settings.replication_factor as i16;
+    Ok(topic)
+}
+
+/// The settings of a topic that does not exist yet.
+async fn patch(
+    call: &Call<'_>,
+    name: &TopicName,
+    wanted: &CreateTopicsRequestTopic,
+) -> Result<TopicConfigPatch, Failure> {
+    match call.topics().by_name(name).await {
+        Ok(_) => return Err(TopicError::Exists(name.clone()).into()),
+        Err(TopicError::NotFound(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
+    if !wanted.assignments.is_empty() {
+        let why = "the cluster places replicas itself: give the number of partitions and the replication factor";
+        return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+    }
+    let count = |count: i32, code| match count {
+        -1 => Ok(None),
+        1.. => Ok(Some(count.cast_unsigned())),
+        _ => Err(Failure::new(
+            code,
+            format!("the count must be positive, or -1 for the default, not {count}"),
+        )),
+    };
+    let given = wanted
+        .configs
+        .iter()
+        .map(|it| (it.name.as_str(), it.value.as_deref()));
+    let mut patch = configs::patch(given)?;
+    patch.settings.partitions = count(wanted.num_partitions, ErrorCode::INVALID_PARTITIONS)?;
+    patch.settings.replication_factor = count(
+        wanted.replication_factor.into(),
+        ErrorCode::INVALID_REPLICATION_FACTOR,
+    )?;
+    Ok(patch)
+}
+
+/// A topic's configs, and whether each is the default.
+fn with_sources(
+    call: &Call<'_>,
+    config: &TopicConfig,
+) -> impl Iterator<Item = (Config, i8)> + use<> {
+    let defaults = configs::of_topic(&call.topics().defaults());
+    let all = configs::of_topic(config).into_iter().zip(defaults);
+    all.map(|(config, default)| match config == default {
+        true => (config, FROM_DEFAULT),
+        false => (config, FROM_TOPIC),
+    })
+}
+
+pub(super) async fn delete(
+    call: &Call<'_>,
+    mut request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let named = request
+        .topic_names
+        .into_iter()
+        .map(|name| DeleteTopicsRequestTopic {
+            name: Some(name),
+            ..DeleteTopicsRequestTopic::default()
+        });
+    request.topics.extend(named);
+    let mut response = DeleteTopicsResponse::default();
+    for DeleteTopicsRequestTopic { mut name, topic_id } in request.topics {
+        let deleted = async {
+            let found = match &name {
+                Some(name) => topic_name(name)?,
+                None => by_id(call, TopicId(topic_id))?.entry.name.clone(),
+            };
+            name = Some(found.to_string());
+            let delete = async { Ok(call.broker().delete_topic(&found).await?) };
+            call.change(Operation::Delete, &found, delete).await
+        };
+        let failure = deleted.await.err();
+        response.responses.push(DeleteTopicsResponseTopic {
+            name,
+            topic_id,
+            error_code: failure.as_ref().map_or(ErrorCode::NONE, |it| it.code),
+            error_message: failure.map(|it| it.message),
+        });
+    }
+    response
+}
+
+pub(super) async fn describe_configs(
+    call: &Call<'_>,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let (mut response, mut seen) = (DescribeConfigsResponse::default(), HashSet::new());
+    let brokers = KafkaBrokers::of(call.broker());
+    for resource in request.resources {
+        if !seen.insert((resource.resource_type, resource.resource_name.clone())) {
+            continue;
+        }
+        let mut result = DescribeConfigsResponseResult::default();
+        match configs_of(call, &brokers, &resource).await {
+            Ok(mut configs) => {
+                let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
+                configs.retain(|((name, ..), _)| {
+                    keys.as_ref()
+                        .is_none_or(|keys| keys.iter().any(|key| key == name))
+                });
+                let describe =
+                    |(config, source)| described(config, source, request.include_synonyms);
+                result.configs = configs.into_iter().map(describe).collect();
+            }
+            Err(failure) => {
+                (result.error_code, result.error_message) = (failure.code, Some(failure.message));
+            }
+        }
+        result.resource_type = resource.resource_type;
+        result.resource_name = resource.resource_name;
+        response.results.push(result);
+    }
+    response
+}
+
+async fn configs_of(
+    call: &Call<'_>,
+    brokers: &KafkaBrokers,
+    resource: &DescribeConfigsRequestResource,
+) -> Result<Vec<(Config, i8)>, Failure> {
+    let name = &resource.resource_name;
+    let invalid = |why| Err(Failure::new(ErrorCode::INVALID_REQUEST, why));
+    match resource.resource_type {
+        DescribeConfigsRequestResource::TOPIC => {
+            let topic = call.topic(Operation::Describe, name).await?;
+            let config = (topic.entry.settings.clone(), topic.cleanup).into();
+            Ok(with_sources(call, &config).collect())
+        }
+        DescribeConfigsRequestResource::BROKER => {
+            call.authorize(Operation::Describe, &Resource::Cluster)
+                .await?;
+            if !name.is_empty()
+                && brokers
+                    .all_reachable()
+                    .all(|(id, ..)| id.to_string() != *name)
+            {
+                return invalid("no live broker has this id");
+            }
+            let auto_create = call.broker().options().auto_create_topics;
+            let all = configs::of_broker(&call.topics().defaults(), auto_create);
+            Ok(all
+                .into_iter()
+                .map(|config| (config, FROM_BROKER))
+                .collect())
+        }
+        _ => invalid("only topics and brokers have configs"),
+    }
+}
+
+fn described(
+    (name, kind, value): Config,
+    source: i8,
+    with_synonym: bool,
+) -> DescribeConfigsResponseConfig {
+    let synonym = with_synonym.then(|| DescribeConfigsResponseSynonym {
+        name: name.into(),
+        value: Some(value.clone()),
+        source,
+    });
+    DescribeConfigsResponseConfig {
+        name: name.into(),
+        value: Some(value),
+        read_only: source == FROM_BROKER,
+        config_source: source,
+        synonyms: Vec::from_iter(synonym),
+        config_type: kind as i8,
+        ..DescribeConfigsResponseConfig::default()
+    }
+}

@@ -1,0 +1,21 @@
+//! The listener for Kafka clients: a second protocol for the broker's topics, groups and users.
+//!
+//! A connection passes `server` (limits and TLS), `sasl` (authentication) and `connection` (order, memory and
+//! quotas). Its requests go to `handlers`, which call the broker.
+//!
+//! This crate is internal to `pilgrimage`.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod configs;
+mod connection;
+mod error;
+mod frames;
+mod handlers;
+mod limits;
+mod records;
+mod response;
+mod sasl;
+mod server;
+mod telemetry;
+
+pub use server::{Options, Server};

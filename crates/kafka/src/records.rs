@@ -1,0 +1,276 @@
+//! Converts records between Kafka's format and ours, so that they are equal through both protocols.
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+
+use crate::error::Failure;
+use pilgrimage_core::record::{Batch, Format, Record, check_json};
+use pilgrimage_core::types::{Offset, Timestamp, TimestampType, limits};
+use pilgrimage_kafka_wire::{self as wire, BatchWriter, ErrorCode};
+
+/// Our headers cannot be null, so a null one is stored as an empty value, under its name with this suffix.
+const NULL_SUFFIX: &str = ";null";
+
+/// A produced record, whose bytes are slices of `buffer`.
+pub(crate) fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, &'static str> {
+    // One more than allowed, which the validation then refuses.
+    let headers = record.headers.take(limits::HEADERS + 1);
+    let headers = headers.map(|(name, value)| match value {
+        None => Ok((format!("{name}{NULL_SUFFIX}"), Bytes::new())),
+        Some([]) if name.ends_with(NULL_SUFFIX) => {
+            Err("an empty header whose name ends in \";null\" is reserved for null headers")
+        }
+        Some(value) => Ok((name.to_owned(), buffer.slice_ref(value))),
+    });
+    let headers: Vec<_> = headers.collect::<Result<_, _>>()?;
+    Ok(Record {
+        key: record.key.map(|key| buffer.slice_ref(key)),
+        value: record.value.map(|value| buffer.slice_ref(value)),
+        format: (record.value).map_or(Format::Binary, |value| format_of(value, &headers)),
+        headers,
+        timestamp: record.timestamp.map(Timestamp),
+    })
+}
+
+/// Chooses as `/publish` does, except that a value never has to match its content type.
+fn format_of(value: &[u8], headers: &[(String, Bytes)]) -> Format {
+    // The schema registry's wire format starts with a zero byte, and is often valid UTF-8.
+    let Some(text) = str::from_utf8(value)
+        .ok()
+        .filter(|text| !text.starts_with('\0'))
+    else {
+        return Format::Binary;
+    };
+    let mut headers = headers.iter().rev();
+    let Some((_, kind)) = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"))
+    else {
+        return Format::Text;
+    };
+    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
+    let kind = kind.trim_ascii().to_ascii_lowercase();
+    let says_json = kind == b"application/json" || kind.ends_with(b"+json");
+    if says_json && serde_json::from_str::<IgnoredAny>(text).is_ok() && check_json(text).is_ok() {
+        Format::Json
+    } else if says_json || kind.is_empty() || kind.starts_with(b"text/") {
+        Format::Text
+    } else {
+        Format::Binary
+    }
+}
+
+fn header_to_kafka<'a>((name, value): (&'a str, &'a [u8])) -> wire::Header<'a> {
+    match name.strip_suffix(NULL_SUFFIX) {
+        Some(name) if value.is_empty() => (name, None),
+        _ => (name, Some(value)),
+    }
+}
+
+/// Stored batches, and the part of them that a fetch returns.
+#[derive(Debug, Clone)]
+pub(crate) struct Excerpt {
+    pub(crate) batches: Bytes,
+    pub(crate) from: Offset,
+    /// The batches have all records below this.
+    pub(crate) next: Offset,
+    /// The most bytes to write.
+    pub(crate) limit: usize,
+    /// Whether the first record is written even if it exceeds the limit, so that the consumer makes progress.
+    pub(crate) needs_one: bool,
+    pub(crate) timestamp_type: TimestampType,
+}
+
+/// What [`Excerpt::write`] has written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Written {
+    pub(crate) records: u64,
+    /// Where the consumer continues.
+    pub(crate) next: Offset,
+}
+
+impl Excerpt {
+    /// About the size of all its records after decompression.
+    pub(crate) fn unpacked_len(&self) -> usize {
+        let mut rest = self.batches.clone();
+        let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
+        batches
+            .map(|batch| batch.header.unpacked_len as usize)
+            .sum()
+    }
+
+    /// Appends it to `out` as uncompressed Kafka batches. They reach up to `next` even if no record does, or consumers
+    /// that wait for the end offset would hang in front of a gap.
+    pub(crate) fn write(mut self, out: &mut Vec<u8>) -> Result<Written, Failure> {
+        let max_len = out.len() + self.limit;
+        let unpacked = self.unpacked_len();
+        out.reserve(self.limit.min(unpacked + unpacked / 16 + 128));
+        let mut writer = BatchWriter::new(
+            out,
+            match self.timestamp_type {
+                TimestampType::Create => wire::TimestampType::CreateTime,
+                TimestampType::Append => wire::TimestampType::LogAppendTime,
+            },
+        );
+        let mut written = Written {
+            records: 0,
+            next: self.from,
+        };
+        while !self.batches.is_empty() {
+            let batch = Batch::take(&mut self.batches).map_err(unreadable)?;
+            let unpacked = batch.unpack().map_err(unreadable)?;
+            for record in unpacked.records().skip_to(self.from) {
+                let record = record.map_err(unreadable)?;
+                let converted = wire::Record {
+                    offset: record.offset.0.cast_signed(),
+                    timestamp: Some(record.timestamp.0),
+                    key: record.key,
+                    value: record.value,
+                    headers: record.headers().map(header_to_kafka),
+                };
+                let is_needed = self.needs_one && written.records == 0;
+                let max_len = if is_needed { usize::MAX } else { max_len };
+                if !writer.push_within(converted, max_len).map_err(unreadable)? {
+                    return Ok(written);
+                }
+                written.records += 1;
+                written.next = Offset(record.offset.0 + 1);
+            }
+        }
+        writer.finish_at(self.from.0.cast_signed(), self.next.0.cast_signed());
+        written.next = self.next;
+        Ok(written)
+    }
+}
+
+fn unreadable(error: impl ToString) -> Failure {
+    Failure::new(ErrorCode::CORRUPT_MESSAGE, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
+
+    fn produced(
+        value: Option<&[u8]>,
+        headers: &[wire::Header<'_>],
+    ) -> Result<Record, &'static str> {
+        let mut bytes = Vec::new();
+        let record = wire::Record {
+            offset: 0,
+            timestamp: Some(7),
+            key: Some(b""),
+            value,
+            headers: headers.iter().copied(),
+        };
+        let kind = wire::TimestampType::CreateTime;
+        BatchWriter::new(&mut bytes, kind).push(record).unwrap();
+        let batch = wire::Batch::produced(bytes.into()).unwrap();
+        let records = batch.records(usize::MAX).unwrap();
+        from_kafka(records.iter().next().unwrap().unwrap(), records.bytes())
+    }
+
+    fn stored(records: &[Record]) -> Excerpt {
+        let mut builder = BatchBuilder::default();
+        for record in records {
+            builder.push(record, Timestamp(0));
+        }
+        let batch = builder.build(Codec::Zstd, Producer::default());
+        Excerpt {
+            batches: batch.map(Bytes::from).unwrap_or_default(),
+            from: Offset(0),
+            next: Offset(records.len() as u64),
+            limit: 1 << 20,
+            needs_one: false,
+            timestamp_type: TimestampType::Create,
+        }
+    }
+
+    fn fetched(excerpt: Excerpt) -> (Written, Vec<wire::Batch>) {
+        let mut out = Vec::new();
+        let written = excerpt.write(&mut out).unwrap();
+        (
+            written,
+            wire::Batches::new(out.into()).map(Result::unwrap).collect(),
+        )
+    }
+
+    #[test]
+    fn null_empty_and_repeated_headers_survive_the_log() {
+        let headers: [wire::Header<'_>; 5] = [
+            ("a", None),
+            ("a", Some(b"")),
+            ("a", Some(b"\xff")),
+            ("b;null", None),
+            ("b;null", Some(b"x")),
+        ];
+        let record = produced(None, &headers).unwrap();
+        let names: Vec<_> = record.headers.iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["a;null", "a", "a", "b;null;null", "b;null"]);
+
+        let records = fetched(stored(&[record])).1[0].records(usize::MAX).unwrap();
+        let record = records.iter().next().unwrap().unwrap();
+        assert_eq!(
+            (record.timestamp, record.key, record.value),
+            (Some(7), Some(&b""[..]), None)
+        );
+        assert_eq!(record.headers.collect::<Vec<_>>(), headers);
+        assert!(produced(None, &[("a;null", Some(b""))]).is_err());
+    }
+
+    #[test]
+    fn the_format_follows_the_content_type_as_far_as_the_value_does() {
+        for (kind, value, format) in [
+            (None, &b"{}"[..], Format::Text),
+            (None, b"\xff", Format::Binary),
+            (None, b"\0\0\0\0\x01{}", Format::Binary),
+            (Some("Application/JSON; charset=utf-8"), b"{}", Format::Json),
+            (Some("application/cloudevents+json"), b"[1]", Format::Json),
+            (Some("application/json"), b"{", Format::Text),
+            (Some("application/json"), br#""\ud800""#, Format::Text),
+            (Some("text/csv"), b"a,b", Format::Text),
+            (Some("application/x-protobuf"), b"abc", Format::Binary),
+        ] {
+            let header = kind.map(|kind| ("Content-Type", Some(kind.as_bytes())));
+            let record = produced(Some(value), header.as_slice()).unwrap();
+            assert_eq!(
+                (record.format, record.check(100)),
+                (format, Ok(())),
+                "{kind:?} {value:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_limit_counts_decompressed_bytes_and_spares_only_a_needed_record() {
+        let all = stored(&vec![Record::binary(vec![0; 1000]); 10]);
+        let written = |from, limit, needs_one| {
+            let from = Offset(from);
+            let (written, _) = fetched(Excerpt {
+                from,
+                limit,
+                needs_one,
+                ..all.clone()
+            });
+            (written.records, written.next.0)
+        };
+        assert_eq!(written(2, 3500, false), (3, 5));
+        assert_eq!(written(2, 1, true), (1, 3));
+        assert_eq!(written(2, 1, false), (0, 2));
+    }
+
+    #[test]
+    fn batches_reach_over_a_gap_at_the_end() {
+        for records in [&[Record::text("a")][..], &[]] {
+            let next = Offset(9);
+            let (written, batches) = fetched(Excerpt {
+                next,
+                ..stored(records)
+            });
+            let shapes: Vec<_> = batches
+                .iter()
+                .map(|it| (it.record_count, it.last_offset()))
+                .collect();
+            assert_eq!((written.next, shapes), (next, vec![(records.len(), 8)]));
+        }
+    }
+}

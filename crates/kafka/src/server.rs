@@ -1,0 +1,164 @@
+//! Accepts connections, keeps the node's address in the catalog, and drains the connections on shutdown.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::connection;
+use crate::frames::{BUFFER_BYTES, Closed, Stream};
+use crate::limits::{DRAIN_TIMEOUT, LOGIN_TIMEOUT};
+use crate::telemetry::Telemetry;
+use pilgrimage_broker::budget::Budgets;
+use pilgrimage_broker::connections::{Connections, Slot, accept};
+use pilgrimage_broker::{Broker, KafkaAddress, KafkaBrokers};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_tls::{Tls, starts_handshake};
+
+/// How often the node checks that the catalog has its address.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the node's start waits for that.
+const FIRST_ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Batches that are decompressed at once. Their memory is in no budget until their size is known.
+const DECOMPRESSIONS: usize = 4;
+
+/// What the listener needs besides its broker.
+#[derive(Debug)]
+pub struct Options {
+    /// Where clients are told to connect.
+    pub advertised: KafkaAddress,
+    /// The node's TLS configuration, if it has one.
+    pub tls: Option<Tls>,
+    /// The node's budgets, which its other listener shares.
+    pub budgets: Budgets,
+    /// Whether other machines may connect although the broker requires no authentication.
+    pub allow_anonymous: bool,
+}
+
+/// What all connections share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) broker: Broker,
+    pub(crate) options: Options,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) decompressions: Semaphore,
+}
+
+/// The Kafka listener of one node.
+#[derive(Debug)]
+pub struct Server(Arc<Shared>);
+
+impl Server {
+    /// Records the node's address, so that its first client finds it. If that fails, [`serve`](Self::serve) retries.
+    #[boxed]
+    pub async fn new(broker: Broker, options: Options) -> Self {
+        let announced = KafkaBrokers::announce(&broker, &options.advertised);
+        let _ = timeout(FIRST_ANNOUNCE_TIMEOUT, announced).await;
+        Self(Arc::new(Shared {
+            broker,
+            options,
+            telemetry: Telemetry::new(),
+            decompressions: Semaphore::new(DECOMPRESSIONS),
+        }))
+    }
+
+    /// Serves connections until `stop`, then lets their requests end.
+    #[boxed]
+    pub async fn serve(self, listener: TcpListener, stop: CancellationToken) {
+        let mut connections = JoinSet::new();
+        tokio::select! {
+            () = stop.cancelled() => {}
+            never = self.keep_announced() => match never {},
+            never = self.accept_all(listener, &mut connections, &stop) => match never {},
+        }
+        let drained = async { while connections.join_next().await.is_some() {} };
+        if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            tracing::warn!(
+                connections = connections.len(),
+                "Kafka connections closed forcibly: they did not finish in time"
+            );
+        }
+        connections.shutdown().await;
+    }
+
+    async fn keep_announced(&self) -> Infallible {
+        let mut logged = None;
+        loop {
+            let announced = KafkaBrokers::announce(&self.0.broker, &self.0.options.advertised);
+            let problem = announced.await.err().map(|error| error.to_string());
+            if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+                tracing::warn!("{problem}");
+            }
+            logged = problem;
+            tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+        }
+    }
+
+    async fn accept_all(
+        &self,
+        listener: TcpListener,
+        connections: &mut JoinSet<()>,
+        stop: &CancellationToken,
+    ) -> Infallible {
+        let limit = Connections::limit();
+        loop {
+            let (stream, peer) = tokio::select! {
+                accepted = accept(&listener) => accepted,
+                Some(_) = connections.join_next() => continue,
+            };
+            // The protocol has no way to give the client a reason.
+            let slot = match self.admit(peer, limit) {
+                Ok(slot) => slot,
+                Err(why) => {
+                    self.0.telemetry.closed(peer, &Closed::Refused(why));
+                    continue;
+                }
+            };
+            let (shared, closing) = (self.0.clone(), stop.child_token());
+            connections.spawn(async move {
+                let _counted = (slot, shared.telemetry.connection());
+                // Boxed, so that the task does not have the size of the TLS state.
+                let secured = Box::pin(secure(shared.options.tls.as_ref(), stream));
+                let secured = closing.run_until_cancelled(timeout(LOGIN_TIMEOUT, secured));
+                match secured.await {
+                    Some(Ok(Ok(stream))) => connection::serve(&shared, stream, peer, closing).await,
+                    Some(Ok(Err(closed))) => shared.telemetry.closed(peer, &closed),
+                    Some(Err(_)) | None => {}
+                }
+            });
+        }
+    }
+
+    fn admit(&self, peer: SocketAddr, limit: usize) -> Result<Slot, String> {
+        let Shared {
+            broker, options, ..
+        } = &*self.0;
+        let is_local = peer.ip().to_canonical().is_loopback();
+        if !(is_local || options.allow_anonymous || broker.requires_auth()) {
+            return Err("anonymous access is open to this machine only".into());
+        }
+        KafkaBrokers::check_level(broker).map_err(|error| error.to_string())?;
+        let slot = options.budgets.connections.try_take(limit);
+        slot.ok_or_else(|| format!("the node has reached its limit of {limit} connections"))
+    }
+}
+
+async fn secure(tls: Option<&Tls>, stream: TcpStream) -> Result<Stream, Closed> {
+    let Some(tls) = tls else {
+        return Ok(Box::new(stream));
+    };
+    if !starts_handshake(&stream).await? {
+        let why = "this port speaks TLS, and the client does not: set security.protocol to SSL or SASL_SSL";
+        return Err(Closed::refused(why));
+    }
+    match tls.accept(stream, &[], BUFFER_BYTES).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) => Err(Closed::refused(format!("TLS handshake failed: {error}"))),
+    }
+}
