@@ -41,6 +41,7 @@ mod followers;
 mod heartbeats;
 mod idempotence;
 mod journal;
+mod kafka_wire;
 mod kubernetes;
 mod lag;
 mod local_cluster;

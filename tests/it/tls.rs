@@ -3,7 +3,7 @@
 mod certificates;
 mod compose;
 mod push;
-mod site;
+pub mod site;
 mod start;
 
 use std::future::ready;

@@ -1,0 +1,165 @@
+//! Topics and their configs, and a group's way from its first join to its offsets.
+
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::*;
+
+use super::Server;
+use crate::support::wait_for;
+
+fn create(name: &str, num_partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
+    let configs = configs
+        .iter()
+        .map(|(name, value)| CreateTopicsRequestConfig {
+            name: (*name).into(),
+            value: Some((*value).into()),
+        });
+    let topic = CreateTopicsRequestTopic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: -1,
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    CreateTopicsRequest {
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+#[tokio::test]
+async fn topics_are_created_described_and_deleted() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    let compacted = create("t", 3, &[("cleanup.policy", "compact")]);
+    let validated = CreateTopicsRequest {
+        validate_only: true,
+        ..compacted.clone()
+    };
+    for (request, code) in [
+        (&validated, 0),
+        (&compacted, 0),
+        (&compacted, 36),
+        (&validated, 36),
+        (&create("__u", 1, &[]), 17),
+        (&create("u", 0, &[]), 37),
+        (&create("u", 10_001, &[]), 37),
+        (&create("u", 1, &[("retention", "1")]), 40),
+    ] {
+        assert_eq!(
+            kafka.call(request).await.topics[0].error_code.0,
+            code,
+            "{request:?}"
+        );
+    }
+    let resource = DescribeConfigsRequestResource {
+        resource_type: DescribeConfigsRequestResource::TOPIC,
+        resource_name: "t".into(),
+        configuration_keys: Some(vec!["cleanup.policy".into(), "segment.ms".into()]),
+    };
+    let request = DescribeConfigsRequest {
+        resources: vec![resource],
+        ..Default::default()
+    };
+    let described = kafka.call(&request).await.results.remove(0).configs;
+    let described: Vec<_> = described
+        .iter()
+        .map(|it| (it.value.as_deref(), it.config_source))
+        .collect();
+    assert_eq!(described, [(Some("compact"), 1), (Some("86400000"), 5)]);
+
+    let topic = kafka.metadata("t", false).await.topics.remove(0);
+    assert_eq!(topic.partitions.len(), 3);
+    let by_id = DeleteTopicsRequest {
+        topics: vec![DeleteTopicsRequestTopic {
+            name: None,
+            topic_id: topic.topic_id,
+        }],
+        ..Default::default()
+    };
+    for code in [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_ID] {
+        assert_eq!(kafka.call(&by_id).await.responses[0].error_code, code);
+    }
+    for (may_create, code) in [(false, 3), (true, 0)] {
+        assert_eq!(
+            kafka.metadata("t", may_create).await.topics[0].error_code.0,
+            code
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_member_joins_gets_its_assignment_and_commits() {
+    let server = Server::start().await;
+    server.http.topic("t", &["a", "b"]).await;
+    let mut kafka = server.connect().await;
+    let mut join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "custom".into(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "p".into(),
+            metadata: "wish".into(),
+        }],
+        ..Default::default()
+    };
+    join.member_id = wait_for("the coordinator", || async {
+        let response = server.connect().await.call(&join).await;
+        (response.error_code == ErrorCode::MEMBER_ID_REQUIRED).then_some(response.member_id)
+    })
+    .await;
+    let joined = kafka.call(&join).await;
+    assert_eq!(
+        (&joined.leader, &joined.members[0].metadata[..]),
+        (&join.member_id, &b"wish"[..])
+    );
+
+    let (member_id, generation_id) = (joined.member_id, joined.generation_id);
+    let assignment = SyncGroupRequestAssignment {
+        member_id: member_id.clone(),
+        assignment: "all".into(),
+    };
+    let sync = SyncGroupRequest {
+        group_id: "g".into(),
+        generation_id,
+        member_id: member_id.clone(),
+        assignments: vec![assignment],
+        ..Default::default()
+    };
+    assert_eq!(kafka.call(&sync).await.assignment, "all");
+
+    let offsets = [(0, -1), (9, 1), (0, 2)].map(|(partition_index, committed_offset)| {
+        OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            ..Default::default()
+        }
+    });
+    let commit = OffsetCommitRequest {
+        group_id: "g".into(),
+        generation_id_or_member_epoch: generation_id,
+        member_id,
+        topics: vec![OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: offsets.into(),
+        }],
+        ..Default::default()
+    };
+    let results = kafka.call(&commit).await.topics.remove(0).partitions;
+    assert_eq!(
+        results.iter().map(|it| it.error_code.0).collect::<Vec<_>>(),
+        [1, 3, 0]
+    );
+    let all = OffsetFetchRequest {
+        group_id: "g".into(),
+        ..Default::default()
+    };
+    assert_eq!(
+        kafka.call(&all).await.topics[0].partitions[0].committed_offset,
+        2
+    );
+    let stable = ListGroupsRequest {
+        states_filter: vec!["STABLE".into()],
+    };
+    assert_eq!(kafka.call(&stable).await.groups[0].group_id, "g");
+}

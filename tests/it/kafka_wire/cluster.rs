@@ -1,0 +1,90 @@
+//! Several nodes: each has a port, only leaders serve, and a leader without a listener is reported.
+
+use pilgrimage_kafka_wire::ErrorCode;
+use serde_json::json;
+
+use super::Server;
+use super::client::{Connection, batch, text};
+use crate::support::{Node, http, wait_for, wait_until};
+use crate::tls::site::Site;
+
+#[tokio::test]
+async fn every_local_node_has_a_port_and_only_the_leader_serves_a_partition() {
+    let site = Site::empty();
+    let nodes = site.start("--nodes 3 --kafka-listen 0").await;
+    let listed = nodes.field("Kafka").unwrap();
+    let addresses: Vec<_> = listed.split(',').collect();
+    let request = http().put(format!("{}/v1/topics/t", nodes.url()));
+    assert_eq!(request.json(&json!({})).send().await.unwrap().status(), 201);
+
+    let metadata = wait_for("all brokers and a leader", || async {
+        let metadata = Connection::open(addresses[2])
+            .await
+            .metadata("t", false)
+            .await;
+        let has_leader = metadata.topics[0].partitions.first()?.error_code == ErrorCode::NONE;
+        (metadata.brokers.len() == 3 && has_leader).then_some(metadata)
+    })
+    .await;
+    let partition = &metadata.topics[0].partitions[0];
+    assert_eq!(partition.replica_nodes.len(), 3);
+    for broker in &metadata.brokers {
+        let address = format!("{}:{}", broker.host, broker.port);
+        assert!(addresses.contains(&address.as_str()), "{address}");
+        let expected = match broker.node_id == partition.leader_id {
+            true => ErrorCode::NONE,
+            false => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        };
+        let mut kafka = Connection::open(&address).await;
+        assert_eq!(
+            kafka
+                .produce("t", batch(None, &[text("a")]))
+                .await
+                .error_code,
+            expected
+        );
+        assert_eq!(kafka.fetch("t", 0).await.error_code, expected);
+    }
+    let status = site.run(&format!("cluster status --url {}", nodes.url()));
+    assert!(
+        addresses
+            .iter()
+            .all(|address| status.text().contains(address)),
+        "{}",
+        status.text()
+    );
+}
+
+#[tokio::test]
+async fn a_leader_without_a_listener_is_unavailable_and_a_finding_says_so() {
+    let server = Server::start().await;
+    let secret = server.node.storage().join("cluster.key");
+    let arguments = [
+        "--id",
+        "mute",
+        "--join",
+        server.node.peers(),
+        "--cluster-secret-file",
+        secret.to_str().unwrap(),
+    ];
+    let _mute = Node::start_in(&server.dir.path().join("mute"), &arguments).await;
+    let settings = json!({"partitions": 8, "replication_factor": 1});
+    server.http.put("/v1/topics/t", settings).await.success();
+
+    wait_until("the finding", || async {
+        let cluster = server.http.get("/v1/cluster").await;
+        cluster.body.contains("node mute has no Kafka listener")
+    })
+    .await;
+    let metadata = server.connect().await.metadata("t", false).await;
+    let partitions = metadata.topics[0].partitions.iter();
+    let mut leaders: Vec<_> = partitions
+        .map(|it| (it.error_code.0, it.leader_id))
+        .collect();
+    leaders.sort_unstable();
+    leaders.dedup();
+    assert_eq!(
+        (metadata.brokers.len(), leaders),
+        (1, vec![(0, 1), (5, -1)])
+    );
+}

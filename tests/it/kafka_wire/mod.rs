@@ -1,0 +1,76 @@
+//! The Kafka listener, spoken to frame by frame: what real clients cannot be made to send, or do not show.
+
+mod admin;
+mod client;
+mod cluster;
+mod fetch;
+mod input;
+mod produce;
+mod security;
+
+use std::fs::File;
+
+use tempfile::TempDir;
+
+use self::client::Connection;
+use crate::auth::caller::Caller;
+use crate::support::{Node, command, wait_until};
+
+/// A node with a Kafka listener, whose log is kept.
+struct Server {
+    node: Node,
+    http: Caller,
+    address: String,
+    // Removed after the node has ended.
+    dir: TempDir,
+}
+
+impl Server {
+    async fn start() -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), &[]).await
+    }
+
+    async fn start_in(dir: TempDir, arguments: &[&str]) -> Self {
+        let mut start = command(dir.path());
+        start.args(["start", "--kafka-listen", "0"]).args(arguments);
+        start.stderr(File::create(dir.path().join("log")).unwrap());
+        let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
+        let http = Caller::anonymous(&node);
+        let address = kafka_address(&http).await;
+        Self {
+            node,
+            http,
+            address,
+            dir,
+        }
+    }
+
+    async fn connect(&self) -> Connection {
+        Connection::open(&self.address).await
+    }
+
+    async fn logs(&self, text: &str) {
+        let log = || std::fs::read_to_string(self.dir.path().join("log")).unwrap();
+        wait_until(text, || std::future::ready(log().contains(text))).await;
+    }
+
+    /// The value of one series of `/metrics`.
+    async fn metric(&self, series: &str) -> u64 {
+        let metrics = self.http.get("/metrics").await.success().body;
+        let value = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value
+            .unwrap_or_else(|| panic!("no {series} in {metrics}"))
+            .parse()
+            .unwrap()
+    }
+}
+
+/// The advertised address of the node that `http` calls.
+async fn kafka_address(http: &Caller) -> String {
+    let cluster = http.get("/v1/cluster").await.success().json();
+    let mut nodes = cluster["nodes"].as_array().unwrap().iter();
+    let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
+    own["kafka_address"].as_str().unwrap().to_owned()
+}

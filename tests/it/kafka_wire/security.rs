@@ -1,0 +1,185 @@
+//! SASL PLAIN, ACLs, revocation, the audit log and quotas.
+
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::*;
+use serde_json::json;
+
+use super::client::{Connection, batch, fetch, fetched, produce, text, values};
+use super::kafka_address;
+use crate::auth::audit::records_through;
+use crate::auth::server::{ADMIN_PASSWORD, Server};
+use crate::support::wait_until;
+
+async fn start() -> (Server, String) {
+    let server = Server::start_with(&["--kafka-listen", "0"]).await;
+    let address = kafka_address(&server.admin).await;
+    server.admin.topic("t", &[]).await;
+    (server, address)
+}
+
+fn handshake(mechanism: &str) -> SaslHandshakeRequest {
+    SaslHandshakeRequest {
+        mechanism: mechanism.into(),
+    }
+}
+
+async fn login(address: &str, user: &str, secret: &str) -> Result<Connection, ErrorCode> {
+    let mut kafka = Connection::open(address).await;
+    kafka.call(&ApiVersionsRequest::default()).await;
+    assert_eq!(
+        kafka.call(&handshake("PLAIN")).await.error_code,
+        ErrorCode::NONE
+    );
+    let auth_bytes = format!("\0{user}\0{secret}").into();
+    match kafka
+        .call(&SaslAuthenticateRequest { auth_bytes })
+        .await
+        .error_code
+    {
+        ErrorCode::NONE => Ok(kafka),
+        code => {
+            assert_eq!(kafka.frame().await, None);
+            Err(code)
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_connection_needs_a_password_or_its_own_users_api_key() {
+    let (server, address) = start().await;
+    let ada = server.admin.user("ada", &[]).await;
+    let failed = Some(ErrorCode::SASL_AUTHENTICATION_FAILED);
+    for (user, secret, error) in [
+        ("admin", ADMIN_PASSWORD, None),
+        ("ada", ada.token(), None),
+        ("admin", ada.token(), failed),
+        ("admin", "wrong", failed),
+    ] {
+        assert_eq!(
+            login(&address, user, secret).await.err(),
+            error,
+            "{user} {secret}"
+        );
+    }
+
+    let mut old = Connection::open(&address).await;
+    old.call_in(0, &handshake("PLAIN")).await;
+    let token = format!("\0admin\0{ADMIN_PASSWORD}");
+    old.write(&[&(token.len() as u32).to_be_bytes(), token.as_bytes()].concat())
+        .await;
+    assert_eq!(old.frame().await.unwrap(), "");
+    assert_eq!(old.fetch("t", 0).await.error_code, ErrorCode::NONE);
+
+    let mut scram = Connection::open(&address).await;
+    let refused = scram.call(&handshake("SCRAM-SHA-256")).await;
+    assert_eq!(
+        (refused.error_code.0, refused.mechanisms),
+        (33, vec!["PLAIN".to_owned()])
+    );
+
+    let mut large = Connection::open(&address).await;
+    large.write(&(64 * 1024 + 1_u32).to_be_bytes()).await;
+    assert_eq!(large.frame().await, None);
+
+    let mut anonymous = Connection::open(&address).await;
+    anonymous.send(&fetch("t", 0, 0)).await;
+    assert_eq!(anonymous.frame().await, None);
+    let audit = records_through(&server.admin, "Kafka Fetch").await;
+    let logins = audit
+        .iter()
+        .filter(|it| it["action"] == "Kafka SaslAuthenticate");
+    assert_eq!(
+        logins.map(|it| &it["principal"]).collect::<Vec<_>>(),
+        ["admin", "admin"]
+    );
+}
+
+#[tokio::test]
+async fn acls_apply_to_every_request_and_a_revocation_reaches_an_open_connection() {
+    let (server, address) = start().await;
+    let admin = &server.admin;
+    admin.put("/v1/users/ada", json!({})).await.success();
+    let (key, ada) = admin.api_key("ada").await;
+    let mut kafka = login(&address, "ada", ada.token()).await.unwrap();
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    let record = || batch(None, &[text("a")]);
+    let all_topics = MetadataRequest::default();
+    assert_eq!(kafka.produce("t", record()).await.error_code, denied);
+    assert_eq!(
+        kafka.metadata("t", false).await.topics[0].error_code,
+        denied
+    );
+    assert_eq!(kafka.call(&all_topics).await.topics, []);
+    let find = FindCoordinatorRequest {
+        key: "g".into(),
+        key_type: 0,
+    };
+    assert_eq!(
+        kafka.call(&find).await.error_code,
+        ErrorCode::GROUP_AUTHORIZATION_FAILED
+    );
+
+    let acl = admin.acl("ada allow read,write topic t*").await;
+    assert_eq!(
+        kafka.produce("t", record()).await.error_code,
+        ErrorCode::NONE
+    );
+    assert_eq!(values(&kafka.fetch("t", 0).await), ["a"]);
+    assert_eq!(kafka.call(&all_topics).await.topics.len(), 1);
+    assert_eq!(
+        kafka.metadata("t2", true).await.topics[0].error_code,
+        denied
+    );
+
+    kafka.send(&fetch("t", 1, 60_000)).await;
+    let both_fetches = "pilgrimage_kafka_requests_total{api=\"Fetch\"} 2";
+    wait_until("the fetch", || async {
+        admin.get("/metrics").await.body.contains(both_fetches)
+    })
+    .await;
+    admin.delete(&acl).await.success();
+    admin.publish("t", "secret").await.success();
+    assert_eq!(fetched(kafka.receive().await).error_code, denied);
+
+    admin.delete(&key).await.success();
+    kafka.send(&ApiVersionsRequest::default()).await;
+    assert_eq!(kafka.frame().await, None);
+    let audit = records_through(admin, "Kafka ApiVersions").await;
+    let denials = audit
+        .iter()
+        .filter(|it| it["event"] == "denied" && it["principal"] == "ada");
+    let apis = [
+        "Produce",
+        "Metadata",
+        "FindCoordinator",
+        "Metadata",
+        "Fetch",
+        "ApiVersions",
+    ];
+    assert_eq!(
+        denials
+            .map(|it| it["action"].as_str().unwrap())
+            .collect::<Vec<_>>(),
+        apis.map(|api| format!("Kafka {api}"))
+    );
+}
+
+#[tokio::test]
+async fn a_user_beyond_a_quota_is_told_to_pause_and_is_made_to() {
+    let (server, address) = start().await;
+    let ada = server.admin.user("ada", &["producer"]).await;
+    let limits = json!({"limits": {"bytes_per_second": 10_000}});
+    server.admin.put("/v1/users/ada", limits).await.success();
+    let mut kafka = login(&address, "ada", ada.token()).await.unwrap();
+    let began = std::time::Instant::now();
+    let large = produce("t", -1, batch(None, &[text(&"x".repeat(20_000))]));
+    assert!(1000 <= kafka.call(&large).await.throttle_time_ms);
+    assert_eq!(
+        kafka
+            .produce("t", batch(None, &[text("a")]))
+            .await
+            .base_offset,
+        1
+    );
+    assert!(1000 <= began.elapsed().as_millis());
+}
