@@ -262,7 +262,12 @@ impl Classic {
     /// The sender's id, if it is a member and in the current generation.
     pub(super) fn check_sender(&self, sender: &Sender) -> Result<MemberId, Refusal> {
         let id = self.identify(&sender.member, sender.instance.as_deref())?;
-        match sender.generation == self.generation {
+        // A member that missed the rebalance may have this number from a former coordinator, which never stored it.
+        let has_joined = self
+            .members
+            .get(&id)
+            .is_some_and(|it| !it.member.missed_rebalance);
+        match has_joined && sender.generation == self.generation {
             true => Ok(id),
             false => Err(Refusal::IllegalGeneration),
         }

@@ -69,6 +69,22 @@ fn a_commit_needs_the_current_generation_and_may_move_backwards() {
 }
 
 #[test]
+fn a_generation_that_a_former_coordinator_never_stored_does_not_let_a_static_member_commit() {
+    let mut it = Coordinator::stable(&[(A, named("a"))]);
+    let lost = it.join(C, &again(A, named("a")));
+    assert_eq!(it.joined(lost), (2, A, vec![A]));
+    it.fail_over();
+    let b = it.join(B, &dynamic());
+    it.pass_with(REBALANCE, &[(A, 1)]);
+    assert_eq!(it.joined(b), (2, B, vec![A, B]));
+    it.sync(B, 2, &[(B, "0")]);
+    assert_eq!(
+        it.commit(&sender(A, 2), 1, ""),
+        Err(Refusal::IllegalGeneration)
+    );
+}
+
+#[test]
 fn a_commit_without_a_generation_needs_an_empty_group() {
     let mut it = Coordinator::stable(&[(A, dynamic())]);
     assert_eq!(it.commit(&outsider(), 1, ""), Err(Refusal::UnknownMember));
