@@ -41,6 +41,7 @@ mod followers;
 mod heartbeats;
 mod idempotence;
 mod journal;
+mod kafka_clients;
 mod kafka_wire;
 mod kubernetes;
 mod lag;

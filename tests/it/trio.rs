@@ -12,14 +12,21 @@ pub(crate) const NAMES: [&str; 3] = ["one", "two", "three"];
 
 pub(crate) struct Cluster {
     dir: tempfile::TempDir,
+    flags: &'static [&'static str],
     pub(crate) nodes: Vec<Node>,
 }
 
 impl Cluster {
     pub(crate) async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    /// Gives every node these further flags.
+    pub(crate) async fn start_with(flags: &'static [&'static str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Self {
             dir,
+            flags,
             nodes: Vec::new(),
         };
         for name in NAMES {
@@ -49,7 +56,8 @@ impl Cluster {
             let secret = secret.display().to_string();
             arguments.extend(["--cluster-secret-file".to_owned(), secret]);
         }
-        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        arguments.extend_from_slice(self.flags);
         Node::start_in(&self.storage(name), &arguments).await
     }
 }
