@@ -119,6 +119,7 @@ export function node(root, signal, name) {
     const rows = [
       ["Address", found.url === "" ? "none" : found.url],
       ["Peer address", found.peer === "" ? "none" : found.peer],
+      ...(found.kafka_address ? [["Kafka address", found.kafka_address]] : []),
       ["Rack", found.rack ?? "none"],
       ["Metadata", report ? `${metadataRole(found)}; entry ${count(report.metadata.applied ?? 0)} of ${count(report.metadata.last_log ?? 0)} applied in term ${count(report.metadata.term)}` : metadataRole(found)],
       ["Gossip reaches", report ? report.hears.toSorted(byName).join(", ") : "unknown"],

@@ -8,6 +8,7 @@ import { curlHint, failure, h, notice, poll, setText, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, bytes, compact, count, percent, plural, span, time } from "./format.js";
 import { HOUR, loadRecorder, totalLoad } from "./history.js";
+import { kafkaSection } from "./kafka.js";
 import { meter } from "./meter.js";
 import { watch } from "./monitor.js";
 import { isAdmin, user } from "./session.js";
@@ -94,6 +95,8 @@ export function overview(root, signal) {
   const backlog = backlogCards(signal);
   const nodes = nodesTable();
   const local = thisNode();
+  const kafka = kafkaSection(signal);
+  let localId = null;
   const welcome = h("div", { class: "welcome", hidden: true }, notice("empty", "No topics yet",
     "Create one here, or send a message with curl. A topic is created on first use.",
     h("a", { class: "button primary", href: "#/topics" }, "Go to topics"), curlHint("greetings")));
@@ -107,7 +110,8 @@ export function overview(root, signal) {
     backlog.element,
     h("section", { class: "section" }, h("h2", {}, "Nodes"), h("div", { class: "card flush scroll" }, nodes.element)),
     h("div", { class: "grid-2" }, charts.slice(2).map((one) => one.element)),
-    local.element);
+    local.element,
+    kafka.element);
   root.append(h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Overview"), subtitle)), body);
 
   function setHealth(state, text, note) {
@@ -139,6 +143,7 @@ export function overview(root, signal) {
     tiles.Written.set(byteRate(load.bytes_in), `${compact(load.records_in)} records/s`);
     tiles.Read.set(byteRate(load.bytes_out), `${compact(load.records_out)} records/s`);
     nodes.update(cluster.nodes);
+    kafka.show(cluster.nodes.find((node) => node.id === localId)?.kafka_address);
     await record(load);
   }
 
@@ -168,6 +173,7 @@ export function overview(root, signal) {
       return;
     }
     body.hidden = false;
+    localId = node.id;
     local.update(node, samples, now);
     if (started) return;
     started = true;

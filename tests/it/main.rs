@@ -28,6 +28,7 @@ mod console_cluster;
 mod console_compaction;
 mod console_data;
 mod console_groups;
+mod console_kafka;
 mod console_schemas;
 mod console_subscriptions;
 mod consumers;
