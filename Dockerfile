@@ -22,7 +22,7 @@ USER 10001
 ENV PILGRIMAGE_STATE_DIR=/tmp/pilgrimage \
     PILGRIMAGE_STORAGE=/data
 VOLUME /data
-EXPOSE 8080 9080
+EXPOSE 8080 9080 9092
 STOPSIGNAL SIGTERM
 # A node that joins others looks for them for up to a minute. The probe needs no credentials and also works with TLS.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 \

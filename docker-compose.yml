@@ -1,4 +1,5 @@
 # Three nodes: `docker compose up` (or docker-compose up, from 1.29 on), then http://localhost:8080, :8081 or :8082.
+# Kafka clients on this machine connect to localhost:9092, :9093 or :9094.
 
 x-environment: &environment
   # A container has to listen on all of its own addresses to be reachable from its host and from the others. A node that
@@ -6,6 +7,7 @@ x-environment: &environment
   # therefore allowed by name, and `ports` below keeps it to this machine. Do not publish it on another address.
   PILGRIMAGE_LISTEN: 0.0.0.0:8080
   PILGRIMAGE_ALLOW_ANONYMOUS: "true"
+  PILGRIMAGE_KAFKA_LISTEN: 0.0.0.0:9092
   # Other containers reach a node as http://broker1:8080; a Host that is not named is refused.
   PILGRIMAGE_ALLOWED_HOSTS: broker1,broker2,broker3
   # Among nodes, everything is encrypted, and who does not hold the secret is refused.
@@ -56,8 +58,10 @@ services:
       PILGRIMAGE_PEER_ADVERTISE: broker1:9080
       # What clients are told: programs on this machine.
       PILGRIMAGE_ADVERTISE: http://localhost:8080
+      PILGRIMAGE_KAFKA_ADVERTISE: localhost:9092
     ports:
       - "127.0.0.1:8080:8080"
+      - "127.0.0.1:9092:9092"
     volumes:
       - secret:/secret:ro
       - data1:/data
@@ -69,8 +73,10 @@ services:
       PILGRIMAGE_ID: broker2
       PILGRIMAGE_PEER_ADVERTISE: broker2:9080
       PILGRIMAGE_ADVERTISE: http://localhost:8081
+      PILGRIMAGE_KAFKA_ADVERTISE: localhost:9093
     ports:
       - "127.0.0.1:8081:8080"
+      - "127.0.0.1:9093:9092"
     volumes:
       - secret:/secret:ro
       - data2:/data
@@ -82,8 +88,10 @@ services:
       PILGRIMAGE_ID: broker3
       PILGRIMAGE_PEER_ADVERTISE: broker3:9080
       PILGRIMAGE_ADVERTISE: http://localhost:8082
+      PILGRIMAGE_KAFKA_ADVERTISE: localhost:9094
     ports:
       - "127.0.0.1:8082:8080"
+      - "127.0.0.1:9094:9092"
     volumes:
       - secret:/secret:ro
       - data3:/data
