@@ -15,7 +15,7 @@ const POLL_MS = 3000;
  */
 
 /**
- * The sum of a Kafka metric over its labels. A counter is absent until it first grows.
+ * The sum of a Kafka metric over its labels. It is 0 if the metric is absent.
  * @param {string} metrics
  * @param {string} name
  */
