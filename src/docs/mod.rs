@@ -29,6 +29,9 @@ pub mod queues {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("push.md"))]
 pub mod push {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("kafka.md"))]
+pub mod kafka {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("transactions.md"))]
 pub mod transactions {}
 
