@@ -19,16 +19,20 @@ const TUNING: &[&str] = &[
     "follower.replication.throttled.replicas",
     "index.interval.bytes",
     "leader.replication.throttled.replicas",
-    "max.compaction.lag.ms",
     "message.downconversion.enable",
     "message.format.version",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.difference.max.ms",
     "min.cleanable.dirty.ratio",
     "preallocate",
     "segment.index.bytes",
     "segment.jitter.ms",
+];
+
+/// Limits that we do not enforce. Only the value that means no limit is accepted.
+const UNENFORCED: &[&str] = &[
+    "max.compaction.lag.ms",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
 ];
 
 /// The type of a config's value. Its discriminant is its number on the wire.
@@ -105,6 +109,7 @@ fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'st
             });
         }
         _ if TUNING.contains(&name) => {}
+        _ if UNENFORCED.contains(&name) && value.parse() == Ok(i64::MAX) => {}
         _ => return Err("is not supported"),
     }
     Ok(())
@@ -272,6 +277,7 @@ mod tests {
         let more = [
             ("retention.ms", "5"),
             ("min.cleanable.dirty.ratio", "0.1"),
+            ("max.compaction.lag.ms", "9223372036854775807"),
             compact,
         ];
         assert_eq!(created(&more).unwrap(), created(&[compact]).unwrap());
@@ -283,6 +289,10 @@ mod tests {
             (
                 ("retention.hours", "1"),
                 "topic config retention.hours is not supported",
+            ),
+            (
+                ("max.compaction.lag.ms", "1000"),
+                "topic config max.compaction.lag.ms is not supported",
             ),
             (
                 ("retention.ms", "1h"),

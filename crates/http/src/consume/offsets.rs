@@ -54,7 +54,7 @@ pub(crate) async fn get_offsets(
     Ok((tag, axum::Json(GroupOffsets { offsets })))
 }
 
-/// Moves a group's offsets forward or back. Active members continue from there.
+/// Moves a group's offsets forward or back. HTTP members continue from there; Kafka members must leave first.
 ///
 /// With `dry_run` nothing is changed, and the response shows what would be. With `If-Match`, nothing is
 /// changed if the offsets have moved since they were read: of several concurrent requests, one succeeds.
