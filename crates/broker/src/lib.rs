@@ -8,6 +8,7 @@ mod admin;
 mod auth;
 mod brokers;
 pub mod budget;
+mod classic_groups;
 mod compaction;
 pub mod connections;
 mod coordinator_host;
@@ -44,14 +45,14 @@ pub use admin::{
 pub use auth::AuditEvent;
 pub use auth::{AccessError, AuthOptions, UserBroker, gate};
 pub use brokers::{BrokerError, Brokers, StartOptions};
+#[doc(hidden)]
+pub use classic_groups::{ByTopic, ClassicError, ClassicGroups};
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
 pub use enforcement::Decoded;
 pub use enforcement::Decoder;
 pub use enforcement::{DecodedRecord, TopicSchemaError};
 pub use error::{FetchError, ProduceError};
-#[doc(hidden)]
-pub use groups::{ByTopic, ClassicError, ClassicGroups};
 pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,

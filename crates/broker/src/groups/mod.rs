@@ -1,6 +1,5 @@
 //! Consumer groups: polling, offsets, and the embedded consumer.
 
-mod classic;
 mod consumer;
 pub(super) mod offsets;
 mod poll;
@@ -8,7 +7,6 @@ mod poll_response;
 pub(super) mod read_budget;
 pub(super) mod requests;
 
-pub use classic::{ByTopic, ClassicError, ClassicGroups};
 pub use consumer::{Consumer, ConsumerError, GroupRecord};
 pub use offsets::{FinishedOffsets, GroupDescription, PartitionOffset, Place};
 pub use poll::{Poll, SESSION};

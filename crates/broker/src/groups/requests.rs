@@ -191,7 +191,7 @@ question!(
 );
 
 /// Takes back the offsets of transactions whose records are not visible yet.
-pub(super) fn hide_unfinished(desk: &Desk<'_>, name: &GroupName, offsets: &mut Offsets) {
+pub(crate) fn hide_unfinished(desk: &Desk<'_>, name: &GroupName, offsets: &mut Offsets) {
     for (_, transaction) in desk.unfinished() {
         if let Some((group, before)) = &transaction.before
             && *group == *name
