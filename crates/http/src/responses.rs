@@ -93,7 +93,8 @@ fn shared_errors(method: &str, path: &str, operation: &Operation) -> Vec<u16> {
 }
 
 fn set_registry_types(path: &str, status: StatusCode, response: &mut Response) {
-    let given = std::mem::take(&mut response.content).into_values().next();
+    let declared = std::mem::take(&mut response.content);
+    let given = declared.values().next().cloned();
     if !status.is_success() {
         let error = body("RegistryError");
         response.content.insert(SCHEMA_REGISTRY.into(), error);
@@ -104,12 +105,18 @@ fn set_registry_types(path: &str, status: StatusCode, response: &mut Response) {
         let types = JSON_TYPES.map(|kind| (kind.to_owned(), content.clone()));
         response.content.extend(types);
     }
+    // Released documents list these types, and clients were generated from them.
+    for (kind, content) in declared.into_iter().filter(|(kind, _)| kind != PROBLEM) {
+        response.content.entry(kind).or_insert(content);
+    }
 }
 
 fn set_console_types(status: StatusCode, response: &mut Response) {
     let content = &mut response.content;
     if let Some(scalar) = content.shift_remove("text/plain") {
-        content.insert(JSON.into(), scalar);
+        content.insert(JSON.into(), scalar.clone());
+        // Released documents list it, so it stays, after the type that is sent.
+        content.insert("text/plain".into(), scalar);
     } else if matches!(status.as_u16(), 429 | 500..) {
         content.insert(JSON.into(), Content::new(Some(String::schema())).into());
     }

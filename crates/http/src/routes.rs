@@ -237,7 +237,6 @@ pub fn router(app: Arc<App>) -> Router {
 pub fn document() -> utoipa::openapi::OpenApi {
     let mut document = routes(None).finish().1;
     super::schemas::add_later_fields(&mut document);
-    super::schemas::correct_published(&mut document);
     super::schemas::remove_defaults(&mut document);
     super::responses::complete(&mut document);
     add_security(&mut document);

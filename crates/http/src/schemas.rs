@@ -120,12 +120,6 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
     }
 }
 
-/// Makes the position in `Published` optional. The derived schema of a flattened `Option` requires its fields.
-pub(super) fn correct_published(document: &mut OpenApi) {
-    let schemas = &mut document.components.get_or_insert_default().schemas;
-    schemas.insert("Published".into(), Accepted::schema());
-}
-
 /// Removes the `default` that `#[serde(default)]` on a struct gives each field. Those are empty values,
 /// and openapi-typescript makes a field with a default required.
 pub(super) fn remove_defaults(document: &mut OpenApi) {

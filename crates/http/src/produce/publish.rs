@@ -156,8 +156,8 @@ pub(crate) struct PublishParams {
         (CloudEventBatch = "application/cloudevents-batch+json"),
     )),
     responses(
-        (status = 200, description = "Stored. Only an empty batch of CloudEvents has no position", body = Published),
-        (status = 202, description = "With acks=none: accepted, with no guarantee", body = Accepted),
+        (status = 200, description = "Stored", body = Published),
+        (status = 202, description = "With acks=none: accepted, with no guarantee. Also for an empty batch of CloudEvents", body = Accepted),
         (status = 307, description = "With `Pilgrimage-Redirect: leader`: another node leads the partition"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -224,6 +224,10 @@ pub(crate) async fn publish(
         durability,
     };
     let mut response = acknowledge(durability, &published);
+    // An empty batch of CloudEvents has no position, which a 200 promises.
+    if published.position.is_none() {
+        *response.status_mut() = StatusCode::ACCEPTED;
+    }
     put_replayed(&mut response, produced.replayed);
     Ok(response)
 }
