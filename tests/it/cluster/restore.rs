@@ -118,6 +118,50 @@ async fn a_restored_node_tells_readers_of_the_loss_and_issues_no_id_twice() {
     }
 }
 
+/// The poll that commits the page `polled`.
+fn committing(polled: &Value) -> Value {
+    json!({"member": polled["member"], "generation": polled["generation"], "commit": polled["next"]})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_from_before_a_restore_cannot_commit_past_new_records() {
+    const POLL: &str = "/v1/groups/readers/poll";
+    let dir = tempfile::tempdir().unwrap();
+    let storage = dir.path().join("data");
+    let join = json!({"topics": ["kept"], "session_timeout": "10m"});
+    let mut node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("kept", &["kept"]).await;
+    let polled = caller.post(POLL, join.clone()).await.expect(200).json();
+    caller.post(POLL, committing(&polled)).await.expect(200);
+    assert!(node.terminate().success());
+    back_up(&storage);
+
+    let mut node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.publish("kept", "lost").await.success();
+    let lost = caller.post(POLL, committing(&polled)).await.expect(200);
+    assert_eq!(lost.values(), ["lost"]);
+    node.kill();
+    restore(&storage);
+
+    let node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.publish("kept", "new").await.success();
+    let refused = caller.post(POLL, committing(&lost.json())).await;
+    assert_eq!(refused.json()["code"], "unknown_member", "{refused:?}");
+    // Members that join after the restore stay, also in a new group.
+    for (path, values) in [
+        (POLL, &["new"][..]),
+        ("/v1/groups/later/poll", &["kept", "new"][..]),
+    ] {
+        let page = caller.post(path, join.clone()).await.expect(200);
+        assert_eq!(page.values(), values);
+        let commit = committing(&page.json());
+        caller.post(path, commit).await.expect(200);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_directory_is_no_restore_unless_the_operator_says_so() {
     let dir = tempfile::tempdir().unwrap();

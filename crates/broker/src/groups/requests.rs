@@ -17,12 +17,24 @@ fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Group, D
     }
 }
 
+/// B3: the members in a restored backup may have read records that are lost, and must not commit their offsets.
+fn remove_restored_members(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), Denial> {
+    let (restored_at, now) = (desk.restored_at, desk.now);
+    let changes = find(desk, name)?.raise_generation(restored_at, now);
+    if !changes.is_empty() {
+        desk.stir();
+        desk.write(Subject::Group(name.clone()), Entry::Group(changes));
+    }
+    Ok(())
+}
+
 /// Has a group act, and what it changed written down; who waits is told of all that concerns others.
 fn act<T>(
     desk: &mut Desk<'_>,
     name: GroupName,
     act: impl FnOnce(&mut Group, &Topics, u64) -> Result<(T, Vec<Change>), Refusal>,
 ) -> Result<T, Denial> {
+    remove_restored_members(desk, &name)?;
     let (topics, now) = (desk.topics.clone(), desk.now);
     let group = find(desk, &name)?;
     let (answer, changes) = match act(group, &topics, now) {
@@ -52,6 +64,8 @@ fn act_or_make<T>(
         return act(desk, name, acts);
     }
     let mut group = Group::default();
+    // Otherwise its next request would take it for a group of the backup.
+    group.raise_generation(desk.restored_at, desk.now);
     let (answer, _) = acts(&mut group, &desk.topics, desk.now)?;
     desk.put(subject, Held::Group(Box::new(group)));
     Ok(answer)

@@ -117,6 +117,22 @@ impl Group {
         changes
     }
 
+    /// Raises the generation to at least `floor`, and removes the members of earlier generations.
+    #[doc(hidden)]
+    pub fn raise_generation(&mut self, floor: u64, now: u64) -> Vec<Change> {
+        if floor <= self.generation {
+            return Vec::new();
+        }
+        let members = self.members.keys().copied().collect();
+        let mut changes = self.lose(members, now);
+        let raised = Change::Reset {
+            generation: floor,
+            offsets: Offsets::new(),
+        };
+        self.take(Some(raised), &mut changes, now);
+        changes
+    }
+
     /// Forgets how far the group is in a topic.
     ///
     /// # Errors
