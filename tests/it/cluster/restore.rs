@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use pilgrimage::types::TopicName;
 use serde_json::{Value, json};
@@ -179,6 +180,28 @@ async fn a_moved_directory_is_no_restore_unless_the_operator_says_so() {
     let skipped = next_schema_id(&after, "c").await;
     assert!(100_000 < skipped);
     assert_eq!(next_schema_id(&after, "d").await, skipped + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_without_replication_does_not_delay_a_restore() {
+    let (mut cluster, topic) = (Cluster::start().await, topic());
+    cluster.create(&topic, replicated()).await;
+    // The first node that goes on can elect its partition of this topic before the others have registered.
+    let single = json!({"partitions": NODES, "replication_factor": 1});
+    let caller = cluster.caller(0);
+    caller.put("/v1/topics/single", single).await.success();
+    let join = json!({"topics": ["single"]});
+    caller.post("/v1/groups/readers/poll", join).await.success();
+    cluster.kill(&[0, 1, 2]);
+    for seat in cluster.seats.iter() {
+        back_up(&seat.storage);
+        restore(&seat.storage);
+    }
+    let began = Instant::now();
+    cluster.run(&[0, 1, 2]).await;
+    cluster.settled(&topic).await;
+    // Ten failed attempts to reset the groups take 50 s.
+    assert!(began.elapsed() < Duration::from_secs(45));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,8 +56,8 @@ fn awaiting(view: &View) -> Vec<Awaiting> {
         .collect()
 }
 
-/// The partitions of the coordinators go first, since they are needed to reset groups and queues.
-async fn elect_all(broker: &Broker) {
+/// Holds the elections that are due in the partitions of the coordinators, and returns the other awaiting partitions.
+async fn elect_coordinators(broker: &Broker) -> Vec<Awaiting> {
     let view = broker.node().view();
     let holds_groups = |(topic, ..): &Awaiting| {
         let topic = view.topic_by_id(*topic);
@@ -65,6 +65,12 @@ async fn elect_all(broker: &Broker) {
     };
     let (groups, others): (Vec<_>, _) = awaiting(&view).into_iter().partition(holds_groups);
     elect(broker, choose_all(broker, groups).await).await;
+    others
+}
+
+/// The partitions of the coordinators go first, since they are needed to reset groups and queues.
+async fn elect_all(broker: &Broker) {
+    let others = elect_coordinators(broker).await;
     let chosen = choose_all(broker, others).await;
     let mut ends = Offsets::new();
     for (topic, partition, end, _) in &chosen {
@@ -75,6 +81,8 @@ async fn elect_all(broker: &Broker) {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        // The nodes that their partitions waited for may have started meanwhile.
+        elect_coordinators(broker).await;
     }
     elect(broker, chosen).await;
 }
