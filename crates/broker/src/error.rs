@@ -209,7 +209,7 @@ pub enum FetchError {
     /// An unclean election came after the records that the reader has had, and they are not in the log
     /// any more (PROTOCOL R6).
     #[error(
-        "the log of {partition} was truncated at offset {kept}: an unclean election lost records, or the topic was deleted and recreated. Continue reading at {kept}"
+        "the log of {partition} was truncated at offset {kept}: an unclean election or a restore lost records, or the topic was deleted and recreated. Continue reading at {kept}"
     )]
     Truncated {
         /// The partition.
