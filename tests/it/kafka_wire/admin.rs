@@ -88,6 +88,26 @@ async fn topics_are_created_described_and_deleted() {
 }
 
 #[tokio::test]
+async fn a_topic_that_needs_more_nodes_in_sync_than_exist_is_refused() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    for (name, min_insync, code) in [
+        ("t", None, ErrorCode::INVALID_REPLICATION_FACTOR),
+        ("u", Some("2"), ErrorCode::INVALID_REPLICATION_FACTOR),
+        ("v", Some("1"), ErrorCode::NONE),
+    ] {
+        let config = min_insync.map(|count| ("min.insync.replicas", count));
+        let mut request = create(name, 1, config.as_slice());
+        request.topics[0].replication_factor = 3;
+        for validate_only in [true, false] {
+            request.validate_only = validate_only;
+            let response = kafka.call(&request).await;
+            assert_eq!(response.topics[0].error_code, code, "{request:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_member_joins_gets_its_assignment_and_commits() {
     let server = Server::start().await;
     server.http.topic("t", &["a", "b"]).await;

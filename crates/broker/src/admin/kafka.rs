@@ -144,6 +144,11 @@ impl KafkaBrokers {
         node.edit_catalog(KEY, decide).await
     }
 
+    /// The number of nodes, including those that are offline or have no listener.
+    pub fn node_count(&self) -> usize {
+        self.view.nodes().len()
+    }
+
     /// A node's id; none for a moment after it has joined.
     pub fn id(&self, node: NodeId) -> Option<i32> {
         Some(self.roster.nodes.get(&node)?.id)

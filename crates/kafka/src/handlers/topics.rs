@@ -129,7 +129,25 @@ async fn patch(
         wanted.replication_factor.into(),
         ErrorCode::INVALID_REPLICATION_FACTOR,
     )?;
+    if patch.settings.replication_factor.is_some() {
+        check_enough_nodes(call, &patch)?;
+    }
     Ok(patch)
+}
+
+/// Refuses a topic that could take no write with `acks=all`. Its producers would only time out.
+fn check_enough_nodes(call: &Call<'_>, patch: &TopicConfigPatch) -> Result<(), Failure> {
+    let config = call.topics().defaults().of_new_topic(patch)?;
+    let needed = config.settings.min_insync_replicas;
+    let nodes = KafkaBrokers::of(call.broker()).node_count();
+    if needed as usize <= nodes {
+        return Ok(());
+    }
+    let why = format!(
+        "the topic would need {needed} nodes in sync, and the cluster has {nodes}: lower the replication factor, or \
+         give -1 for the default"
+    );
+    Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, why))
 }
 
 /// A topic's configs, and whether each is the default.
