@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use crate::error::Failure;
+use pilgrimage_broker::KafkaAddress;
 use pilgrimage_core::types::{
     CleanupPolicy, Compression, TimestampType, TopicConfig, TopicConfigPatch, UncleanElection,
 };
@@ -108,6 +109,9 @@ fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'st
                 Err(_) => return Err("must be true or false"),
             });
         }
+        // Kafka's defaults, which tools copy from topic to topic.
+        "remote.storage.enable" if value.eq_ignore_ascii_case("false") => {}
+        "local.retention.bytes" | "local.retention.ms" if value == "-2" => {}
         _ if TUNING.contains(&name) => {}
         _ if UNENFORCED.contains(&name) && value.parse() == Ok(i64::MAX) => {}
         _ => return Err("is not supported"),
@@ -238,6 +242,14 @@ pub(crate) fn of_broker(defaults: &TopicConfig, auto_create: bool) -> Vec<Config
     ]
 }
 
+/// The config that says how to reach a broker.
+pub(crate) fn of_listener(address: &KafkaAddress, has_login: bool, has_tls: bool) -> Config {
+    let login = if has_login { "SASL_" } else { "" };
+    let transport = if has_tls { "SSL" } else { "PLAINTEXT" };
+    let listener = format!("{login}{transport}://{address}");
+    ("advertised.listeners", Kind::String, listener)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -277,10 +289,23 @@ mod tests {
         let more = [
             ("retention.ms", "5"),
             ("min.cleanable.dirty.ratio", "0.1"),
+            ("remote.storage.enable", "false"),
+            ("local.retention.ms", "-2"),
             ("max.compaction.lag.ms", "9223372036854775807"),
             compact,
         ];
         assert_eq!(created(&more).unwrap(), created(&[compact]).unwrap());
+    }
+
+    #[test]
+    fn a_listener_is_named_by_its_security_protocol() {
+        let (host, port) = ("::1".into(), 9092);
+        let address = KafkaAddress { host, port };
+        assert_eq!(of_listener(&address, true, true).2, "SASL_SSL://[::1]:9092");
+        assert_eq!(
+            of_listener(&address, false, false).2,
+            "PLAINTEXT://[::1]:9092"
+        );
     }
 
     #[test]

@@ -246,19 +246,19 @@ async fn configs_of(
         DescribeConfigsRequestResource::BROKER => {
             call.authorize(Operation::Describe, &Resource::Cluster)
                 .await?;
-            if !name.is_empty()
-                && brokers
-                    .all_reachable()
-                    .all(|(id, ..)| id.to_string() != *name)
-            {
+            let named = (brokers.all_reachable()).find(|(id, ..)| id.to_string() == *name);
+            if !name.is_empty() && named.is_none() {
                 return invalid("no live broker has this id");
             }
             let auto_create = call.broker().options().auto_create_topics;
             let all = configs::of_broker(&call.topics().defaults(), auto_create);
-            Ok(all
-                .into_iter()
-                .map(|config| (config, FROM_BROKER))
-                .collect())
+            let mut all: Vec<_> = all.into_iter().map(|it| (it, FROM_BROKER)).collect();
+            if let Some((_, address, _)) = named {
+                let has_tls = call.session.shared.options.tls.is_some();
+                let listener = configs::of_listener(address, call.user().is_some(), has_tls);
+                all.push((listener, FROM_DEFAULT));
+            }
+            Ok(all)
         }
         _ => invalid("only topics and brokers have configs"),
     }
