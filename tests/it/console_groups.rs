@@ -216,15 +216,18 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
         .await;
     shows(&browser, ".letter-reason .badge", &["redriven"; 2]).await;
     browser.find(".page-head .state", Some("Processing")).await;
-    let sent = [2, 3].map(|n| {
+    let stored = records(&node, "emails").await;
+    let sent = [2, 3].map(|n: usize| {
+        let mark = stored[n + 3]["headers"][0][1].as_str().unwrap();
+        assert!(mark.starts_with("queue:emails/"), "{mark}");
         json!({
             "partition": 0,
             "offset": n + 3,
             "value": format!("email {n}"),
-            "headers": [["redriven-for", "queue:emails"]],
+            "headers": [["redriven-for", mark]],
         })
     });
-    assert_eq!(records(&node, "emails").await[5..], sent);
+    assert_eq!(stored[5..], sent);
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pilgrimage::broker::MasterKeys;
 use serde_json::{Value, json};
 
 use crate::auth::caller::Caller;
@@ -91,6 +92,50 @@ async fn other_queues_and_groups_skip_a_redriven_message() {
     assert_eq!(counts().await, nothing);
     assert_eq!(drain(&api, "late", "accept").await, ["a", "b"]);
     assert_eq!(poll(&api, "group", 2).await, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn others_skip_a_redriven_message_in_an_encrypted_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("master.key");
+    std::fs::write(&key, MasterKeys::generate().to_text().expose()).unwrap();
+    let arguments = ["--master-key-file", key.to_str().unwrap()];
+    let node = Node::start_in(&dir.path().join("data"), &arguments).await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    assert_eq!(drain(&api, "billing", "accept").await, ["a"]);
+    assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    write(&api, "b").await;
+    assert_eq!(drain(&api, "mails", "accept").await, ["a", "b"]);
+    assert_eq!(drain(&api, "billing", "accept").await, ["b"]);
+    assert_eq!(poll(&api, "group", 2).await, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_clients_record_with_the_header_of_a_redrive_is_delivered() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    let page = api.get(&format!("/v1/topics/{TOPIC}/records")).await.json();
+    let headers = &page["records"][1]["headers"];
+    assert_eq!(headers[0][0], "redriven-for");
+
+    for (key, headers) in [("1", headers), ("2", &json!({"redriven-for": "bob"}))] {
+        let records = json!([{"key": "a", "value": "a", "headers": headers}]);
+        let once = api.with_header("idempotency-key", key);
+        once.post("/v1/topics/copy/records", records)
+            .await
+            .success();
+    }
+    let request = json!({"topics": ["copy"], "max": 10});
+    let acquired = api.post("/v1/queues/other/acquire", request).await;
+    assert_eq!(acquired.success().each("messages", "value"), ["a", "a"]);
+    let request = json!({"topics": ["copy"]});
+    let polled = api.post("/v1/groups/group/poll", request).await;
+    assert_eq!(polled.success().values(), ["a", "a"]);
 }
 
 #[tokio::test]

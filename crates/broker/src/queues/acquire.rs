@@ -331,7 +331,7 @@ impl Broker {
                             Some(original) => replacements.push((records.len(), original)),
                             None => continue,
                         }
-                        // If the consumer wrote them to another topic, its queues would skip the record.
+                        // The consumer gets the message as it was first written.
                         let headers = &mut stored.record.headers;
                         headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
                     }

@@ -517,7 +517,8 @@ impl Broker {
         record.headers.retain(|(name, _)| !is_ours_or_due(name));
         record.timestamp = None;
         let key = format!("redrive/{key:032x}");
-        let marked = RedrivenCopy::mark(&record, queue, replaced.map(|(_, offset)| offset));
+        let original = replaced.map(|(_, offset)| offset);
+        let marked = RedrivenCopy::mark(&record, source.entry.id, queue, original);
         let to = replaced.map(|(partition, _)| partition);
         let checked = self.check_records(&topic, vec![(to, marked)], false);
         let mut checked = checked.await?;

@@ -441,10 +441,10 @@ async fn a_dead_letter_that_does_not_fit_is_cut_and_comes_back_whole() {
     assert_eq!(letter.headers.len(), 1 + DEAD_LETTER_HEADERS.len());
     assert_eq!(broker.redrive(&queue, 10).await.unwrap(), 2);
     let back = broker.fetch(&jobs, Partition(0), Offset(2), 1).await;
-    let back = records(back.unwrap().batches).remove(0);
-    let mut headers = many.headers;
-    headers.push(("redriven-for".into(), "queue:work".into()));
-    assert_eq!((back.value, back.headers), (many.value, headers));
+    let mut back = records(back.unwrap().batches).remove(0);
+    let (name, mark) = back.headers.pop().unwrap();
+    assert!(name == "redriven-for" && mark.starts_with(b"queue:work/"));
+    assert_eq!((back.value, back.headers), (many.value, many.headers));
     broker.close().await;
 }
 

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::gaps::retain_batches;
-use super::{Batch, Header, Record, RecordRef};
-use crate::types::{GroupName, Offset};
+use super::{Batch, Header, Record, RecordRef, hash_key};
+use crate::types::{GroupName, Offset, TopicId};
 
-/// Names the queue or subscription that a copy is for.
+/// Names the queue or subscription that a copy is for, followed by its [`suffix`].
 const FOR: &str = "redriven-for";
 /// On a compacted topic, the offset of the record that the copy replaces.
 const REPLACES: &str = "redriven-replaces";
@@ -21,9 +21,15 @@ pub struct RedrivenCopy<'a> {
 }
 
 impl<'a> RedrivenCopy<'a> {
-    /// `record` with the headers of a copy for `queue`, or without them if they exceed a limit.
-    pub fn mark(record: &Record, queue: &GroupName, replaces: Option<Offset>) -> Record {
-        let mut marked = record.clone().with_header(FOR, owner(queue));
+    /// `record` with the headers of a copy for `queue` in `topic`, or without them if they exceed a limit.
+    pub fn mark(
+        record: &Record,
+        topic: TopicId,
+        queue: &GroupName,
+        replaces: Option<Offset>,
+    ) -> Record {
+        let suffix = suffix(topic, record.key.as_deref(), record.value.as_deref());
+        let mut marked = record.clone().with_header(FOR, owner(queue) + &suffix);
         if let Some(original) = replaces {
             marked = marked.with_header(REPLACES, original.to_string());
         }
@@ -45,8 +51,10 @@ impl<'a> RedrivenCopy<'a> {
         }
         let value = |wanted| Some(record.headers().find(|(name, _)| *name == wanted)?.1);
         let offset = |value| std::str::from_utf8(value).ok()?.parse().ok().map(Offset);
+        let mark = value(FOR)?;
+        let suffix = suffix(batch.topic_id, record.key, record.value);
         Some(Self {
-            owner: value(FOR)?,
+            owner: mark.strip_suffix(suffix.as_bytes())?,
             replaces: value(REPLACES).and_then(offset),
         })
     }
@@ -63,9 +71,16 @@ fn owner(queue: &GroupName) -> String {
     subscription.map_or_else(|| format!("queue:{queue}"), str::to_owned)
 }
 
-/// A redrive appends each copy alone and idempotently, so other batches need not be decompressed.
+/// Ties the header to one message in one topic, so that it means nothing on a record that a client writes with it.
+fn suffix(topic: TopicId, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
+    let [key, value] = [key, value].map(|part| hash_key(part.unwrap_or_default()));
+    let hash = hash_key([*topic.0.as_bytes(), key, value].as_flattened());
+    format!("/{:016x}", u128::from_be_bytes(hash) >> 64)
+}
+
+/// A redrive appends each copy alone, so other batches need not be decompressed.
 fn may_be_copy(batch: &Header) -> bool {
-    batch.record_count == 1 && batch.is_marked()
+    batch.record_count == 1
 }
 
 /// Leaves out the redriven copies that consumer groups skip: all but those that replace their originals.
@@ -87,17 +102,19 @@ mod tests {
     use crate::record::{BatchBuilder, Codec, Producer};
     use crate::types::{Timestamp, limits};
 
+    /// That of a batch that is not in a log yet.
+    const TOPIC: TopicId = TopicId(uuid::Uuid::nil());
+
     fn batch(records: &[Record]) -> Batch {
         let mut builder = BatchBuilder::default();
         for record in records {
             builder.push(record, Timestamp(0));
         }
-        let batch = builder.build(Codec::None, Producer::default()).unwrap();
-        batch.with_producer_id(7)
+        builder.build(Codec::None, Producer::default()).unwrap()
     }
 
     fn copy(queue: &GroupName, replaces: Option<Offset>) -> Record {
-        RedrivenCopy::mark(&Record::text("x"), queue, replaces)
+        RedrivenCopy::mark(&Record::text("x"), TOPIC, queue, replaces)
     }
 
     #[test]
@@ -130,10 +147,29 @@ mod tests {
     }
 
     #[test]
+    fn the_header_counts_only_on_its_own_message_in_its_own_topic() {
+        let queue: GroupName = "mails".parse().unwrap();
+        let other = TopicId(uuid::Uuid::from_u128(7));
+        let edited = Record {
+            value: Some("y".into()),
+            ..copy(&queue, None)
+        };
+        for record in [
+            RedrivenCopy::mark(&Record::text("x"), other, &queue, None),
+            Record::text("x").with_header(FOR, "queue:mails"),
+            copy(&queue, None).with_key("k"),
+            edited,
+        ] {
+            let bytes = batch(&[record]).bytes().clone();
+            assert_eq!(without_redriven(&bytes), bytes);
+        }
+    }
+
+    #[test]
     fn a_record_without_room_for_a_header_stays_as_it_is() {
         let add = |record: Record, _| record.with_header("a", "b");
         let full = (0..limits::HEADERS).fold(Record::text("x"), add);
         let queue = "mails".parse().unwrap();
-        assert_eq!(RedrivenCopy::mark(&full, &queue, None), full);
+        assert_eq!(RedrivenCopy::mark(&full, TOPIC, &queue, None), full);
     }
 }
