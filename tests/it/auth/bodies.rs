@@ -144,7 +144,12 @@ async fn a_request_needs_the_same_rights_whether_it_names_its_topics_or_not() {
         .expect(200)
         .json();
     let poll = json!({"member": joined["member"], "generation": joined["generation"]});
-    ada.post(path, poll).await.denied("read topic secret.later");
+    let heartbeat = "/v1/groups/ada-waiting/commit";
+    for path in [path, heartbeat] {
+        let reply = ada.post(path, poll.clone()).await;
+        reply.denied("read topic secret.later");
+    }
+    admin.post(heartbeat, poll).await.expect(204);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ impl UserBroker {
     }
 
     /// Checks the topics that a member named in an earlier poll. Otherwise it could keep their partitions from the
-    /// other members by polling without topics.
+    /// other members by polling without topics, or with heartbeats.
     async fn authorize_member(&self, group: &GroupName, member: MemberId) -> Result<(), AuthError> {
         let directory = self.broker().directory();
         let (allow, deny) = directory.rights.readable(self.subject_in(&directory)?);
@@ -34,7 +34,7 @@ impl UserBroker {
             return Ok(());
         }
         let describing = self.broker().consult(group, DescribeGroup(group.clone()));
-        // The poll itself reports the error, and what it returns is checked in any case.
+        // The request itself reports the error, and what a poll returns is checked in any case.
         let Ok(described) = Box::pin(describing).await else {
             return Ok(());
         };
@@ -43,6 +43,21 @@ impl UserBroker {
             .flat_map(|known| known.subscription.names())
             .collect();
         self.authorize_reads(named).await
+    }
+
+    /// Checks the topics whose offsets are committed, or for a heartbeat those of its member.
+    #[doc(hidden)]
+    pub async fn authorize_commit(
+        &self,
+        group: &GroupName,
+        member: Option<(MemberId, u64)>,
+        places: &[Place],
+    ) -> Result<(), AuthError> {
+        if let (Some((member, _)), []) = (member, places) {
+            return self.authorize_member(group, member).await;
+        }
+        self.authorize_reads(places.iter().map(|place| place.topic.clone()).collect())
+            .await
     }
 
     /// Checks the topic that a reset names, or else all in which it would move the group.
@@ -228,8 +243,7 @@ impl UserBroker {
         places: &[Place],
     ) -> Result<(), AccessError<GroupError>> {
         self.authorize_group(group).await?;
-        self.authorize_reads(places.iter().map(|place| place.topic.clone()).collect())
-            .await?;
+        self.authorize_commit(group, member, places).await?;
         self.broker()
             .commit(group, member, places)
             .await

@@ -13,6 +13,7 @@ use crate::error::ApiError;
 use crate::router::known_peer;
 use pilgrimage_broker::{Broker, Place, Poll, UserBroker};
 use pilgrimage_core::auth::{self, Operation, Resource, Scope};
+use pilgrimage_core::group::MemberId;
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 
 /// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
@@ -96,10 +97,17 @@ impl Caller {
         }
     }
 
-    /// Requires `read` on the topics whose offsets are committed.
-    pub(crate) async fn require_commit(&self, places: &[Place]) -> Result<(), ApiError> {
-        self.require_reads(places.iter().map(|place| place.topic.clone()).collect())
-            .await
+    /// Requires `read` on the topics whose offsets are committed, or for a heartbeat on those of its member.
+    pub(crate) async fn require_commit(
+        &self,
+        group: &GroupName,
+        member: Option<(MemberId, u64)>,
+        places: &[Place],
+    ) -> Result<(), ApiError> {
+        match &self.user {
+            Some(user) => Ok(user.authorize_commit(group, member, places).await?),
+            None => Ok(()),
+        }
     }
 
     /// Requires `read` on a poll's topics, and limits its patterns to what the caller may read.

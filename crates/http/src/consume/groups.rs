@@ -346,7 +346,7 @@ pub(crate) async fn commit(
 ) -> Result<StatusCode, ApiError> {
     let member = who(request.member.as_ref(), request.generation)?;
     let places: Vec<Place> = request.commit.iter().map(place).collect::<Result<_, _>>()?;
-    caller.require_commit(&places).await?;
+    caller.require_commit(&group, member, &places).await?;
     app.broker.commit(&group, member, &places).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -138,7 +138,9 @@ pub(crate) async fn transact(
         caller
             .require(Operation::Read, Resource::Group(offsets.group.clone()))
             .await?;
-        caller.require_commit(&offsets.places).await?;
+        caller
+            .require_commit(&offsets.group, offsets.member, &offsets.places)
+            .await?;
     }
     if let Some((messages, user)) = asked.messages.as_ref().zip(caller.user()) {
         user.authorize_acknowledge(&messages.queue).await?;
