@@ -55,7 +55,11 @@ impl KeyForm {
         let mut payload = Vec::new();
         schema.encode(json, &mut payload)?;
         if self.normalize {
-            let sorted = json::canonical(&String::from_utf8_lossy(json));
+            let mut sorted = json::canonical(&String::from_utf8_lossy(json));
+            // Not for Avro, where the spelling of a number chooses the branch of a union.
+            if schema.kind() == SchemaType::Json {
+                sorted = json::plain_numbers(&sorted);
+            }
             payload.clear();
             schema.encode(sorted.as_bytes(), &mut payload)?;
         }
@@ -190,6 +194,15 @@ mod tests {
         let (schema, mut form) = (parse(SchemaType::Json, "{}"), form(Layout::Text));
         for (json, text) in [
             (r#"{"b": 1, "a": "\u0041"}"#, r#"{"a":"A","b":1}"#),
+            (r#"{"a":1.0,"1.0":"2.0"}"#, r#"{"1.0":"2.0","a":1}"#),
+            (
+                "[-0.0,1E2,-12.50,5e-3,0.50,true]",
+                "[0,100,-12.5,0.005,0.5,true]",
+            ),
+            (
+                "[10e99,1.0e-99,9007199254740993.0]",
+                "[1e100,1e-99,9007199254740993]",
+            ),
             (r#""ada""#, "ada"),
             (r#""[1]""#, r#""[1]""#),
         ] {

@@ -289,6 +289,11 @@ impl<'a> Encoder<'a> {
         }
         let mut errors = Vec::new();
         for &position in union.candidates(value.shape()) {
+            if matches!(self.model[union.branches[position]].kind, Kind::Double)
+                && let Some(exact) = self.exact_branch(union, value, depth)
+            {
+                return Ok((exact, true));
+            }
             match self.branch(union, position, value, depth) {
                 Ok(()) => return Ok((position, true)),
                 Err(error) if self.steps == 0 => return Err(error),
@@ -296,6 +301,19 @@ impl<'a> Encoder<'a> {
             }
         }
         Err(labelled_error.unwrap_or_else(|| self.no_branch(union, value, errors)))
+    }
+
+    /// Writes a number that a double would round to a decimal branch, if one holds it. Returns its position.
+    fn exact_branch(&mut self, union: &Union, value: &Json<'_>, depth: usize) -> Option<usize> {
+        let mut candidates = union.candidates(value.shape()).iter().copied();
+        candidates.find(|&position| {
+            let logical = self.model[union.branches[position]].logical;
+            matches!(logical, Some(Logical::Decimal(_)))
+                && !self.in_default
+                && self.spend(FAILURE_STEPS).is_ok()
+                && is_rounded(value)
+                && self.branch(union, position, value, depth).is_ok()
+        })
     }
 
     fn branch(
@@ -378,6 +396,16 @@ fn float(ty: &Type, value: &Json<'_>) -> Result<f64, Violation> {
         return Err(out_of_range(ty));
     }
     Ok(number)
+}
+
+/// Whether it is a number that would be decoded from a double as another one.
+fn is_rounded(value: &Json<'_>) -> bool {
+    let (double, written) = match value {
+        &Json::Integer(number) => (number as f64, Number::parse(&number.to_string())),
+        Json::Fraction(number, text) => (*number, Number::parse(text)),
+        _ => return false,
+    };
+    written != Number::parse(&serde_json::Value::from(double).to_string())
 }
 
 fn out_of_range(ty: &Type) -> Violation {

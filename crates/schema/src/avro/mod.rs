@@ -9,7 +9,7 @@ mod encode;
 mod json;
 mod logical;
 mod model;
-mod number;
+pub(crate) mod number;
 mod parse;
 mod payload;
 pub(crate) mod resolved;

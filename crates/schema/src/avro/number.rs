@@ -1,7 +1,8 @@
 //! Decimal numbers as they are written, without a float in between.
 
 /// The number `digits` × 10^`exponent`.
-pub(super) struct Number {
+#[derive(PartialEq, Eq)]
+pub(crate) struct Number {
     pub(super) is_negative: bool,
     /// Without zeros at either end, so zero has none.
     digits: String,
@@ -10,7 +11,7 @@ pub(super) struct Number {
 
 impl Number {
     /// Parses digits with an optional sign, point and exponent.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -27,6 +28,25 @@ impl Number {
             exponent: if digits.is_empty() { 0 } else { exponent },
             digits,
         })
+    }
+
+    /// The same JSON for all spellings of the number. It has an exponent only in place of more than 40 zeros.
+    pub(crate) fn to_json(&self) -> String {
+        let (digits, exponent) = (&self.digits, self.exponent);
+        if digits.is_empty() {
+            return "0".into();
+        }
+        let sign = if self.is_negative { "-" } else { "" };
+        let zeros = |count: i64| "0".repeat(count.unsigned_abs() as usize);
+        match (exponent, digits.len() as i64 + exponent) {
+            (0..=40, _) => format!("{sign}{digits}{}", zeros(exponent)),
+            (..0, whole @ 1..) => {
+                let (whole, fraction) = digits.split_at(whole as usize);
+                format!("{sign}{whole}.{fraction}")
+            }
+            (_, whole @ -40..=0) => format!("{sign}0.{}{digits}", zeros(whole)),
+            _ => format!("{sign}{digits}e{exponent}"),
+        }
     }
 
     /// Whether it has more than `scale` decimal places.

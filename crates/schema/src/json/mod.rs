@@ -123,6 +123,11 @@ pub(super) fn canonical(json: &str) -> String {
     text::sorted(&text::compact(json))
 }
 
+/// Valid JSON with one spelling for each number.
+pub(super) fn plain_numbers(json: &str) -> String {
+    text::plain_numbers(json)
+}
+
 /// A violation by the whole value.
 fn violation(reason: String) -> Violation {
     let path = String::new();

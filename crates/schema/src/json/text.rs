@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
+use crate::avro::number::Number;
+
 /// The longest number. The validator parses a number again for each rule about it.
 const NUMBER_BYTES: usize = 2048;
 
@@ -50,6 +52,28 @@ pub(super) fn sorted(json: &str) -> String {
     } else {
         json.to_owned()
     }
+}
+
+/// Valid JSON with one spelling for each number.
+pub(super) fn plain_numbers(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    let mut rest = json;
+    while let Some(at) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
+        out.push_str(&rest[..at]);
+        rest = &rest[at..];
+        let in_number = |byte: &u8| byte.is_ascii_digit() || b".eE+-".contains(byte);
+        let len = match rest.starts_with('"') {
+            true => string_len(rest.as_bytes()),
+            false => rest.bytes().take_while(in_number).count(),
+        };
+        let (token, after) = rest.split_at(len);
+        match Number::parse(token) {
+            Some(number) => out.push_str(&number.to_json()),
+            None => out.push_str(token),
+        }
+        rest = after;
+    }
+    out + rest
 }
 
 /// Checks the nesting, the keys and the length of numbers in text that may not be valid JSON.

@@ -302,6 +302,21 @@ fn numbers_never_pass_through_a_float() {
 }
 
 #[test]
+fn a_union_takes_its_decimal_for_a_number_that_its_double_would_round() {
+    let union = json!(["null", "double", decimal(20, 2)]);
+    for (written, position, decoded) in [
+        ("0.10", 1, "0.1"),
+        ("3", 1, "3.0"),
+        ("12345678901234567.89", 2, "\"12345678901234567.89\""),
+        ("9007199254740993", 2, "\"9007199254740993.00\""),
+        ("0.1000000000000000001", 1, "0.1"),
+    ] {
+        let (payload, json) = convert(&union, written);
+        assert_eq!((payload[0] / 2, json.as_str()), (position, decoded));
+    }
+}
+
+#[test]
 fn dates_and_times_are_taken_to_the_ends_of_their_ranges() {
     let (date, millis) = (logical("int", "date"), logical("long", "timestamp-millis"));
     let nanos = logical("long", "timestamp-nanos");
