@@ -77,6 +77,13 @@ impl Catalog {
         let entries = self.under(TOPIC_PREFIX);
         entries.filter_map(move |(key, value)| is_named(key).then_some(value))
     }
+
+    /// The topics that have an entry of their own.
+    #[doc(hidden)]
+    pub fn topics(&self) -> std::collections::BTreeSet<TopicId> {
+        let entries = self.under(TOPIC_PREFIX);
+        entries.filter_map(|(key, _)| Self::topic_of(key)).collect()
+    }
 }
 
 /// Writes that happen together, and only if an entry still has the value that the proposer saw.

@@ -187,3 +187,92 @@ async fn keys_in_the_log_decide_the_form() {
         .refused(&["binary batches are not converted"]);
     send_batch(&wire).await.ok();
 }
+
+#[tokio::test]
+async fn the_form_outlasts_a_change_of_the_subject() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.create_with("t", "compact").await;
+    api.bind_keys("t", order(&[])).await;
+    api.register("other", annotated()).await;
+    let path = "/v1/topics/t/schema";
+    for unbinds in [false, true] {
+        api.write("t", true, json!({"key": KEY, "value": "v"}))
+            .await;
+        if unbinds {
+            api.delete(path).await.ok();
+        }
+        api.put(path, json!({"key": {"subject": "other"}}))
+            .await
+            .ok();
+        assert_eq!(api.look_up("t", KEY.as_bytes()).await.as_deref(), Some("v"));
+        api.write("t", false, json!({"key": KEY, "value": null}))
+            .await;
+        assert_eq!(api.look_up("t", KEY.as_bytes()).await, None);
+    }
+    let page = api.get("/v1/topics/t/records?decode=true").await.ok();
+    let ids = each(&page["records"], "key_schema_id");
+    assert_eq!(ids, vec![ids[0].clone(); 4]);
+
+    api.register(":.far:t", annotated()).await;
+    let moved = api.put(path, json!({"key": {"subject": ":.far:t"}})).await;
+    assert!(
+        400 <= moved.status && moved.text.contains("context"),
+        "{moved:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_schema_of_stored_keys_cannot_be_deleted_permanently() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.create_with("t", "compact").await;
+    api.bind_keys("t", order(&[])).await;
+    api.write("t", true, json!({"key": KEY, "value": "v"}))
+        .await;
+    api.register("t", annotated()).await;
+    api.register("other", annotated()).await;
+    let path = "/v1/topics/t/schema";
+    api.put(path, json!({"key": {"subject": "other"}}))
+        .await
+        .ok();
+    for what in ["/subjects/t/versions/1", "/subjects/t"] {
+        api.delete(what).await.ok();
+        let refused = api.delete(&format!("{what}?permanent=true")).await;
+        assert_eq!(refused.json()["error_code"], 42206, "{refused:?}");
+        assert!(refused.text.contains("compacted topic"), "{refused:?}");
+    }
+    api.delete("/subjects/t/versions/2?permanent=true")
+        .await
+        .ok();
+    assert_eq!(api.look_up("t", KEY.as_bytes()).await.as_deref(), Some("v"));
+    api.delete(path).await.ok();
+    api.delete("/subjects/t?permanent=true").await.ok();
+}
+
+#[tokio::test]
+async fn a_tombstone_is_refused_while_its_key_has_a_value_under_another_id() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.create_with("t", "compact").await;
+    let old = base64(&framed(api.register("t", order(&[])).await, &[2]));
+    let new = base64(&framed(api.register("t", annotated()).await, &[4]));
+    // The newest key decides the form.
+    let now = SystemClock.now().0;
+    for (key, time) in [(&old, now - 1000), (&new, now)] {
+        let record = json!({"key_base64": key, "value": "v", "timestamp": time});
+        api.write("t", false, record).await;
+    }
+    api.bind_keys("t", annotated()).await;
+    let tombstone = json!({"key": KEY, "value": null});
+    let refused = api.post("/v1/topics/t/records", json!([tombstone])).await;
+    refused.refused(&["the tombstone would miss", &old]);
+    api.write("t", false, json!({"key": r#"{"id":2}"#, "value": null}))
+        .await;
+
+    api.delete("/v1/topics/t/schema").await.ok();
+    api.write("t", false, json!({"key_base64": old, "value": null}))
+        .await;
+    api.bind_keys("t", annotated()).await;
+    api.write("t", false, tombstone).await;
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Part;
-use super::key_forms::form_entry;
+use super::key_forms::{form_entry, key_schema};
 use crate::Broker;
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use pilgrimage_core::types::{Code, TopicId, TopicName};
@@ -130,6 +130,16 @@ impl Broker {
             let entry = schema.map(|schema| entry(catalog, schema)).transpose()?;
             if catalog.get(&key) == entry.as_ref() {
                 return Ok(Vec::new());
+            }
+            if let Some(wanted) = schema.and_then(|schema| subject(schema, Part::Key))
+                && let Some((context, schema_id)) = key_schema(catalog, id)
+                && context != wanted.context()
+            {
+                let message = format!(
+                    "topic {topic} stores its keys with schema id {schema_id}, which means another schema in the \
+                     context of that key subject; copy the records to a new topic"
+                );
+                return Err(TopicSchemaError::new(Code::InvalidSettings, message));
             }
             let revision = Some(Uuid::new_v4().to_string().into());
             let mut writes = vec![(key, entry), (REVISION.to_owned(), revision)];

@@ -324,7 +324,7 @@ impl Broker {
 
     async fn check_bound(
         &self,
-        topic: &Topic,
+        topic: &Arc<Topic>,
         records: Vec<Addressed>,
         encode: bool,
     ) -> Result<Checked, ProduceError> {

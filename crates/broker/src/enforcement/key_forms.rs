@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::binding::{binding, subject};
@@ -21,15 +23,52 @@ use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
 use pilgrimage_schema::key_form::{KeyForm, Layout};
 use pilgrimage_schema::wire::{Framed, KEY_HEADER, SchemaKey};
-use pilgrimage_schema::{Registry, SubjectName};
+use pilgrimage_schema::{Registry, RegistryError, SubjectName};
 
 /// The most batches that are read to learn the form of a topic's keys.
 const SAMPLE_BATCHES: usize = 8;
+/// The most schema ids, besides the topic's, under which the key of a tombstone is looked up.
+const OTHER_IDS: usize = 8;
 
 /// The catalog entry that holds the form. A topic that becomes compacted finds its form again.
 pub(super) fn form_entry(topic: TopicId, is_compacted: bool) -> String {
     let name = if is_compacted { "key-form" } else { "key-id" };
     Catalog::topic_key(topic, name)
+}
+
+fn form_in(catalog: &Catalog, entry: &str) -> Option<KeyForm> {
+    serde_json::from_str(catalog.get(entry)?).ok()
+}
+
+/// The context and the id of the schema in which a compacted topic keeps its keys.
+pub(super) fn key_schema(catalog: &Catalog, topic: TopicId) -> Option<(String, u32)> {
+    let form = form_in(catalog, &form_entry(topic, true))?;
+    let subject = subject(&binding(catalog, topic), Part::Key)?;
+    Some((subject.context().to_owned(), form.id))
+}
+
+/// Refuses to delete one version of a subject permanently, or all, if a compacted topic would lose its key schema.
+pub(crate) fn check_deletion(
+    catalog: &Catalog,
+    subject: &SubjectName,
+    number: Option<u32>,
+) -> Result<(), RegistryError> {
+    let is_lost = |(context, id): &(String, u32)| {
+        let stored = Stored(catalog);
+        let mut uses = Registry(&stored).uses(context, *id).peekable();
+        uses.peek().is_some()
+            && uses.all(|it| it.subject == *subject && number.is_none_or(|one| one == it.number))
+    };
+    let topics = catalog.topics().into_iter();
+    let mut needed = topics.filter_map(|topic| key_schema(catalog, topic));
+    let Some((_, id)) = needed.find(is_lost) else {
+        return Ok(());
+    };
+    let message = format!(
+        "A compacted topic stores its keys with schema id {id}, and needs it so that equal keys meet. \
+         Delete the topic's schema first"
+    );
+    Err(RegistryError::new(RegistryError::REFERENCED, message))
 }
 
 /// A key, with the value of its record's schema header.
@@ -68,14 +107,18 @@ impl Key {
         }
     }
 
-    /// Its form. None if it does not match the subject.
+    /// Its form. None if it matches neither the subject nor the schema that it names.
     fn form(&self, schemas: &mut Schemas, subject: &SubjectName) -> Option<KeyForm> {
         let framed = Framed::parse(&self.bytes, self.header.as_deref()).ok()?;
         let named = framed.map(|framed| framed.schema);
         let latest = Registry(&Stored(&schemas.catalog)).latest_id(subject);
-        let mut resolver = Resolver::of_subject(subject.clone());
+        // The topic may have had another subject when the key was stored.
+        let mut resolver = Resolver::of_context(Some(subject.clone()));
         let found = resolver.resolve(schemas, named.or(latest.map(SchemaKey::Id))?);
         let (id, schema) = found.ok()?;
+        if framed.is_some_and(|framed| framed.check(schema).is_err()) {
+            return None;
+        }
         let layout = match named {
             None => {
                 as_json(&self.bytes, Format::Text, |json| schema.check_json(json)).ok()?;
@@ -104,7 +147,7 @@ impl Converter {
     fn new(form: KeyForm, subject: &SubjectName) -> Self {
         Self {
             form,
-            own: Resolver::of_subject(subject.clone()),
+            own: Resolver::of_context(Some(subject.clone())),
             writers: Resolver::of_subject(subject.clone()),
         }
     }
@@ -200,14 +243,14 @@ fn newest_key(batches: &[Bytes]) -> Option<Key> {
 /// The keys of a topic that has a key subject.
 pub(super) struct TopicKeys<'a> {
     broker: &'a Broker,
-    topic: &'a Topic,
+    topic: &'a Arc<Topic>,
     subject: SubjectName,
     entry: String,
 }
 
 impl<'a> TopicKeys<'a> {
     /// None if the topic has no key subject.
-    pub(super) fn of(broker: &'a Broker, topic: &'a Topic) -> Option<Self> {
+    pub(super) fn of(broker: &'a Broker, topic: &'a Arc<Topic>) -> Option<Self> {
         let bound = binding(&broker.node().store().catalog(), topic.entry.id);
         Some(Self {
             broker,
@@ -260,8 +303,64 @@ impl<'a> TopicKeys<'a> {
                 }
                 Ok(Ok(encoded))
             }
+            // Only a form that was found in stored keys can have others beside it.
+            (Ok(keys), _) if is_compacted && form.layout == Layout::ById && !form.normalize => {
+                let missed = Box::pin(self.missed_by_tombstone(form, records, &keys)).await?;
+                Ok(missed.map_or(Ok(keys), Err))
+            }
             (converted, _) => Ok(converted),
         }
+    }
+
+    /// The refusal of the first tombstone whose key has a value under another id of the subject.
+    async fn missed_by_tombstone(
+        &self,
+        form: KeyForm,
+        records: &[Addressed],
+        keys: &[(usize, Key)],
+    ) -> Result<Option<ProduceError>, TopicError> {
+        let mut tombstones = keys.to_vec();
+        tombstones.retain(|(index, _)| records[*index].1.value.is_none());
+        if tombstones.is_empty() {
+            return Ok(None);
+        }
+        let ids = self.other_ids(form);
+        for (index, key) in tombstones {
+            let payload = key.bytes.get(5..).unwrap_or_default();
+            for id in &ids {
+                let other = [&[0][..], &id.to_be_bytes(), payload].concat();
+                let last = match self.broker.last_of_key(self.topic, &other, None).await {
+                    Ok(last) => last,
+                    Err(FetchError::Route(error)) => return Err(error.into()),
+                    Err(FetchError::Closing) => return Err(TopicError::Closing),
+                    // Records that are corrupt or were just deleted have no key to meet.
+                    Err(_) => None,
+                };
+                if last.is_some_and(|(_, stored)| stored.record.value.is_some()) {
+                    let message = format!(
+                        "the topic stores its keys with schema id {}, but this one also has a value under schema id \
+                         {id}, which the tombstone would miss; remove the topic's schema, write a tombstone with \
+                         key_base64 {}, and bind the topic again",
+                        form.id,
+                        STANDARD.encode(other)
+                    );
+                    return Ok(Some(refusal(index, message)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The subject's ids that are nearest to that of the form.
+    fn other_ids(&self, form: KeyForm) -> Vec<u32> {
+        let catalog = self.broker.node().store().catalog();
+        let stored = Stored(&catalog);
+        let versions = Registry(&stored).versions(&self.subject, true);
+        let mut ids: Vec<_> = versions.into_iter().flatten().map(|it| it.id).collect();
+        ids.retain(|id| *id != form.id);
+        ids.sort_unstable_by_key(|id| id.abs_diff(form.id));
+        ids.truncate(OTHER_IDS);
+        ids
     }
 
     /// Why the batches for a compacted topic are refused, if they are. `first` is their first key.
@@ -309,7 +408,10 @@ impl<'a> TopicKeys<'a> {
         let (is_compacted, is_write) = (self.topic.cleanup.compacts(), first.is_some());
         let pass = move |schemas: &mut Schemas| {
             let stored = newest_key(&batches).and_then(|key| key.form(schemas, &subject));
-            let stored = stored.filter(|form| is_compacted || form.layout == Layout::ById);
+            let stored = stored.filter(|form| {
+                let is_version = Registry(&Stored(&schemas.catalog)).has_id(&subject, form.id);
+                is_compacted || (form.layout == Layout::ById && is_version)
+            });
             stored.or_else(|| {
                 let form = first.as_ref()?.form(schemas, &subject)?;
                 Some(KeyForm { normalize, ..form })
@@ -325,11 +427,11 @@ impl<'a> TopicKeys<'a> {
         }
     }
 
-    /// The form in the catalog, unless its schema is no longer a version of the subject.
+    /// The form in the catalog, unless the topic is not compacted and its schema is no version of the subject.
     fn recorded(&self, catalog: &Catalog) -> Option<KeyForm> {
-        let form: KeyForm = serde_json::from_str(catalog.get(&self.entry)?).ok()?;
-        let is_version = Registry(&Stored(catalog)).has_id(&self.subject, form.id);
-        is_version.then_some(form)
+        let is_version = |id| Registry(&Stored(catalog)).has_id(&self.subject, id);
+        form_in(catalog, &self.entry)
+            .filter(|form| self.topic.cleanup.compacts() || is_version(form.id))
     }
 
     /// Records `wanted` in place of `seen`, unless another request has recorded a form since. Returns the one in force.

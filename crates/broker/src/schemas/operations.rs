@@ -2,6 +2,7 @@
 
 use super::{Stored, is_bound};
 use crate::Broker;
+use crate::enforcement::check_deletion;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::registry::{Load, Requested, parse_guid};
@@ -189,11 +190,13 @@ impl Broker {
         loop {
             let subject = subject.clone();
             let step = self.edit_registry(move |catalog, _| {
-                Registry(&Stored(catalog)).delete_subject(
-                    &subject,
-                    permanent,
-                    is_bound(catalog, &subject),
-                )
+                let is_bound = is_bound(catalog, &subject);
+                let step =
+                    Registry(&Stored(catalog)).delete_subject(&subject, permanent, is_bound)?;
+                if permanent {
+                    check_deletion(catalog, &subject, None)?;
+                }
+                Ok(step)
             });
             let (numbers, is_last) = step.await?;
             deleted.extend(numbers);
@@ -215,12 +218,13 @@ impl Broker {
     ) -> Result<u32, RegistryError> {
         let subject = SubjectName::parse(subject)?;
         self.edit_registry(move |catalog, _| {
-            Registry(&Stored(catalog)).delete_version(
-                &subject,
-                version,
-                permanent,
-                is_bound(catalog, &subject),
-            )
+            let is_bound = is_bound(catalog, &subject);
+            let (writes, number) = Registry(&Stored(catalog))
+                .delete_version(&subject, version, permanent, is_bound)?;
+            if permanent {
+                check_deletion(catalog, &subject, Some(number))?;
+            }
+            Ok((writes, number))
         })
         .await
     }
