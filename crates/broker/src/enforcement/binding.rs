@@ -5,8 +5,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Part;
-use super::key_forms::{form_entry, key_schema};
 use crate::Broker;
+use crate::schemas::key_schemas::{form_entry, key_schema};
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use pilgrimage_core::types::{Code, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry};

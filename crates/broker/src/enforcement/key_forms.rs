@@ -15,61 +15,21 @@ use super::check::{as_json, refusal};
 use super::lookup::{Resolver, Schemas};
 use super::{Part, headers_of};
 use crate::schemas::Stored;
+use crate::schemas::key_schemas::{form_entry, form_in};
 use crate::{Broker, FetchError, ProduceError};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, Format, Record, RecordRef};
-use pilgrimage_core::types::{Offset, Partition, TopicId, limits};
+use pilgrimage_core::types::{Offset, Partition, limits};
 use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
 use pilgrimage_schema::key_form::{KeyForm, Layout};
 use pilgrimage_schema::wire::{Framed, KEY_HEADER, SchemaKey};
-use pilgrimage_schema::{Registry, RegistryError, SubjectName};
+use pilgrimage_schema::{Registry, SubjectName};
 
 /// The most batches that are read to learn the form of a topic's keys.
 const SAMPLE_BATCHES: usize = 8;
 /// The most schema ids, besides the topic's, under which the key of a tombstone is looked up.
 const OTHER_IDS: usize = 8;
-
-/// The catalog entry that holds the form. A topic that becomes compacted finds its form again.
-pub(super) fn form_entry(topic: TopicId, is_compacted: bool) -> String {
-    let name = if is_compacted { "key-form" } else { "key-id" };
-    Catalog::topic_key(topic, name)
-}
-
-fn form_in(catalog: &Catalog, entry: &str) -> Option<KeyForm> {
-    serde_json::from_str(catalog.get(entry)?).ok()
-}
-
-/// The context and the id of the schema in which a compacted topic keeps its keys.
-pub(super) fn key_schema(catalog: &Catalog, topic: TopicId) -> Option<(String, u32)> {
-    let form = form_in(catalog, &form_entry(topic, true))?;
-    let subject = subject(&binding(catalog, topic), Part::Key)?;
-    Some((subject.context().to_owned(), form.id))
-}
-
-/// Refuses to delete one version of a subject permanently, or all, if a compacted topic would lose its key schema.
-pub(crate) fn check_deletion(
-    catalog: &Catalog,
-    subject: &SubjectName,
-    number: Option<u32>,
-) -> Result<(), RegistryError> {
-    let is_lost = |(context, id): &(String, u32)| {
-        let stored = Stored(catalog);
-        let mut uses = Registry(&stored).uses(context, *id).peekable();
-        uses.peek().is_some()
-            && uses.all(|it| it.subject == *subject && number.is_none_or(|one| one == it.number))
-    };
-    let topics = catalog.topics().into_iter();
-    let mut needed = topics.filter_map(|topic| key_schema(catalog, topic));
-    let Some((_, id)) = needed.find(is_lost) else {
-        return Ok(());
-    };
-    let message = format!(
-        "A compacted topic stores its keys with schema id {id}, and needs it so that equal keys meet. \
-         Delete the topic's schema first"
-    );
-    Err(RegistryError::new(RegistryError::REFERENCED, message))
-}
 
 /// A key, with the value of its record's schema header.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,7 +13,6 @@ pub(crate) use check::Checked;
 pub use decode::Decoded;
 pub use decode::DecodedRecord;
 pub use decode::Decoder;
-pub(crate) use key_forms::check_deletion;
 pub(super) use keys::missing_key;
 
 use pilgrimage_schema::wire;

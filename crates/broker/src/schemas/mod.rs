@@ -1,6 +1,7 @@
 //! The schema registry: runs the rules of `schema` on the catalog.
 
 mod cache;
+pub(crate) mod key_schemas;
 mod operations;
 
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The registry's operations, as the embedded API and the HTTP routes call them.
 
+use super::key_schemas::check_deletion;
 use super::{Stored, is_bound};
 use crate::Broker;
-use crate::enforcement::check_deletion;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::registry::{Load, Requested, parse_guid};
