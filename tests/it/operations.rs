@@ -134,7 +134,7 @@ async fn the_compose_files_nodes_form_a_healthy_cluster_that_answers_for_its_own
     // What Docker does with addresses and names, done with ports on one machine.
     let ports = [(); 3].map(|()| (free_port(), free_port()));
     let common = settings(&compose, "x-environment: &environment");
-    assert_eq!(common.len(), 7);
+    assert_eq!(common.len(), 8);
     let mut nodes = Vec::new();
     for (index, (http, peers)) in ports.iter().enumerate() {
         let own = settings(&compose, &format!("  broker{}:", index + 1));
@@ -148,6 +148,7 @@ async fn the_compose_files_nodes_form_a_healthy_cluster_that_answers_for_its_own
                 let there = format!("127.0.0.1:{peers}");
                 value = value.replace(&format!("broker{number}:9080"), &there);
             }
+            value = value.replace("0.0.0.0:9092", "0.0.0.0:0");
             value = value.replace("0.0.0.0:9080", &format!("127.0.0.1:{peers}"));
             node.env(
                 name,
