@@ -1,0 +1,55 @@
+"""Client of Pilgrimage, an HTTP-first, partitioned, replicated log."""
+
+from ._client import AsyncClient, AsyncTopics
+from ._errors import (
+    AuthError,
+    ConflictError,
+    InvalidError,
+    NotFoundError,
+    PilgrimageError,
+    SignatureError,
+    UnavailableError,
+)
+from ._group import AsyncGroup, Transaction
+from ._producer import AsyncProducer, Delivery
+from ._push import verify_push
+from ._queue import AsyncQueue, Reject, Retry
+from ._records import TOMBSTONE, Message, Position, Record, RecordOptions
+from ._sync import Client, Group, Producer, Queue, Topics
+from ._time import Duration
+from ._wire import QueuePatch, QueueSettings, Topic, TopicPatch
+
+__all__ = [
+    "TOMBSTONE",
+    "AsyncClient",
+    "AsyncGroup",
+    "AsyncProducer",
+    "AsyncQueue",
+    "AsyncTopics",
+    "AuthError",
+    "Client",
+    "ConflictError",
+    "Delivery",
+    "Duration",
+    "Group",
+    "InvalidError",
+    "Message",
+    "NotFoundError",
+    "PilgrimageError",
+    "Position",
+    "Producer",
+    "Queue",
+    "QueuePatch",
+    "QueueSettings",
+    "Record",
+    "RecordOptions",
+    "Reject",
+    "Retry",
+    "SignatureError",
+    "Topic",
+    "TopicPatch",
+    "Topics",
+    "Transaction",
+    "UnavailableError",
+    "verify_push",
+]

@@ -1,0 +1,167 @@
+"""Records, and their JSON form."""
+
+import enum
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Final, NamedTuple, TypedDict
+
+from . import _wire
+from ._time import Duration, duration_text, epoch_ms
+
+
+class _Tombstone(enum.Enum):
+    TOMBSTONE = enum.auto()
+
+    def __repr__(self) -> str:
+        return "TOMBSTONE"
+
+    __str__ = __repr__
+
+
+TOMBSTONE: Final = _Tombstone.TOMBSTONE
+"""The value of a record that deletes its key. `None` is the JSON value `null`."""
+
+
+class RecordOptions(TypedDict, total=False):
+    """What a new record can have besides its value."""
+
+    key: str | bytes | None
+    headers: Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]] | None
+    delay: Duration | None
+    """How long queues and push subscriptions wait before they deliver the record."""
+    partition: int | None
+    timestamp: datetime | int | None
+    """A time, or milliseconds since the epoch."""
+
+
+class Position(NamedTuple):
+    """Where a record is stored. `timestamp` is in milliseconds since the epoch."""
+
+    partition: int
+    offset: int
+    timestamp: int
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A stored record. Its key and header values are `str` if they are UTF-8, and otherwise `bytes`."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    """Milliseconds since the epoch."""
+    key: str | bytes | None
+    value: Any
+    header_pairs: list[tuple[str, str | bytes]]
+
+    @property
+    def headers(self) -> dict[str, str | bytes]:
+        """The last value of each header. `header_pairs` has all of them, in order."""
+        return dict(self.header_pairs)
+
+
+@dataclass(frozen=True, slots=True)
+class Message(Record):
+    """One delivery of a record by a queue. `attempt` counts from 1, and `token` can serve as a fencing token."""
+
+    attempt: int
+    token: str
+
+
+_BINARY = (bytes, bytearray, memoryview)
+_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
+
+def to_json(value: object) -> bytes:
+    return _encode(value).encode()
+
+
+def from_json(text: bytes) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError:
+        # int() refuses more than 4,300 digits, and one such value must not make its whole page unreadable.
+        return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
+
+
+def encode_record(value: object, options: RecordOptions) -> bytes:
+    """Serialises a record once, so that every retry sends the same bytes."""
+    record: _wire.NewRecord
+    if isinstance(value, _BINARY):
+        record = {"value_base64": b64encode(value).decode()}
+    elif value is None:
+        # Alone, null would be a tombstone.
+        record = {"value": None, "value_base64": b64encode(b"null").decode()}
+    else:
+        record = {"value": None if value is TOMBSTONE else value}
+    if options:
+        _add_options(record, options)
+    return to_json(record)
+
+
+def _add_options(record: _wire.NewRecord, options: RecordOptions) -> None:
+    if unknown := options.keys() - RecordOptions.__optional_keys__:
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+    key = options.get("key")
+    if isinstance(key, str):
+        record["key"] = key
+    elif isinstance(key, _BINARY):
+        record["key_base64"] = b64encode(key).decode()
+    elif key is not None:
+        raise TypeError(f"a key must be str or bytes, not {type(key).__name__}")
+    if headers := options.get("headers"):
+        record["headers"] = [_encode_header(*pair) for pair in (headers.items() if isinstance(headers, Mapping) else headers)]
+    if (delay := options.get("delay")) is not None:
+        record.setdefault("headers", []).append(["deliver-after", duration_text(delay)])
+    if (partition := options.get("partition")) is not None:
+        record["partition"] = partition
+    if (timestamp := options.get("timestamp")) is not None:
+        record["timestamp"] = epoch_ms(timestamp)
+
+
+def _encode_header(name: str, value: str | bytes) -> list[str]:
+    if isinstance(value, str):
+        return [name, value]
+    if isinstance(value, _BINARY):
+        return [f"{name};base64", f"base64:{b64encode(value).decode()}"]
+    raise TypeError(f"the header {name!r} must be str or bytes, not {type(value).__name__}")
+
+
+def _decode_header(name: str, value: str) -> tuple[str, str | bytes]:
+    if name.endswith(";base64") and value.startswith("base64:"):
+        return name.removesuffix(";base64"), b64decode(value.removeprefix("base64:"))
+    return name, value
+
+
+def json_list(records: Iterable[bytes]) -> bytes:
+    return b"[%b]" % b",".join(records)
+
+
+def _fields(topic: str, record: _wire.Record) -> tuple[str, int, int, int, str | bytes | None, Any, list[tuple[str, str | bytes]]]:
+    binary_key, binary_value = record.get("key_base64"), record.get("value_base64")
+    key = record.get("key") if binary_key is None else b64decode(binary_key)
+    if "value" not in record:
+        value: Any = b64decode(binary_value or "")
+    elif record["value"] is None and binary_value is None:
+        value = TOMBSTONE
+    else:
+        value = record["value"]
+    headers = [_decode_header(*pair) for pair in record.get("headers", ())]
+    return topic, record["partition"], record["offset"], record["timestamp"], key, value, headers
+
+
+def decode_record(topic: str, record: _wire.Record) -> Record:
+    return Record(*_fields(topic, record))
+
+
+def decode_message(message: _wire.Message) -> Message:
+    return Message(*_fields(message["topic"], message), message["attempt"], message["token"])
+
+
+def decode_position(position: _wire.Position) -> Position:
+    return Position(position["partition"], position["offset"], position["timestamp"])

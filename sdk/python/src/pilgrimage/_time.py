@@ -1,0 +1,41 @@
+"""Durations and times, in the forms that the API takes."""
+
+import math
+import re
+from datetime import datetime, timedelta
+
+Duration = float | timedelta | str
+"""Seconds, a `timedelta`, or text such as `500ms` or `1h30m`."""
+
+Start = str | datetime | timedelta
+"""`earliest`, `latest`, a time, or how long ago."""
+
+_UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+_PART = r"(\d+(?:\.\d+)?)(ms|[smhdw])"
+
+
+def seconds(duration: Duration) -> float:
+    if isinstance(duration, str):
+        if not re.fullmatch(f"(?:{_PART})+", duration):
+            raise ValueError(f"{duration!r} is not a duration such as '500ms', '30s' or '1h30m'")
+        return sum(float(number) * _UNITS[unit] for number, unit in re.findall(_PART, duration))
+    value = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not 0 <= value < math.inf:
+        raise ValueError(f"a duration must be finite and not negative: {duration!r}")
+    return value
+
+
+def duration_text(duration: Duration) -> str:
+    return f"{round(seconds(duration) * 1000)}ms"
+
+
+def epoch_ms(time: datetime | int) -> int:
+    return round(time.timestamp() * 1000) if isinstance(time, datetime) else time
+
+
+def start_text(start: Start | int) -> str:
+    if isinstance(start, datetime):
+        return f"timestamp:{epoch_ms(start)}"
+    if isinstance(start, timedelta):
+        return f"-{duration_text(start)}"
+    return str(start)

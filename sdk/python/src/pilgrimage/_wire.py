@@ -1,0 +1,217 @@
+"""JSON bodies of the API. Each has the name of its schema in the OpenAPI document, and a test compares them."""
+
+from typing import Any, Literal, NotRequired, TypedDict
+
+from ._time import Duration, Start
+
+Outcome = Literal["refused", "unknown", "applied"]
+
+
+class Problem(TypedDict):
+    code: str
+    status: int
+    detail: str
+    outcome: Outcome
+    retryable: bool
+    record: NotRequired[int | None]
+    partition: NotRequired[int | None]
+    start_offset: NotRequired[int | None]
+
+
+class NewRecord(TypedDict, total=False):
+    key: str
+    key_base64: str
+    value: Any
+    value_base64: str
+    headers: list[list[str]]
+    partition: int
+    timestamp: int
+
+
+class Position(TypedDict):
+    partition: int
+    offset: int
+    timestamp: int
+
+
+class Produced(TypedDict):
+    records: list[Position]
+
+
+class Record(Position):
+    key: NotRequired[str | None]
+    key_base64: NotRequired[str | None]
+    value: NotRequired[Any]
+    value_base64: NotRequired[str | None]
+    headers: NotRequired[list[list[str]]]
+
+
+class RecordPage(TypedDict):
+    records: list[Record]
+    next: str
+
+
+class GroupRecord(Record):
+    topic: str
+
+
+class GroupPosition(TypedDict):
+    topic: str
+    partition: int
+    offset: int
+
+
+class CommitRequest(TypedDict):
+    member: str
+    generation: int
+    commit: list[GroupPosition]
+
+
+class PollRequest(CommitRequest):
+    topics: list[str]
+    start: str
+    limit: int
+    wait: str
+    session_timeout: str
+
+
+class Polled(TypedDict):
+    member: str
+    generation: int
+    next: list[GroupPosition]
+    records: list[GroupRecord]
+    skipped: NotRequired[list[Any]]
+
+
+class TransactionGroup(CommitRequest):
+    group: str
+
+
+class Message(GroupRecord):
+    token: str
+    attempt: int
+    lock_ms: int
+
+
+class AcquireRequest(TypedDict):
+    max: int
+    wait: str
+
+
+class Acquired(TypedDict):
+    messages: list[Message]
+
+
+class Release(TypedDict):
+    token: str
+    delay: str | None
+
+
+class Reject(TypedDict):
+    token: str
+    reason: str
+
+
+class Renew(TypedDict):
+    token: str
+    lock: str
+
+
+class AcknowledgeRequest(TypedDict):
+    accept: list[str]
+    release: list[Release]
+    reject: list[Reject]
+    renew: list[Renew]
+
+
+class Acknowledged(TypedDict):
+    lost: list[str]
+
+
+class DeadLetters(TypedDict):
+    topic: NotRequired[str | None]
+    records: list[Record]
+
+
+class Redriven(TypedDict):
+    redriven: int
+
+
+class QueuePatch(TypedDict, total=False):
+    """Settings of a queue to change."""
+
+    topics: list[str]
+    start: Start
+    lock: Duration
+    max_deliveries: int
+    backoff: Duration
+    max_backoff: Duration
+    dead_letter: str
+    key_ordered: bool
+    max_in_flight: int
+    keep_unfinished: bool
+
+
+class QueueSettings(TypedDict):
+    """The settings of a queue."""
+
+    topics: list[str]
+    lock_ms: int
+    max_deliveries: int
+    backoff_ms: int
+    max_backoff_ms: int
+    dead_letter: NotRequired[str | None]
+    key_ordered: bool
+    max_in_flight: int
+    keep_unfinished: NotRequired[bool]
+
+
+class TopicPatch(TypedDict, total=False):
+    """Settings of a topic to change. Times and sizes may be text with a unit, and `None` lifts a retention limit."""
+
+    partitions: int
+    replication_factor: int
+    auto_replication: bool
+    min_insync_replicas: int
+    durability: Literal["fsync", "replicated"]
+    cleanup: Literal["delete", "compact", "compact,delete"]
+    compression: Literal["producer", "zstd"]
+    timestamp_type: Literal["create", "append"]
+    unclean_election: Literal["manual", "balanced", "aggressive"]
+    retention_ms: int | str | None
+    retention_bytes: int | str | None
+    segment_ms: int | str
+    segment_bytes: int | str
+    max_record_bytes: int | str
+    min_compaction_lag_ms: int | str
+    tombstone_retention_ms: int | str
+
+
+class Topic(TypedDict):
+    """A topic and its settings."""
+
+    name: str
+    id: str
+    created_at: str
+    partitions: int
+    replication_factor: int
+    auto_replication: NotRequired[bool]
+    min_insync_replicas: int
+    durability: Literal["fsync", "replicated"]
+    cleanup: NotRequired[Literal["delete", "compact", "compact,delete"]]
+    compaction: NotRequired[dict[str, Any]]
+    compression: Literal["producer", "zstd"]
+    timestamp_type: Literal["create", "append"]
+    unclean_election: NotRequired[Literal["manual", "balanced", "aggressive"]]
+    retention_ms: NotRequired[int | None]
+    retention_bytes: NotRequired[int | None]
+    segment_ms: int
+    segment_bytes: int
+    max_record_bytes: int
+    min_compaction_lag_ms: NotRequired[int]
+    tombstone_retention_ms: NotRequired[int]
+
+
+class TopicList(TypedDict):
+    topics: list[Topic]
+    next_page_token: NotRequired[str | None]
