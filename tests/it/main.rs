@@ -63,6 +63,7 @@ mod recover;
 mod redrive;
 mod registry;
 mod registry_clients;
+mod sdk_python;
 mod sharing;
 mod shell;
 mod streams;

@@ -1,0 +1,221 @@
+"""Queue workers and group consumers."""
+
+import asyncio
+import json
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+from pilgrimage import TOMBSTONE, AsyncClient, Client, InvalidError, Reject, Retry
+from support import TIMEOUT, fill, first_of_each, proxy, running, values, wait_until
+
+
+def counts(http, name):
+    return {count: number for count, number in http.get(f"/v1/queues/{name}").json()["counts"].items() if number}
+
+
+def test_a_handler_accepts_retries_or_rejects(client, http, name):
+    queue, seen = client.queue(name), []
+    assert queue.configure(max_deliveries=2, backoff=0.01, start="earliest")["backoff_ms"] == 10
+    fill(client, name, ["good", "fails", "later", None, TOMBSTONE])
+
+    def handle(message):
+        seen.append((message.offset, message.attempt))
+        if message.value == "fails":
+            next(iter(()))
+        if message.value == "later":
+            raise Retry("1h")
+        if message.value != "good":
+            raise Reject("é" * 2000)
+
+    with running(queue.work, handle, concurrency=3):
+        wait_until(lambda: len(seen) == 6)
+    assert sorted(seen) == [(0, 1), (1, 1), (1, 2), (2, 1), (3, 1), (4, 1)]
+    assert counts(http, name) == {"dead": 3, "delayed": 1}
+    letters = {letter.value: letter.headers["dead-letter-reason"] for letter in queue.dead_letters()}
+    assert letters.keys() == {"fails", None, TOMBSTONE} and letters[None] == "é" * 512
+    assert queue.redrive() == 3
+
+
+def test_a_delayed_message_waits(client, http, name):
+    client.publish(name, "later", delay="1h")
+    client.publish(name, "now")
+    seen = []
+    with running(client.queue(name).work, seen.append, concurrency=2):
+        wait_until(lambda: seen)
+    assert ([message.value for message in seen], counts(http, name)) == (["now"], {"delayed": 1})
+
+
+def test_slow_handlers_keep_their_lock_and_their_session(client, http, name):
+    client.queue(name).configure(lock="6s", backoff=0.01)
+    client.publish(name, 1)
+    seen = []
+
+    def slow(record):
+        seen.append(type(record).__name__)
+        # Outlasting the lock and the session is the point.
+        time.sleep(7.5)
+        seen.append("done")
+
+    with running(client.queue(name).work, slow, concurrency=2), running(client.group(f"{name}-group", name, session_timeout="6s").consume, slow):
+        wait_until(lambda: seen.count("done") == 2)
+    assert (sorted(seen), counts(http, name)) == (["Message", "Record", "done", "done"], {})
+    assert http.post(f"/v1/groups/{name}-group/poll", json={"topics": [name]}).json()["records"] == []
+
+
+def test_acknowledgements_share_requests(node, client, name):
+    fill(client, name, range(200))
+    accepted, seen = [], []
+
+    def record(path, body):
+        if path.endswith("/acknowledge"):
+            accepted.append(len(json.loads(body)["accept"]))
+
+    async def handle(message):
+        seen.append(message.value)
+
+    with proxy(node.url, record) as url, Client(url) as observed, running(observed.queue(name).work, handle, concurrency=50):
+        wait_until(lambda: len(seen) == 200)
+    assert sum(accepted) == 200 and len(accepted) < 50
+
+
+WORKER = """
+import sys
+from pilgrimage import Client
+
+def handle(message):
+    sys.stdout.write("started\\n")
+    sys.stdin.readline()
+
+with Client(sys.argv[1]) as client:
+    client.queue(sys.argv[2]).work(handle, concurrency=2)
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_drains_a_worker_without_using_up_attempts(node, client, http, name, number):
+    fill(client, name, range(500))
+    # A shell starts background jobs with SIGINT ignored.
+    script = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)" + WORKER
+    with subprocess.Popen([sys.executable, "-u", "-c", script, node.url, name], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+        assert [worker.stdout.readline() for _ in range(2)] == [b"started\n"] * 2
+        worker.send_signal(number)
+        worker.stdin.close()
+        handled = 2 + len(worker.stdout.readlines())
+    assert worker.returncode in (128 + number, -number)
+    rest = http.post(f"/v1/queues/{name}/acquire", json={"max": 500}).json()["messages"]
+    assert rest and [(message["value"], message["attempt"]) for message in rest] == [(n, 1) for n in range(handled, 500)]
+
+
+@pytest.mark.parametrize("cancellations, left", [(1, {"ready": 1}), (2, {"ready": 1, "in_flight": 1})])
+def test_one_cancellation_drains_an_asyncio_worker_and_two_abandon_its_work(node, client, http, name, cancellations, left):
+    fill(client, name, range(2))
+
+    async def main():
+        started, proceed = asyncio.Event(), asyncio.Event()
+
+        async def handle(message):
+            started.set()
+            await proceed.wait()
+
+        async with AsyncClient(node.url) as client:
+            worker = asyncio.create_task(client.queue(name).work(lambda message: handle(message)))
+            await started.wait()
+            for _ in range(cancellations):
+                worker.cancel()
+                await asyncio.sleep(0)
+            if cancellations == 1:
+                proceed.set()
+            with pytest.raises(asyncio.CancelledError):
+                await worker
+
+    asyncio.run(main())
+    assert counts(http, name) == left
+
+
+def test_handlers_that_cannot_work_are_refused(client, name):
+    def generator(record):
+        yield record
+
+    async def blocks_the_loop(record):
+        client.publish(name, 2)
+
+    client.publish(name, 1)
+    with pytest.raises(TypeError):
+        client.queue(name).work(generator)
+    with pytest.raises(RuntimeError, match="use AsyncClient"):
+        client.group(name, name).consume(blocks_the_loop)
+
+
+def test_a_group_continues_exactly_where_a_failure_or_a_stop_left_it(client, name):
+    fill(client, name, range(10))
+    group, seen, stop = client.group(name, [name], limit=4), [], threading.Event()
+
+    def handle(record):
+        seen.append(record.value)
+        if seen == list(range(6)):
+            raise KeyError
+        if record.value in (6, 9):
+            stop.set()
+
+    with pytest.raises(KeyError):
+        group.consume(handle, stop=stop)
+    for _ in range(2):
+        stop.clear()
+        group.consume(handle, stop=stop)
+    assert seen == [0, 1, 2, 3, 4, 5, 5, 6, 7, 8, 9]
+
+
+def test_a_failed_handler_stores_none_of_its_output(client, name):
+    fill(client, name, range(5))
+
+    def handle(record, transaction):
+        transaction.send(f"{name}-out", record.value)
+        if record.value == 3:
+            raise KeyError
+
+    for _ in range(2):
+        with pytest.raises(KeyError):
+            client.group(name, name).process(handle)
+        assert values(client, f"{name}-out") == [0, 1, 2]
+    with pytest.raises(InvalidError):
+        client.group(name, name).process(lambda record, transaction: transaction.send("no such name", 1))
+
+
+def test_processing_is_exactly_once_despite_lost_responses_and_an_expulsion(node, client, http, name):
+    fill(client, name, range(10))
+    client.topics.create(f"{name}-out")
+    seen = []
+
+    def handle(record, transaction):
+        seen.append(record.value)
+        if len(seen) == 5:
+            [member] = http.get(f"/v1/groups/{name}").json()["members"]
+            http.post(f"/v1/groups/{name}/leave", json={"member": member["member"]}).raise_for_status()
+        transaction.send(f"{name}-out", record.value)
+
+    with proxy(node.url, first_of_each("/v1/transactions")) as url, Client(url) as flaky, running(flaky.group(name, name, limit=4).process, handle):
+        wait_until(lambda: 9 in seen)
+    assert values(client, f"{name}-out") == list(range(10))
+    assert seen.count(4) == 2
+
+
+def test_a_page_whose_output_exceeds_a_transaction_is_split(node, client, name):
+    fill(client, name, range(12))
+
+    async def main():
+        stop = asyncio.Event()
+
+        async def handle(record, transaction):
+            transaction.send(f"{name}-out", "x" * 2**20, key=str(record.value))
+            if record.value == 11:
+                stop.set()
+
+        async with AsyncClient(node.url) as client:
+            await asyncio.wait_for(client.group(name, name).process(handle, stop=stop), TIMEOUT)
+
+    asyncio.run(main())
+    assert [record.key for record in client.read(f"{name}-out")] == [str(n) for n in range(12)]

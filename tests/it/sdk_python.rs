@@ -1,0 +1,12 @@
+//! The Python client works with real nodes. Its tests are in sdk/python/tests.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::BINARY;
+
+#[test]
+fn the_python_wheel_passes_its_tests() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sdk/python/tests/run");
+    assert!(Command::new(script).arg(BINARY).status().unwrap().success());
+}
