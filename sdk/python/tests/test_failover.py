@@ -70,10 +70,10 @@ def test_a_killed_node_loses_and_doubles_nothing():
             load.callback(cancel.set)
             load.callback(finish.set)
             producing, following = pool.submit(produce), pool.submit(asyncio.run, follow())
-            load.enter_context(running(client.queue("queue").work, lambda message: worked.append(message.value), concurrency=32))
-            load.enter_context(running(client.group("consume", "in", session_timeout=6).consume, lambda record: consumed.append(record.value)))
+            load.enter_context(running(client.queue("queue").work, lambda message: worked.append(message.value), concurrency=200))
+            load.enter_context(running(client.group("consume", "in", session_timeout=6, limit=500).consume, lambda record: consumed.append(record.value)))
             for _ in range(2):
-                load.enter_context(running(client.group("process", "in", session_timeout=6).process, process))
+                load.enter_context(running(client.group("process", "in", session_timeout=6, limit=500).process, process))
             wait_until(lambda: everyone_has(100))
             first.kill()
             at_kill = len(deliveries)
