@@ -1,0 +1,37 @@
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+export function toBytes(data: string | ArrayBuffer | Uint8Array): Uint8Array {
+  return typeof data === "string" ? encoder.encode(data) : data instanceof Uint8Array ? data : new Uint8Array(data);
+}
+
+export function toText(bytes: Uint8Array): string {
+  return decoder.decode(bytes);
+}
+
+export function byteLength(text: string): number {
+  return /[\u0080-\uffff]/.test(text) ? encoder.encode(text).length : text.length;
+}
+
+export function toBase64(bytes: Uint8Array): string {
+  let binary = "";
+  // In pieces, because the number of arguments is limited.
+  for (let at = 0; at < bytes.length; at += 8192) binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + 8192));
+  return btoa(binary);
+}
+
+export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
+  const binary = atob(text);
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < binary.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
+
+export function hex(bytes: Uint8Array, prefix = ""): string {
+  return Array.from(bytes, (byte) => prefix + byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** Not `crypto.randomUUID`, which browsers offer only to pages that are served over HTTPS. */
+export function randomId(bytes = 16): string {
+  return hex(crypto.getRandomValues(new Uint8Array(bytes)));
+}

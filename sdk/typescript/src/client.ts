@@ -1,0 +1,91 @@
+import { randomId, toBytes, toText } from "./bytes.js";
+import { hasCode } from "./errors.js";
+import { Group } from "./group.js";
+import { parse } from "./json.js";
+import { onlyOptions, pathOf } from "./options.js";
+import { append, Producer, type ProducerOptions } from "./producer.js";
+import { Queue } from "./queue.js";
+import { read, type ReadOptions } from "./reader.js";
+import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
+import { Topics } from "./topics.js";
+import { type ClientOptions, Transport } from "./transport.js";
+
+export type { ClientOptions };
+
+export interface PublishOptions extends RecordOptions {
+  /** Stores JSON in the wire format of the topic's schema. */
+  encode?: boolean | undefined;
+  /** Makes it safe to repeat the call itself, even from another process. Default: a random key. */
+  idempotencyKey?: string | undefined;
+}
+
+export interface LookupOptions {
+  /** For records that were sent to an explicit partition. */
+  partition?: number | undefined;
+  /** Returns an Avro or Protobuf value as JSON. */
+  decode?: boolean | undefined;
+}
+
+/** A client for one cluster. It holds no connection of its own, and needs no closing. */
+export class Client {
+  readonly topics: Topics;
+  readonly #transport: Transport;
+
+  /** `urls` are nodes of the cluster: a list, or a text with commas. */
+  constructor(urls: string | readonly string[], options: ClientOptions = {}) {
+    this.#transport = new Transport(urls, options);
+    this.topics = new Topics(this.#transport);
+  }
+
+  /** Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON. */
+  async publish(topic: string, value: unknown, options: PublishOptions = {}): Promise<Position> {
+    onlyOptions(options, [...RECORD_OPTIONS, "encode", "idempotencyKey"]);
+    const { encode = false, idempotencyKey = randomId() } = options;
+    if (!/^[ -~]{1,255}$/.test(idempotencyKey)) throw new TypeError("idempotencyKey must have 1 to 255 printable ASCII characters");
+    const positions = await append(this.#transport, pathOf("topics", topic), [serialise(value, options, encode)], idempotencyKey, encode);
+    return positions[0]!;
+  }
+
+  /** A batching producer. Close it, or buffered records may be lost. */
+  producer(topic: string, options: ProducerOptions = {}): Producer {
+    return new Producer(this.#transport, topic, options);
+  }
+
+  /** The records of a topic, up to its end at the start of the iteration, or with `follow` without an end. */
+  read<T = unknown>(topic: string, options: ReadOptions = {}): AsyncGenerator<StoredRecord<T>, void> {
+    return read(this.#transport, topic, options);
+  }
+
+  /** The latest value of a key in a compacted topic, converted by its content type; `undefined` if it has none. */
+  async lookup<T = unknown>(topic: string, key: string | Uint8Array, options: LookupOptions = {}): Promise<T | undefined> {
+    onlyOptions(options, ["partition", "decode"]);
+    if (typeof key !== "string" && !(key instanceof Uint8Array)) throw new TypeError("the key must be a string or a Uint8Array");
+    try {
+      const { headers, body } = await this.#transport.send("GET", `${pathOf("topics", topic)}/keys`, { query: { ...options, key: toBytes(key) } });
+      return valueOf(headers.get("content-type") ?? "", body) as T;
+    } catch (error) {
+      if (hasCode(error, "record_not_found")) return undefined;
+      throw error;
+    }
+  }
+
+  /** A queue. Unless it is configured otherwise, it consumes the topic of the same name. */
+  queue(name: string): Queue {
+    return new Queue(this.#transport, name);
+  }
+
+  /** A consumer group. `topics` are names, or patterns such as `orders.*`. */
+  group(name: string, topics: string | readonly string[]): Group {
+    return new Group(this.#transport, name, topics);
+  }
+}
+
+function valueOf(contentType: string, body: Uint8Array): unknown {
+  try {
+    if (/^[^;]*[/+]json\s*(;|$)/i.test(contentType)) return parse(toText(body));
+    if (/^text\//i.test(contentType)) return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(body);
+  } catch {
+    // A producer can give any bytes any content type.
+  }
+  return body;
+}

@@ -1,0 +1,112 @@
+import type * as wire from "./wire.js";
+
+/** A node's error code, or one that the client raises itself. */
+export type ErrorCode = wire.Code | "connection_failed" | "timeout" | "unexpected_response" | "buffer_full" | "invalid_signature";
+
+interface Details {
+  code: ErrorCode;
+  outcome: wire.Outcome;
+  retryable: boolean;
+  status?: number | undefined;
+  problem?: wire.Problem | undefined;
+  cause?: unknown;
+}
+
+/** A failed operation. Invalid arguments raise `TypeError` or `RangeError` instead. */
+export class PilgrimageError extends Error {
+  override name = "PilgrimageError";
+  readonly code: ErrorCode;
+  /** The HTTP status, if there was a response. */
+  readonly status: number | undefined;
+  /** Whether the operation had an effect, counting all of its attempts. */
+  outcome: wire.Outcome;
+  /** Whether the same operation may succeed later. */
+  readonly retryable: boolean;
+  /** The node's problem document, with members such as `start_offset`. */
+  readonly problem: wire.Problem | undefined;
+
+  constructor(message: string, details: Details) {
+    super(message, details.cause === undefined ? {} : { cause: details.cause });
+    this.code = details.code;
+    this.status = details.status;
+    this.outcome = details.outcome;
+    this.retryable = details.retryable;
+    this.problem = details.problem;
+  }
+}
+
+/** The node refuses the request or a record as it is. */
+export class InvalidError extends PilgrimageError {
+  override name = "InvalidError";
+}
+
+/** The request conflicts with the cluster's state. */
+export class ConflictError extends PilgrimageError {
+  override name = "ConflictError";
+}
+
+/** No node responded, or the cluster could not serve the request in time. */
+export class UnavailableError extends PilgrimageError {
+  override name = "UnavailableError";
+}
+
+/** The credentials are missing or invalid (401), or lack a permission (403). */
+export class AuthError extends PilgrimageError {
+  override name = "AuthError";
+}
+
+/** The topic, partition, group or queue does not exist. */
+export class NotFoundError extends PilgrimageError {
+  override name = "NotFoundError";
+}
+
+/** A push delivery is not authentic, or too old. */
+export class SignatureError extends PilgrimageError {
+  override name = "SignatureError";
+
+  constructor(message: string) {
+    super(message, { code: "invalid_signature", outcome: "refused", retryable: false });
+  }
+}
+
+export function hasCode(error: unknown, ...codes: ErrorCode[]): error is PilgrimageError {
+  return error instanceof PilgrimageError && codes.includes(error.code);
+}
+
+function classOf(status: number): typeof PilgrimageError {
+  if (status === 401 || status === 403) return AuthError;
+  if (status === 404) return NotFoundError;
+  if (status === 409 || status === 412) return ConflictError;
+  if (status === 408 || status === 429 || status >= 500) return UnavailableError;
+  return [400, 413, 415, 416, 422, 431].includes(status) ? InvalidError : PilgrimageError;
+}
+
+/** The error for a response that the client cannot use: a node's problem document, or a proxy's page. */
+export function responseError(what: string, status: number, body: string): PilgrimageError {
+  const Kind = classOf(status);
+  let problem: wire.Problem | undefined;
+  try {
+    problem = JSON.parse(body);
+  } catch {
+    // Reported below, with the start of the body.
+  }
+  if (typeof problem?.code !== "string" || typeof problem.outcome !== "string") {
+    return new Kind(`${what}: unexpected response with status ${status}: ${body.slice(0, 200)}`, {
+      code: "unexpected_response",
+      status,
+      outcome: status >= 400 && status < 500 ? "refused" : "unknown",
+      retryable: status === 408 || status === 429 || (status >= 500 && status !== 501),
+    });
+  }
+  const { code, outcome, retryable } = problem;
+  return new Kind(`${what}: ${problem.detail}`, { code, status, outcome, retryable, problem });
+}
+
+/** The error for a failed `fetch`. Only some runtimes say whether the request was sent. */
+export function connectionError(what: string, cause: unknown): UnavailableError {
+  const inner = ((cause as Error | undefined)?.cause ?? cause ?? {}) as { code?: unknown; message?: string };
+  const code = String(inner.code ?? "");
+  const unsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY/.test(code);
+  const outcome = unsent ? "refused" : "unknown";
+  return new UnavailableError(`${what}: ${inner.message || code}`, { code: "connection_failed", outcome, retryable: true, cause });
+}

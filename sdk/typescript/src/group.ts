@@ -1,0 +1,127 @@
+import { byteLength } from "./bytes.js";
+import { CONSUME_OPTIONS, type ConsumeOptions, Member } from "./member.js";
+import { onlyOptions } from "./options.js";
+import { deserialise, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
+import type { Transport } from "./transport.js";
+import type * as wire from "./wire.js";
+
+export type { ConsumeOptions };
+
+export interface ProcessOptions extends ConsumeOptions {
+  /** Stores the output in the wire format of its topics' schemas. */
+  encode?: boolean | undefined;
+}
+
+export interface Transaction {
+  /** Adds a record, which is stored if and only if the input is committed. */
+  send(topic: string, value: unknown, options?: RecordOptions): void;
+}
+
+/** The output at which a transaction is committed before its page ends: half of what a node accepts. */
+const TRANSACTION_BYTES = 5 * 1024 * 1024;
+
+/** The positions after the first `count` records of a page. */
+function positionsAfter(page: wire.Polled, count: number): wire.GroupPosition[] {
+  if (count === page.records.length) return page.next;
+  const ends = new Map(page.records.slice(0, count).map((record) => [`${record.partition}/${record.topic}`, record.offset + 1]));
+  return page.next.flatMap((position) => {
+    const offset = ends.get(`${position.partition}/${position.topic}`);
+    return offset === undefined ? [] : { ...position, offset };
+  });
+}
+
+/** A consumer group. Each call of `consume` or `process` is one member, which handles one record at a time. */
+export class Group {
+  readonly #transport: Transport;
+  readonly #name: string;
+  readonly #topics: string[];
+
+  /** @internal */
+  constructor(transport: Transport, name: string, topics: string | readonly string[]) {
+    if (!topics?.length) throw new TypeError("give at least one topic");
+    this.#transport = transport;
+    this.#name = name;
+    this.#topics = [topics].flat();
+  }
+
+  /**
+   * Runs `handler` for each record, at least once, until `signal` aborts. If the handler throws, the records before are
+   * committed, and the call rejects with that error.
+   */
+  async consume<T = unknown>(handler: (record: StoredRecord<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
+    onlyOptions(options, CONSUME_OPTIONS);
+    await this.#run(handler, options, async (member, page) => {
+      let count = 0;
+      try {
+        for (const record of page.records) {
+          if (options.signal?.aborted || member.expelled) break;
+          await handler(deserialise(record.topic, record));
+          count++;
+        }
+      } finally {
+        member.finished = positionsAfter(page, count);
+      }
+    });
+  }
+
+  /**
+   * As `consume`, but what the handler sends through `transaction` is stored exactly once, atomically with the commit of
+   * its input. The handler itself may run more than once for a record.
+   */
+  async process<T = unknown>(handler: (record: StoredRecord<T>, transaction: Transaction) => unknown, options: ProcessOptions = {}): Promise<void> {
+    onlyOptions(options, [...CONSUME_OPTIONS, "encode"]);
+    const encode = options.encode ?? false;
+    await this.#run(handler, options, async (member, page) => {
+      const output = new Map<string, string[]>();
+      let count = 0;
+      let bytes = 0;
+      try {
+        for (const record of page.records) {
+          if (options.signal?.aborted || member.expelled || bytes >= TRANSACTION_BYTES) break;
+          for (const [topic, text] of await outputOf((transaction) => handler(deserialise(record.topic, record), transaction), encode)) {
+            if (!output.has(topic)) output.set(topic, []);
+            output.get(topic)!.push(text);
+            bytes += byteLength(text);
+          }
+          count++;
+        }
+      } finally {
+        if (output.size > 0) await member.transact(output, positionsAfter(page, count), encode);
+        else member.finished = positionsAfter(page, count);
+      }
+    });
+  }
+
+  async #run(handler: unknown, options: ConsumeOptions, handlePage: (member: Member, page: wire.Polled) => Promise<void>): Promise<void> {
+    if (typeof handler !== "function") throw new TypeError("the handler must be a function");
+    const member = new Member(this.#transport, this.#name, this.#topics, options);
+    try {
+      while (!options.signal?.aborted) {
+        const page = await member.poll();
+        if (page) await member.withHeartbeats(() => handlePage(member, page));
+      }
+    } catch (error) {
+      await member.leave().catch(this.#transport.report);
+      throw error;
+    }
+    await member.leave();
+  }
+}
+
+/** The topics and serialised records that one call of a handler sends. A handler that throws has no output. */
+async function outputOf(handle: (transaction: Transaction) => unknown, encode: boolean): Promise<Array<[string, string]>> {
+  const output: Array<[string, string]> = [];
+  let open = true;
+  try {
+    await handle({
+      send(topic, value, options = {}) {
+        if (!open) throw new TypeError("the transaction is closed, because its handler has returned");
+        onlyOptions(options, RECORD_OPTIONS);
+        output.push([topic, serialise(value, options, encode)]);
+      },
+    });
+  } finally {
+    open = false;
+  }
+  return output;
+}

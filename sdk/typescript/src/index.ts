@@ -1,0 +1,15 @@
+export { Client } from "./client.js";
+export type { ClientOptions, LookupOptions, PublishOptions } from "./client.js";
+export { AuthError, ConflictError, InvalidError, NotFoundError, PilgrimageError, SignatureError, UnavailableError } from "./errors.js";
+export type { ErrorCode } from "./errors.js";
+export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group.js";
+export type { Delivery, Producer, ProducerOptions } from "./producer.js";
+export { verifyPush } from "./push.js";
+export type { DeadLetterOptions, Queue, QueueInfo, QueueSettings } from "./queue.js";
+export type { ReadOptions } from "./reader.js";
+export { TOMBSTONE } from "./records.js";
+export type { HeaderValue, Position, RecordOptions, StoredRecord } from "./records.js";
+export type { Duration } from "./time.js";
+export type { TopicInfo, Topics, TopicSettings, TopicSummary } from "./topics.js";
+export { Reject, Retry } from "./worker.js";
+export type { Message, WorkOptions } from "./worker.js";

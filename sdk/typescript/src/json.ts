@@ -1,0 +1,45 @@
+// JSON in which integers beyond 2^53 are bigints.
+
+import { randomId } from "./bytes.js";
+
+const DEPTH_MAX = 128;
+
+/** As `JSON.stringify`, but writes bigints, and refuses what that would silently change into `null` or `{}`. */
+export function stringify(value: unknown, depth = 0): string {
+  if (typeof (value as Date | undefined)?.toJSON === "function" && typeof value === "object" && !ArrayBuffer.isView(value)) {
+    if (value instanceof Date && Number.isNaN(value.getTime())) throw new TypeError("an invalid Date cannot be written as JSON");
+    value = (value as Date).toJSON();
+  }
+  if (typeof value === "string") return JSON.stringify(value);
+  if (typeof value === "bigint" || typeof value === "boolean" || value === null) return String(value);
+  if (typeof value === "number" && Number.isFinite(value)) {
+    // With an exponent, a large number is read back as a number and not as a bigint.
+    return Math.abs(value) > Number.MAX_SAFE_INTEGER ? value.toExponential() : String(value);
+  }
+  if (typeof value !== "object") throw new TypeError(`${typeof value === "function" ? "a function" : String(value)} cannot be written as JSON`);
+  if (depth >= DEPTH_MAX) throw new TypeError(`the value is circular, or nested more than ${DEPTH_MAX} deep`);
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => stringify(item, depth + 1)).join(",")}]`;
+  const kind = Object.prototype.toString.call(value);
+  if (kind !== "[object Object]") throw new TypeError(`a ${kind.slice(8, -1)} cannot be written as JSON`);
+  let fields = "";
+  for (const [name, field] of Object.entries(value)) {
+    if (field !== undefined) fields += `${fields && ","}${JSON.stringify(name)}:${stringify(field, depth + 1)}`;
+  }
+  return `{${fields}}`;
+}
+
+/** As `JSON.parse`, but an integer that a number cannot hold exactly becomes a bigint. */
+export function parse(text: string): unknown {
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  // Such integers are quoted behind a random marker, which no string in the text can have anticipated.
+  const marker = randomId();
+  const tokens = /\\.|"|-?\d[\d.eE+-]*/g;
+  let inString = false;
+  const quoted = text.replace(tokens, (token) => {
+    if (token === '"') inString = !inString;
+    const isLarge = !inString && /^-?[1-9]\d{15,}$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLarge ? `"${marker}${token}"` : token;
+  });
+  if (quoted.length === text.length) return JSON.parse(text);
+  return JSON.parse(quoted, (_, value) => (typeof value === "string" && value.startsWith(marker) ? BigInt(value.slice(marker.length)) : value));
+}

@@ -1,0 +1,87 @@
+// Conversion of records to and from their JSON form.
+
+import { fromBase64, toBase64, toBytes } from "./bytes.js";
+import { stringify } from "./json.js";
+import { integer } from "./options.js";
+import { type Duration, durationText } from "./time.js";
+import type * as wire from "./wire.js";
+
+/** The value of a record that deletes its key. It differs from `null`, which is a JSON value. */
+export const TOMBSTONE: unique symbol = Symbol.for("pilgrimage.tombstone");
+
+export type Position = wire.Position;
+export type HeaderValue = string | Uint8Array;
+
+export interface RecordOptions {
+  /** Chooses the partition. Records with the same key keep their order. */
+  key?: string | Uint8Array | undefined;
+  /** An object, or pairs if a name repeats. */
+  headers?: Record<string, HeaderValue> | ReadonlyArray<readonly [string, HeaderValue]> | undefined;
+  /** How long queues and push subscriptions hold the record back, or until when. */
+  delay?: Duration | Date | undefined;
+  partition?: number | undefined;
+  /** Milliseconds since the epoch. Default: the time of arrival. */
+  timestamp?: number | Date | undefined;
+}
+
+export const RECORD_OPTIONS = ["key", "headers", "delay", "partition", "timestamp"] as const;
+
+/** A record that was read. `T` is what you expect its value to be; it is not checked. */
+export interface StoredRecord<T = unknown> extends Position {
+  topic: string;
+  /** Bytes only if it is not UTF-8. */
+  key: string | Uint8Array | undefined;
+  /** JSON, a string, a `Uint8Array` or `TOMBSTONE`. */
+  value: T;
+  /** The last value of each header. */
+  headers: Record<string, HeaderValue>;
+  /** All headers, in order. */
+  rawHeaders: Array<[string, HeaderValue]>;
+}
+
+/** Makes a response distinguish the JSON value `null` from a tombstone. */
+export const EXACT_VALUES = { "pilgrimage-values": "exact" };
+
+function headerPair([name, value]: readonly [string, HeaderValue]): wire.HeaderPair {
+  if (value instanceof Uint8Array) return [`${name};base64`, `base64:${toBase64(value)}`];
+  if (typeof value !== "string") throw new TypeError(`the header ${name} must be a string or a Uint8Array`);
+  return [name, value];
+}
+
+/** Serialises a record once, so that every retry sends the same bytes, whatever becomes of the arguments. */
+export function serialise(value: unknown, options: RecordOptions, encode: boolean): string {
+  const { key, headers, delay, partition, timestamp } = options;
+  const record: wire.NewRecord = {};
+  if (value === TOMBSTONE) record.value = null;
+  else if (value instanceof Uint8Array || value instanceof ArrayBuffer) record.value_base64 = toBase64(toBytes(value));
+  else if (value === undefined) throw new TypeError("the value is undefined; use null or TOMBSTONE");
+  else record.value = value;
+  // The text beside the value marks it as JSON: otherwise null is a tombstone, and a string is plain text.
+  if (value === null || (encode && typeof value === "string")) record.value_base64 = toBase64(toBytes(stringify(value)));
+
+  if (typeof key === "string") record.key = key;
+  else if (key instanceof Uint8Array) record.key_base64 = toBase64(key);
+  else if (key != null) throw new TypeError("the key must be a string or a Uint8Array");
+
+  if (headers) record.headers = (Symbol.iterator in headers ? [...headers] : Object.entries(headers)).map(headerPair);
+  if (delay !== undefined) {
+    const due: wire.HeaderPair = delay instanceof Date ? ["deliver-at", delay.toISOString()] : ["deliver-after", durationText("delay", delay)!];
+    record.headers = [...((record.headers ?? []) as wire.HeaderPair[]), due];
+  }
+  if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);
+  if (timestamp !== undefined) record.timestamp = integer("timestamp", Number(timestamp), -8.64e15, 8.64e15);
+  return stringify(record);
+}
+
+/** Converts a record of a response that was requested with `EXACT_VALUES`. */
+export function deserialise<T>(topic: string, record: wire.Record): StoredRecord<T> {
+  const { partition, offset, timestamp, key_base64, value_base64 } = record;
+  let value = record.value;
+  if (value === undefined) value = fromBase64(value_base64 ?? "");
+  else if (value === null && value_base64 == null) value = TOMBSTONE;
+  const rawHeaders = (record.headers ?? []).map(([name, text]): [string, HeaderValue] =>
+    name.endsWith(";base64") && text.startsWith("base64:") ? [name.slice(0, -7), fromBase64(text.slice(7))] : [name, text],
+  );
+  const key = key_base64 == null ? (record.key ?? undefined) : fromBase64(key_base64);
+  return { topic, partition, offset, timestamp, key, value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };
+}

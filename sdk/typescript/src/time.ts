@@ -1,0 +1,69 @@
+/** Milliseconds, or a text such as `"500ms"`, `"90s"` or `"1h30m"`. */
+export type Duration = number | string;
+
+const UNITS: Record<string, number> = { ms: 1, s: 1e3, m: 6e4, h: 36e5, d: 864e5, w: 6048e5 };
+/** Timers fire at once if their delay is greater. */
+const TIMER_MAX = 2 ** 31 - 1;
+
+export function milliseconds(name: string, duration: Duration): number {
+  let total = typeof duration === "number" ? duration : NaN;
+  if (typeof duration === "string" && duration.trim()) {
+    total = 0;
+    const rest = duration.replace(/(\d+(?:\.\d+)?) ?(ms|[smhdw])/g, (_, count: string, unit: string) => {
+      total += Number(count) * UNITS[unit]!;
+      return "";
+    });
+    if (rest.trim()) total = NaN;
+  }
+  if (!(total >= 0)) throw new RangeError(`${name} must be milliseconds or a duration such as "90s" or "1h30m", not ${duration}`);
+  return Math.ceil(total);
+}
+
+/** A duration as the API takes it. */
+export function durationText(name: string, duration: Duration | undefined): string | undefined {
+  return duration === undefined ? undefined : `${milliseconds(name, duration)}ms`;
+}
+
+/** Where a consumer starts, as the API takes it. */
+export function startText(start: string | number | Date | undefined): string | undefined {
+  return start instanceof Date ? start.toISOString() : start?.toString();
+}
+
+/** Calls `action` later, unless the returned function is called first. */
+export function after(delay: number, action: () => void): () => void {
+  const timer = setTimeout(action, Math.min(Math.max(delay, 0), TIMER_MAX));
+  return () => clearTimeout(timer);
+}
+
+/** Resolves after `delay`, or as soon as `signal` aborts. */
+export function sleep(delay: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal?.aborted) return resolve();
+    const done = () => {
+      cancel();
+      signal?.removeEventListener("abort", done);
+      resolve();
+    };
+    const cancel = after(delay, done);
+    signal?.addEventListener("abort", done);
+  });
+}
+
+/** A condition variable: waiters check their condition again after each `notify`. */
+export class Condition {
+  #waiters: Array<() => void> = [];
+
+  notify(): void {
+    for (const wake of this.#waiters.splice(0)) wake();
+  }
+
+  async wait(timeout?: number): Promise<void> {
+    const cancel = timeout === undefined ? undefined : after(timeout, () => this.notify());
+    await new Promise<void>((wake) => this.#waiters.push(wake));
+    cancel?.();
+  }
+
+  async until(holds: () => boolean): Promise<void> {
+    while (!holds()) await this.wait();
+  }
+}

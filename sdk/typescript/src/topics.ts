@@ -1,0 +1,55 @@
+import { hasCode } from "./errors.js";
+import { type Camel, onlyOptions, pathOf, toCamel, toSnake } from "./options.js";
+import type { Transport } from "./transport.js";
+import type * as wire from "./wire.js";
+
+export type TopicSettings = Camel<wire.TopicPatch>;
+export type TopicInfo = Camel<wire.Topic>;
+export type TopicSummary = Camel<wire.TopicSummary>;
+
+/** Topic administration. */
+export class Topics {
+  readonly #transport: Transport;
+
+  /** @internal */
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Creates a topic. Succeeds if it exists with these settings, and fails with `topic_exists` if it has others. */
+  async create(name: string, settings: TopicSettings = {}): Promise<TopicInfo> {
+    return toCamel(await this.#transport.json<wire.Topic>("PUT", pathOf("topics", name), { body: toSnake<wire.TopicPatch>(settings) }));
+  }
+
+  async describe(name: string): Promise<TopicInfo> {
+    return toCamel(await this.#transport.json<wire.Topic>("GET", pathOf("topics", name)));
+  }
+
+  /** Changes the settings that are given. `null` lifts a retention limit. */
+  async alter(name: string, settings: TopicSettings): Promise<TopicInfo> {
+    return toCamel(await this.#transport.json<wire.Topic>("PATCH", pathOf("topics", name), { body: toSnake<wire.TopicPatch>(settings) }));
+  }
+
+  /** All topics, by name. */
+  async list(options: { prefix?: string | undefined } = {}): Promise<TopicSummary[]> {
+    onlyOptions(options, ["prefix"]);
+    const topics: TopicSummary[] = [];
+    let token: string | undefined;
+    do {
+      const page = await this.#transport.json<wire.TopicList>("GET", "/v1/topics", { query: { ...options, limit: 1000, page_token: token } });
+      topics.push(...toCamel(page.topics));
+      token = page.next_page_token ?? undefined;
+    } while (token);
+    return topics;
+  }
+
+  /** Deletes a topic and its records. */
+  async delete(name: string): Promise<void> {
+    try {
+      await this.#transport.send("DELETE", pathOf("topics", name));
+    } catch (error) {
+      // An attempt whose response was lost has deleted it.
+      if (!hasCode(error, "topic_not_found") || error.outcome !== "unknown") throw error;
+    }
+  }
+}

@@ -1,0 +1,185 @@
+// Requests, with credentials, timeouts, failover and retries.
+
+import { hex, toBase64, toBytes, toText } from "./bytes.js";
+import { connectionError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
+import { parse, stringify } from "./json.js";
+import { onlyOptions } from "./options.js";
+import { after, type Duration, milliseconds, sleep } from "./time.js";
+
+export interface ClientOptions {
+  /** An API key, session token or OIDC token. A function is called before each request. */
+  token?: string | (() => string | Promise<string>) | undefined;
+  user?: string | undefined;
+  password?: string | undefined;
+  /** How long a node has to respond to one attempt. Default: 30 s. */
+  timeout?: Duration | undefined;
+  /** For how long an operation is retried. Default: 60 s. */
+  retryFor?: Duration | undefined;
+  /** Receives the errors after which consumers continue. Default: `console.warn`. */
+  onError?: ((error: unknown) => void) | undefined;
+  /** Replaces the global `fetch`, for example to trust a private CA. */
+  fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
+}
+
+export interface Call {
+  /** Parameters that are `undefined` or `false` are left out. */
+  query?: Record<string, string | number | boolean | Uint8Array | undefined>;
+  headers?: Record<string, string>;
+  /** An object, or JSON text. */
+  body?: object | string;
+  /** Set if a second attempt could repeat the effect of the first. */
+  unsafe?: boolean;
+  /** Shortens the client's timeout. */
+  timeout?: number;
+  /** How long the request asks the node to wait, which is added to the timeout. */
+  wait?: number;
+  /** Ends the retries, and the attempt in flight unless `finishAttempt` is set. */
+  signal?: AbortSignal | undefined;
+  finishAttempt?: boolean;
+}
+
+interface Reply {
+  what: string;
+  status: number;
+  headers: Headers;
+  body: Uint8Array;
+}
+
+const BACKOFF_MIN = 50;
+const BACKOFF_MAX = 2000;
+
+function baseUrl(address: string): string {
+  // Checked first, so that no message repeats a password.
+  if (address.includes("@")) throw new TypeError("a URL must not contain credentials; use the options user and password");
+  const invalid = () => new TypeError(`${JSON.stringify(address)} is not a node's URL, such as http://localhost:8080`);
+  let url: URL;
+  try {
+    url = new URL(address.includes("://") ? address : `http://${address}`);
+  } catch {
+    throw invalid();
+  }
+  if (!/^https?:$/.test(url.protocol) || url.search || url.hash) throw invalid();
+  return url.origin + url.pathname.replace(/\/+$/, "");
+}
+
+function queryString(query: Call["query"] = {}): string {
+  const parameters = Object.entries(query).flatMap(([name, value]) => {
+    if (value === undefined || value === false) return [];
+    // Positions stay short if their separators are not escaped.
+    return `${name}=${value instanceof Uint8Array ? hex(value, "%") : encodeURIComponent(value).replace(/%(2C|3A|40)/g, decodeURIComponent)}`;
+  });
+  return parameters.length ? `?${parameters.join("&")}` : "";
+}
+
+function retryAfter(headers: Headers): number {
+  const text = headers.get("retry-after") ?? "0";
+  return (/^\d+$/.test(text) ? Number(text) * 1000 : Math.max(Date.parse(text) - Date.now(), 0)) || 0;
+}
+
+export class Transport {
+  readonly report: (error: unknown) => void;
+  readonly #urls: string[];
+  readonly #options: ClientOptions;
+  readonly #timeout: number;
+  readonly #retryFor: number;
+  /** The node in use. Any node serves any request, so it changes only after a failure. */
+  #current = 0;
+
+  constructor(urls: string | readonly string[], options: ClientOptions) {
+    onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "onError", "fetch"]);
+    if (!urls?.length) throw new TypeError("give the URL of at least one node");
+    if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
+    if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
+    if (typeof crypto === "undefined") throw new TypeError("Web Crypto is missing; run Node.js 18 with --experimental-global-webcrypto");
+    this.#urls = (typeof urls === "string" ? urls.split(",") : urls).map((url) => baseUrl(url.trim()));
+    this.#options = { ...options };
+    this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
+    this.#retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
+    if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
+    this.report = (error) => {
+      try {
+        (options.onError ?? console.warn)(error);
+      } catch (failure) {
+        console.warn(failure);
+      }
+    };
+  }
+
+  async json<T>(method: string, path: string, call: Call = {}): Promise<T> {
+    const { what, status, body } = await this.send(method, path, call);
+    const text = toText(body);
+    try {
+      return parse(text) as T;
+    } catch {
+      throw responseError(what, status, text);
+    }
+  }
+
+  /** Returns the first successful response, or throws the last error. */
+  async send(method: string, path: string, call: Call = {}): Promise<Reply> {
+    const target = path + queryString(call.query);
+    const body = typeof call.body === "object" ? stringify(call.body) : call.body;
+    const deadline = performance.now() + this.#retryFor;
+    let uncertain = false;
+    for (let attempt = 1; ; attempt++) {
+      const node = this.#current;
+      const url = this.#urls[node]!;
+      const what = `${method} ${url}${path}`;
+      const headers = { ...call.headers, ...(await this.#credentials()), ...(body && { "content-type": "application/json" }) };
+      call.signal?.throwIfAborted();
+      const reply = await this.#attempt(what, url + target, { method, headers, body }, call);
+      const failed = reply instanceof PilgrimageError;
+      if (!failed && reply.status >= 200 && reply.status < 300) return reply;
+
+      const error = failed ? reply : responseError(what, reply.status, toText(reply.body));
+      if (uncertain && error.outcome === "refused") error.outcome = "unknown";
+      uncertain = error.outcome === "unknown";
+      // A node that responds with 503 may be cut off from the others.
+      const failsOver = error.retryable && (error.status ?? 500) >= 500;
+      if (failsOver && this.#current === node) this.#current = (node + 1) % this.#urls.length;
+
+      const backoff = Math.min(BACKOFF_MIN * 2 ** Math.floor(attempt / this.#urls.length), BACKOFF_MAX) * (1 - Math.random() / 2);
+      const pause = Math.max(backoff, failed ? 0 : retryAfter(reply.headers));
+      if (!error.retryable || (uncertain && call.unsafe) || performance.now() + pause > deadline) throw error;
+      await sleep(pause, call.signal);
+    }
+  }
+
+  /** Lets a long-running consumer outlast an outage: reports a retryable error and pauses. Throws any other. */
+  async survive(error: unknown, signal: AbortSignal | undefined): Promise<void> {
+    if (signal?.aborted && error === signal.reason) return;
+    if (!(error instanceof PilgrimageError && error.retryable)) throw error;
+    this.report(error);
+    await sleep(BACKOFF_MAX / 2, signal);
+  }
+
+  async #credentials(): Promise<Record<string, string>> {
+    const { token, user, password } = this.#options;
+    if (user !== undefined) return { authorization: `Basic ${toBase64(toBytes(`${user}:${password}`))}` };
+    if (token === undefined) return {};
+    const secret = (typeof token === "function" ? await token() : token).trim();
+    // The error of `fetch` would repeat the token.
+    if (!/^[!-~]+$/.test(secret)) throw new TypeError("the token is empty, or has characters other than visible ASCII");
+    return { authorization: `Bearer ${secret}` };
+  }
+
+  async #attempt(what: string, url: string, init: RequestInit, call: Call): Promise<Reply | UnavailableError> {
+    const timeout = Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0);
+    const signal = call.finishAttempt ? undefined : call.signal;
+    const controller = new AbortController();
+    const abort = () => controller.abort();
+    const cancel = after(timeout, abort);
+    signal?.addEventListener("abort", abort);
+    try {
+      const response = await (this.#options.fetch ?? fetch)(url, { ...init, redirect: "manual", signal: controller.signal });
+      return { what, status: response.status, headers: response.headers, body: new Uint8Array(await response.arrayBuffer()) };
+    } catch (cause) {
+      signal?.throwIfAborted();
+      if (!controller.signal.aborted) return connectionError(what, cause);
+      return new UnavailableError(`${what}: no response within ${Math.round(timeout)} ms`, { code: "timeout", outcome: "unknown", retryable: true });
+    } finally {
+      cancel();
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+}

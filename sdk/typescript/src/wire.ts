@@ -1,0 +1,365 @@
+// Generated from the OpenAPI document. In sdk/typescript, run: node scripts/wire.mjs > src/wire.ts
+
+export type AcknowledgeRequest = {
+  accept?: Array<string>;
+  reject?: Array<Reject>;
+  release?: Array<Release>;
+  renew?: Array<Renew>;
+};
+
+export type Acknowledged = {
+  acknowledged: number;
+  lost: Array<string>;
+};
+
+export type AcquireRequest = {
+  lock?: string | null;
+  max?: number | null;
+  topics?: Array<string> | null;
+  wait?: string | null;
+};
+
+export type Acquired = {
+  messages: Array<Message>;
+};
+
+export type CommitRequest = {
+  commit?: Array<GroupPosition>;
+  generation?: number | null;
+  member?: string | null;
+};
+
+export type DeadLetters = {
+  records: Array<Record>;
+  topic?: string | null;
+};
+
+export type LeaveRequest = {
+  member: string;
+};
+
+export type NewRecord = {
+  headers?: Headers | null;
+  key?: string | null;
+  key_base64?: string | null;
+  partition?: number | null;
+  timestamp?: number | null;
+  value?: unknown;
+  value_base64?: string | null;
+};
+
+export type PollRequest = {
+  commit?: Array<GroupPosition>;
+  generation?: number | null;
+  instance?: string | null;
+  limit?: number | null;
+  max_bytes?: number | null;
+  member?: string | null;
+  position?: Array<GroupPosition>;
+  session_timeout?: string | null;
+  start?: string | null;
+  topics?: Array<string>;
+  wait?: string | null;
+};
+
+export type Polled = Membership & {
+  records: Array<GroupRecord>;
+};
+
+export type Problem = {
+  acknowledged?: number | null;
+  code: Code;
+  detail: string;
+  end_offset?: number | null;
+  line?: number | null;
+  missing?: string | null;
+  outcome: Outcome;
+  partition?: number | null;
+  record?: number | null;
+  retryable: boolean;
+  start_offset?: number | null;
+  status: number;
+  title: string;
+  topic?: string | null;
+  type: string;
+};
+
+export type Produced = {
+  durability: Ack;
+  records: Array<Position>;
+};
+
+export type Queue = QueueSettings & {
+  counts: QueueCounts;
+  partitions: Array<QueuePartition>;
+  queue: string;
+};
+
+export type QueuePatch = {
+  backoff?: string | null;
+  dead_letter?: string | null;
+  keep_unfinished?: boolean | null;
+  key_ordered?: boolean | null;
+  lock?: string | null;
+  max_backoff?: string | null;
+  max_deliveries?: number | null;
+  max_in_flight?: number | null;
+  start?: string | null;
+  topics?: Array<string> | null;
+};
+
+export type RecordPage = {
+  high_watermark: number;
+  next: string;
+  records: Array<Record>;
+};
+
+export type RedriveRequest = {
+  max?: number | null;
+};
+
+export type Redriven = {
+  redriven: number;
+};
+
+export type Topic = {
+  auto_replication?: boolean;
+  cleanup?: CleanupPolicy;
+  compaction?: CompactionStatus;
+  compression: Compression;
+  created_at: string;
+  durability: Durability;
+  id: string;
+  max_record_bytes: number;
+  min_compaction_lag_ms?: number;
+  min_insync_replicas: number;
+  name: string;
+  partitions: number;
+  replication_factor: number;
+  retention_bytes?: number | null;
+  retention_ms?: number | null;
+  segment_bytes: number;
+  segment_ms: number;
+  timestamp_type: TimestampType;
+  tombstone_retention_ms?: number;
+  unclean_election?: UncleanElection;
+};
+
+export type TopicList = {
+  next_page_token?: string | null;
+  topics: Array<TopicSummary>;
+};
+
+export type TopicPatch = {
+  auto_replication?: boolean | null;
+  cleanup?: CleanupPolicy | null;
+  compression?: Compression | null;
+  durability?: Durability | null;
+  max_record_bytes?: number | null;
+  min_compaction_lag_ms?: number | null;
+  min_insync_replicas?: number | null;
+  partitions?: number | null;
+  replication_factor?: number | null;
+  retention_bytes?: number | null;
+  retention_ms?: number | null;
+  segment_bytes?: number | null;
+  segment_ms?: number | null;
+  timestamp_type?: TimestampType | null;
+  tombstone_retention_ms?: number | null;
+  unclean_election?: UncleanElection | null;
+};
+
+export type TransactionGroup = {
+  commit: Array<GroupPosition>;
+  generation?: number | null;
+  group: string;
+  member?: string | null;
+};
+
+export type Reject = {
+  reason?: string;
+  token: string;
+};
+
+export type Release = {
+  delay?: string | null;
+  token: string;
+};
+
+export type Renew = {
+  lock: string;
+  token: string;
+};
+
+export type Message = Record & {
+  attempt: number;
+  lock_ms: number;
+  token: string;
+  topic: string;
+};
+
+export type GroupPosition = {
+  from?: number | null;
+  offset: number;
+  partition: number;
+  topic: string;
+};
+
+export type Record = {
+  headers?: Array<HeaderPair>;
+  key?: string | null;
+  key_base64?: string | null;
+  offset: number;
+  partition: number;
+  timestamp: number;
+  value?: unknown;
+  value_base64?: string | null;
+};
+
+export type Headers = { [name: string]: HeaderValues } | Array<HeaderPair>;
+
+export type Membership = {
+  assignment: Array<AssignedTopic>;
+  generation: number;
+  member: string;
+  missing?: Array<string>;
+  next: Array<GroupPosition>;
+  skipped?: Array<SkippedRecords>;
+};
+
+export type GroupRecord = Record & {
+  topic: string;
+};
+
+export type Code = "invalid_request"
+  | "invalid_body"
+  | "invalid_name"
+  | "invalid_record"
+  | "invalid_settings"
+  | "forbidden"
+  | "host_not_allowed"
+  | "origin_not_allowed"
+  | "route_not_found"
+  | "topic_not_found"
+  | "partition_not_found"
+  | "record_not_found"
+  | "broker_not_found"
+  | "group_not_found"
+  | "node_not_found"
+  | "method_not_allowed"
+  | "not_acceptable"
+  | "request_timeout"
+  | "topic_exists"
+  | "conflict"
+  | "producer_fenced"
+  | "out_of_order"
+  | "unknown_producer"
+  | "unknown_member"
+  | "member_fenced"
+  | "stale_member"
+  | "not_owner"
+  | "lock_lost"
+  | "group_not_empty"
+  | "log_truncated"
+  | "duplicate_unknown_offset"
+  | "offset_trimmed"
+  | "record_corrupt"
+  | "offset_mismatch"
+  | "too_large"
+  | "unsupported_media_type"
+  | "offset_out_of_range"
+  | "limit_reached"
+  | "sequence_reuse"
+  | "idempotency_key_reuse"
+  | "overloaded"
+  | "headers_too_large"
+  | "internal"
+  | "no_leader"
+  | "data_lost"
+  | "leadership_lost"
+  | "node_unreachable"
+  | "connection_lost"
+  | "ack_timeout"
+  | "not_enough_replicas"
+  | "not_ready"
+  | "storage_failed"
+  | "write_failed"
+  | "partition_offline"
+  | "corrupt"
+  | "insufficient_storage";
+
+export type Outcome = "refused" | "unknown" | "applied";
+
+export type Ack = "fsync" | "replicated" | "leader" | "none";
+
+export type Position = {
+  offset: number;
+  partition: number;
+  timestamp: number;
+};
+
+export type QueueSettings = {
+  backoff_ms: number;
+  dead_letter?: string | null;
+  keep_unfinished?: boolean;
+  key_ordered: boolean;
+  lock_ms: number;
+  max_backoff_ms: number;
+  max_deliveries: number;
+  max_in_flight: number;
+  topics: Array<string>;
+};
+
+export type QueueCounts = {
+  dead: number;
+  delayed: number;
+  expired: number;
+  in_flight: number;
+  ready: number;
+};
+
+export type QueuePartition = QueueCounts & {
+  done: number;
+  partition: number;
+  topic: string;
+};
+
+export type CleanupPolicy = "delete" | "compact" | "compact,delete";
+
+export type CompactionStatus = {
+  last_run?: string | null;
+  last_run_ms: number;
+  removed_records: number;
+  saved_bytes: number;
+  unknown_partitions: number;
+};
+
+export type Compression = "producer" | "zstd";
+
+export type Durability = "fsync" | "replicated";
+
+export type TimestampType = "create" | "append";
+
+export type UncleanElection = "manual" | "balanced" | "aggressive";
+
+export type TopicSummary = Topic & {
+  bytes: number;
+  records: number;
+  unknown_partitions?: number;
+};
+
+export type HeaderPair = [string, string];
+
+export type HeaderValues = string | Array<string>;
+
+export type AssignedTopic = {
+  partitions: Array<number>;
+  topic: string;
+};
+
+export type SkippedRecords = {
+  from: number;
+  partition: number;
+  to: number;
+  topic: string;
+};

@@ -1,0 +1,168 @@
+import { toBytes, toText } from "./bytes.js";
+import { PilgrimageError } from "./errors.js";
+import { integer, onlyOptions } from "./options.js";
+import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
+import { Condition, type Duration, durationText, milliseconds } from "./time.js";
+import type { Transport } from "./transport.js";
+import type * as wire from "./wire.js";
+
+export interface WorkOptions {
+  /** How many handlers run at once. Default: 1. */
+  concurrency?: number | undefined;
+  /** How long a message stays locked if this worker dies. Default: the queue's setting. */
+  lock?: Duration | undefined;
+  /** Returns Avro and Protobuf records as JSON. */
+  decode?: boolean | undefined;
+  /** Stops the worker, once it has finished and acknowledged the messages that it holds. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface Message<T = unknown> extends StoredRecord<T> {
+  /** The number of this delivery, from 1. */
+  attempt: number;
+  /** A fencing token: that of a later delivery is greater. */
+  token: string;
+  /** Aborts if the lock is lost, so that another worker may have the message. */
+  signal: AbortSignal;
+}
+
+/** Thrown by a handler to make its message a dead letter. The error's message is the reason. */
+export class Reject extends Error {
+  override name = "Reject";
+}
+
+/** Thrown by a handler to get its message again after `delay` (up to 7 days), or else after the queue's backoff. */
+export class Retry extends Error {
+  override name = "Retry";
+  readonly delay: number | undefined;
+
+  constructor(delay?: Duration) {
+    super("deliver the message again");
+    // The node would refuse all acknowledgements of a request for one invalid delay.
+    this.delay = delay === undefined ? undefined : integer("delay", milliseconds("delay", delay), 0, 7 * 864e5);
+  }
+}
+
+/** Short, because a shutdown waits for the acquire: cancelling it could lose messages, which uses up an attempt. */
+const ACQUIRE_WAIT = 2000;
+/** Keeps a request with the longest reasons below the node's limit of 1 MiB. */
+const ACKNOWLEDGEMENTS_MAX = 500;
+const REASON_BYTES = 1000;
+
+interface Held {
+  token: string;
+  lock: number;
+  renewAt: number;
+  lost: AbortController;
+  /** Set once the handler has ended. */
+  verdict?: "accept" | Retry | Reject;
+}
+
+function acknowledgements(batch: Held[]): wire.AcknowledgeRequest {
+  const request: Required<wire.AcknowledgeRequest> = { accept: [], release: [], reject: [], renew: [] };
+  for (const { token, lock, verdict } of batch) {
+    if (!verdict) request.renew.push({ token, lock: `${lock}ms` });
+    else if (verdict === "accept") request.accept.push(token);
+    else if (verdict instanceof Retry) request.release.push({ token, delay: durationText("delay", verdict.delay) });
+    else request.reject.push({ token, reason: toText(toBytes(verdict.message).subarray(0, REASON_BYTES)) });
+  }
+  return request;
+}
+
+/** One loop acquires messages for the free handlers. Another renews locks and sends verdicts, in shared requests. */
+export class Worker<T> {
+  readonly #held = new Set<Held>();
+  readonly #changed = new Condition();
+  #running = 0;
+  #drained = false;
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly path: string,
+    private readonly handler: (message: Message<T>) => unknown,
+  ) {}
+
+  async run(options: WorkOptions): Promise<void> {
+    onlyOptions(options, ["concurrency", "lock", "decode", "signal"]);
+    if (typeof this.handler !== "function") throw new TypeError("the handler must be a function");
+    const acknowledging = this.#acknowledge();
+    try {
+      await this.#acquire(options);
+    } finally {
+      await this.#changed.until(() => this.#running === 0);
+      this.#drained = true;
+      this.#changed.notify();
+      await acknowledging;
+    }
+  }
+
+  async #acquire({ concurrency = 1, lock, decode, signal }: WorkOptions): Promise<void> {
+    integer("concurrency", concurrency, 1, 10_000);
+    // No message is fetched ahead, so a shutdown has none to give back. Unsent verdicts are bounded too.
+    const free = () => Math.min(concurrency - this.#running, 2 * concurrency - this.#held.size);
+    for (;;) {
+      await this.#changed.until(() => free() > 0);
+      if (signal?.aborted) return;
+      const body: wire.AcquireRequest = { max: free(), wait: `${ACQUIRE_WAIT}ms`, lock: durationText("lock", lock) };
+      const call = { body, query: { decode }, headers: EXACT_VALUES, wait: ACQUIRE_WAIT, signal, finishAttempt: true };
+      try {
+        const { messages } = await this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
+        for (const message of messages) void this.#handle(message);
+        this.#changed.notify();
+      } catch (error) {
+        await this.transport.survive(error, signal);
+      }
+    }
+  }
+
+  async #handle(message: wire.Message): Promise<void> {
+    const { token, attempt, topic, lock_ms: lock } = message;
+    const held: Held = { token, lock, renewAt: performance.now() + lock / 3, lost: new AbortController() };
+    this.#held.add(held);
+    this.#running++;
+    try {
+      await this.handler({ ...deserialise<T>(topic, message), token, attempt, signal: held.lost.signal });
+      held.verdict = "accept";
+    } catch (error) {
+      held.verdict = error instanceof Retry || error instanceof Reject ? error : new Retry();
+      if (held.verdict !== error) this.transport.report(error);
+    }
+    this.#running--;
+    this.#changed.notify();
+  }
+
+  async #acknowledge(): Promise<void> {
+    while (!this.#drained || this.#held.size > 0) {
+      const now = performance.now();
+      const held = [...this.#held].sort((a, b) => a.renewAt - b.renewAt);
+      const batch = held.filter(({ verdict, renewAt }) => verdict || renewAt <= now).slice(0, ACKNOWLEDGEMENTS_MAX);
+      if (batch.length > 0) await this.#send(batch);
+      else await this.#changed.wait(held[0] && held[0].renewAt - now);
+    }
+  }
+
+  async #send(batch: Held[]): Promise<void> {
+    const finished = batch.filter((held) => held.verdict);
+    // A node that hangs must be given up while the locks still hold.
+    const timeout = Math.max(Math.min(...batch.map((held) => held.lock)) / 3, 1000);
+    const sentAt = performance.now();
+    try {
+      const { lost } = await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, { body: acknowledgements(batch), timeout });
+      for (const held of batch) {
+        held.renewAt = sentAt + held.lock / 3;
+        if (!lost.includes(held.token)) continue;
+        const details = { code: "lock_lost", outcome: "refused", retryable: false } as const;
+        const error = new PilgrimageError(`the lock of the message ${held.token} was lost, so it may be delivered again`, details);
+        finished.push(held);
+        held.lost.abort(error);
+        this.transport.report(error);
+      }
+    } catch (error) {
+      // The retries are over. The finished messages are delivered again once their locks expire.
+      this.transport.report(error);
+      for (const held of batch) held.renewAt = performance.now() + held.lock / 3;
+    }
+    for (const held of finished) this.#held.delete(held);
+    this.#changed.notify();
+  }
+}
