@@ -64,6 +64,7 @@ mod redrive;
 mod registry;
 mod registry_clients;
 mod sdk_python;
+mod sdk_typescript;
 mod sharing;
 mod shell;
 mod streams;

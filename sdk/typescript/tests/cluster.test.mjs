@@ -1,0 +1,69 @@
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { Client } from "pilgrimage-client";
+import { http, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+
+const RECORDS = 600;
+const KEYS = 10;
+
+async function startCluster() {
+  const first = await start(["--id", "one"]);
+  const join = ["--join", first.peers, "--cluster-secret-file", `${first.storage}/cluster.key`];
+  const nodes = [first, await start(["--id", "two", ...join]), await start(["--id", "three", ...join])];
+  await until("three voters", async () => (await http(first, "GET", "/v1/cluster")).nodes.filter((node) => node.voter).length === 3);
+  return nodes;
+}
+
+const byKey = (numbers) => range(KEYS).map((key) => numbers.filter((number) => number % KEYS === key));
+
+describe("three nodes", () => {
+  stopNodesAfterwards();
+
+  test("kill -9 of the node in use loses nothing under a producer and each kind of consumer", async (t) => {
+    const nodes = await startCluster();
+    const client = new Client(nodes.map((node) => node.url), { retryFor: "2m" });
+    for (const topic of ["input", "output"]) {
+      await client.topics.create(topic, { partitions: 3, replicationFactor: 3, minInsyncReplicas: 2 });
+      const partitions = async () => (await http(nodes[0], "GET", `/v1/topics/${topic}/partitions`)).partitions;
+      await until("replicas in sync", async () => (await partitions()).every(({ isr }) => isr.length === 3));
+    }
+    await client.queue("jobs").configure({ topics: ["input"], lock: "5s", backoff: 10, maxDeliveries: 100 });
+
+    const stop = new AbortController();
+    t.after(() => stop.abort());
+    const { signal } = stop;
+    const [read, worked, consumed, processed] = [[], new Set(), new Set(), new Set()];
+    const member = { signal, sessionTimeout: "15s", limit: 20 };
+    const consumers = Promise.all([
+      (async () => {
+        for await (const { value } of client.read("input", { follow: true, signal })) read.push(value);
+      })(),
+      client.queue("jobs").work(({ value }) => worked.add(value), { concurrency: 32, signal }),
+      client.group("audit", "input").consume(({ value }) => consumed.add(value), member),
+      client.group("copy", "input").process(({ key, value }, transaction) => {
+        transaction.send("output", value, { key });
+        processed.add(value);
+      }, member),
+    ]);
+    const allHave = (count) => {
+      const counts = () => [read.length, worked.size, consumed.size, processed.size];
+      return Promise.race([consumers, until(`${count} records in every consumer`, () => Math.min(...counts()) >= count)]);
+    };
+
+    const producer = client.producer("input", { batchBytes: 500, bufferBytes: 5000 });
+    for (const value of range(RECORDS)) {
+      await producer.send(value, { key: `key${value % KEYS}` });
+      if (value === 100) await allHave(1);
+      // The buffer is full here, so a batch is in flight.
+      if (value === 250) nodes[0].kill();
+    }
+    await producer.close();
+    await allHave(RECORDS);
+    await until("the whole output", async () => (await values(client, "output")).length >= RECORDS);
+    stop.abort();
+    await consumers;
+
+    for (const exact of [await values(client, "input"), read, await values(client, "output")]) assert.deepEqual(byKey(exact), byKey(range(RECORDS)));
+    for (const atLeastOnce of [worked, consumed]) assert.deepEqual(sorted(atLeastOnce), range(RECORDS));
+  });
+});

@@ -1,0 +1,152 @@
+import assert from "node:assert/strict";
+import { before, describe, test } from "node:test";
+import { Client, Reject, Retry, TOMBSTONE } from "pilgrimage-client";
+import { fill, http, intercepting, losingResponses, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+
+// These tests mostly wait for locks and sessions.
+describe("queues and groups", { concurrency: 4 }, () => {
+  let node, client;
+  before(async () => (client = new Client((node = await start(["--partitions", "1"])).url)));
+  stopNodesAfterwards();
+
+  test("a worker renews the lock of a slow message", async () => {
+    await client.publish("slow", "a");
+    const [stop, attempts] = [new AbortController(), []];
+    let renewals = 0;
+    const fetch = intercepting(({ body }, forward) => ((renewals += body.renew?.length ?? 0), forward()));
+    const handler = async ({ attempt }) => {
+      attempts.push(attempt);
+      await until("more than a lock's time", () => renewals >= 4);
+      stop.abort();
+    };
+    await new Client(node.url, { fetch }).queue("slow").work(handler, { concurrency: 2, lock: "5s", signal: stop.signal });
+    assert.deepEqual(attempts, [1]);
+    assert.deepEqual((await client.queue("slow").describe()).counts, { ready: 0, inFlight: 0, delayed: 0, dead: 0, expired: 0 });
+  });
+
+  test("workers batch acknowledgements, and their shutdowns use up no attempt", async () => {
+    await client.queue("drain").configure({ maxDeliveries: 1 });
+    await fill(client, "drain", range(100));
+    const seen = [];
+    let [requests, running, most] = [0, 0, 0];
+    const fetch = intercepting(({ path }, forward) => ((requests += path.endsWith("/acknowledge")), forward()));
+    while (seen.length < 100) {
+      const stop = new AbortController();
+      const handler = async ({ value }) => {
+        most = Math.max(most, ++running);
+        await new Promise(setImmediate);
+        if (seen.push(value) % 25 === 0) stop.abort();
+        running--;
+      };
+      await new Client(node.url, { fetch }).queue("drain").work(handler, { concurrency: 10, signal: stop.signal });
+      assert.equal((await client.queue("drain").describe()).counts.inFlight, 0);
+    }
+    assert.deepEqual([sorted(seen), most], [range(100), 10]);
+    assert.ok(requests <= 50, `${requests} requests`);
+  });
+
+  test("a message that is acquired during a shutdown is handled", async () => {
+    await client.publish("late", "a");
+    const [stop, seen] = [new AbortController(), []];
+    const fetch = intercepting((_, forward) => (stop.abort(), forward()));
+    await new Client(node.url, { fetch }).queue("late").work(({ value }) => seen.push(value), { signal: stop.signal });
+    assert.deepEqual(seen, ["a"]);
+  });
+
+  test("failed messages are retried, and rejected ones are listed and redriven", async () => {
+    const [errors, attempts] = [[], []];
+    const queue = new Client(node.url, { onError: (error) => errors.push(error.message) }).queue("failing");
+    await queue.configure({ backoff: 10 });
+    await fill(client, "failing", ["flaky", null, TOMBSTONE]);
+    const stop = new AbortController();
+    const handler = ({ value, attempt }) => {
+      if (value !== "flaky") throw new Reject(`x${"é".repeat(2000)}`);
+      attempts.push(attempt);
+      if (attempt === 1) throw new Error("broken");
+      if (attempt === 2) throw new Retry("20ms");
+      stop.abort();
+    };
+    await queue.work(handler, { concurrency: 3, signal: stop.signal });
+    assert.deepEqual([attempts, errors], [[1, 2, 3], ["broken"]]);
+    const letters = await queue.deadLetters();
+    assert.deepEqual(new Set(letters.map((letter) => letter.value)), new Set([null, TOMBSTONE]));
+    assert.match(letters[0].headers["dead-letter-reason"], /xéé/);
+    assert.equal(await queue.redrive(), 2);
+  });
+
+  test("a delay holds a message back", async () => {
+    await client.queue("delays").configure();
+    for (const delay of ["1h30m", 3_600_000, new Date(Date.now() + 3_600_000)]) await client.publish("delays", 1, { delay });
+    await until("three delayed messages", async () => (await client.queue("delays").describe()).counts.delayed === 3);
+  });
+
+  test("a handler learns that its lock is lost", async () => {
+    await client.publish("lost", "a");
+    const [stop, errors] = [new AbortController(), []];
+    const acquire = () => http(node, "POST", "/v1/queues/lost/acquire", { wait: "1s", lock: "1h" });
+    let taken;
+    const fetch = intercepting(async ({ body }, forward) => {
+      if (body.renew?.length) await (taken ??= until("another worker has the message", async () => (await acquire()).messages.length > 0));
+      return forward();
+    });
+    const handler = ({ signal }) => until("the signal", () => signal.aborted).then(() => stop.abort());
+    await new Client(node.url, { fetch, onError: (error) => errors.push(error.code) }).queue("lost").work(handler, { lock: 300, signal: stop.signal });
+    assert.deepEqual(errors, ["lock_lost"]);
+  });
+
+  test("a group continues exactly where a failure or a shutdown left it", async () => {
+    await fill(client, "resume", range(9));
+    const seen = [];
+    const group = client.group("resuming", "resume");
+    await assert.rejects(group.consume(({ value }) => (value === 3 ? Promise.reject(new Error("broken")) : seen.push(value))), /broken/);
+    for (const last of [5, 8]) {
+      const stop = new AbortController();
+      await group.consume(({ value }) => seen.push(value) && value === last && stop.abort(), { signal: stop.signal });
+    }
+    assert.deepEqual(seen, range(9));
+    assert.deepEqual((await http(node, "GET", "/v1/groups/resuming")).members, []);
+  });
+
+  test("heartbeats keep a slow member in its group", async () => {
+    await fill(client, "heartbeats", range(2));
+    const [stop, seen] = [new AbortController(), []];
+    let heartbeats = 0;
+    const fetch = intercepting(({ path }, forward) => ((heartbeats += path.endsWith("/commit")), forward()));
+    const handler = async ({ value }) => {
+      await until("more than a session's time", () => heartbeats >= 4);
+      if (seen.push(value) === 2) stop.abort();
+    };
+    await new Client(node.url, { fetch }).group("slowly", "heartbeats").consume(handler, { sessionTimeout: "5s", limit: 1, signal: stop.signal });
+    assert.deepEqual(seen, [0, 1]);
+  });
+
+  test("process stores its output once, although its member is removed and responses are lost", async () => {
+    await fill(client, "input", range(10));
+    const stop = new AbortController();
+    let calls = 0;
+    const handler = async ({ value }, transaction) => {
+      transaction.send("output", value);
+      if (++calls === 5) {
+        const [{ member }] = (await http(node, "GET", "/v1/groups/exact")).members;
+        await http(node, "POST", "/v1/groups/exact/leave", { member });
+      }
+      if (value === 9) stop.abort();
+    };
+    await new Client(node.url, { fetch: losingResponses(/transactions/) }).group("exact", "input").process(handler, { limit: 3, signal: stop.signal });
+    assert.deepEqual([await values(client, "output"), calls], [range(10), 13]);
+  });
+
+  test("process drops the output of a handler that throws, and splits a page with much output", async () => {
+    await fill(client, "small", range(5));
+    const group = client.group("growing", "small");
+    const stop = new AbortController();
+    const handler = (failsAt) => ({ value }, transaction) => {
+      transaction.send("large", String(value).padEnd(value ? 2.6 * 2 ** 20 : 1));
+      if (value === failsAt) throw new Error("broken");
+      if (value === 4) stop.abort();
+    };
+    await assert.rejects(group.process(handler(1)), /broken/);
+    await group.process(handler(), { signal: stop.signal });
+    assert.deepEqual((await values(client, "large")).map(Number), range(5));
+  });
+});
