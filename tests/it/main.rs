@@ -63,6 +63,7 @@ mod recover;
 mod redrive;
 mod registry;
 mod registry_clients;
+mod release_packages;
 mod sdk_python;
 mod sdk_typescript;
 mod sharing;
