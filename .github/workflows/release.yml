@@ -1,6 +1,6 @@
 # Every push to main is tested; when its commits ask for a release (the rule is in .ci/release), the version is
-# raised, committed, tagged and pushed, and the binary and the notes are published from that tag. Publishing to
-# crates.io is optional and comes last.
+# raised, committed, tagged and pushed, and the notes and the packages of that tag become a GitHub release. Nothing
+# goes to PyPI, npm or an image registry. Publishing to crates.io is optional and comes last.
 name: release
 
 on:
@@ -41,11 +41,98 @@ jobs:
           git config user.email "41898282+github-actions[bot]@users.noreply.github.com"
           .ci/release --push
 
-  publish:
+  server:
+    needs: version
+    if: ${{ needs.version.outputs.tag != '' }}
+    strategy:
+      matrix:
+        include:
+          - { machine: x86_64, runner: ubuntu-24.04 }
+          - { machine: aarch64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    # A binary can need a glibc as new as the one it is built with. Debian 12's is older than the runner's.
+    container: rust:1-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          ref: ${{ needs.version.outputs.tag }}
+          persist-credentials: false
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends python3-venv
+      - name: Build the archive and the wheel
+        run: |
+          cargo build --release --locked
+          .ci/release --package target/release/pilgrimage dist
+      - name: Install both and run the first example
+        run: tests/packages/run target/release/pilgrimage
+      - uses: actions/upload-artifact@v4
+        with:
+          name: server-${{ matrix.machine }}
+          path: dist
+          if-no-files-found: error
+
+  image:
+    needs: [version, server]
+    strategy:
+      matrix:
+        include:
+          - { machine: x86_64, runner: ubuntu-24.04 }
+          - { machine: aarch64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    env:
+      TAG: ${{ needs.version.outputs.tag }}
+      MACHINE: ${{ matrix.machine }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          ref: ${{ needs.version.outputs.tag }}
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: server-${{ matrix.machine }}
+          path: ${{ runner.temp }}/server
+      - name: Build the image and start a node in it
+        run: |
+          # The archive's binary takes the place of the Dockerfile's stage `build`.
+          stage=$RUNNER_TEMP/stage
+          mkdir -p "$stage/build/target/release" dist
+          tar -xzf "$RUNNER_TEMP"/server/*.tar.gz --strip-components=1 -C "$stage/build/target/release"
+          docker buildx build --load --build-context "build=$stage" --tag "pilgrimage:$TAG" .
+          docker run --rm "pilgrimage:$TAG" start --test-mode
+          docker save --output "dist/pilgrimage-image-$TAG-$MACHINE.tar" "pilgrimage:$TAG"
+          gzip dist/*.tar
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.machine }}
+          path: dist
+          if-no-files-found: error
+
+  clients:
     needs: version
     if: ${{ needs.version.outputs.tag != '' }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          ref: ${{ needs.version.outputs.tag }}
+          persist-credentials: false
+      - name: Build the clients
+        run: |
+          tools=$(.ci/install-tools sdk/python/tests)
+          (cd sdk/python && "$tools/venv/bin/python" -m hatchling build --directory ../../dist)
+          (cd sdk/typescript && npm ci --ignore-scripts && npm pack --pack-destination ../../dist)
+      - uses: actions/upload-artifact@v4
+        with:
+          name: clients
+          path: dist
+          if-no-files-found: error
+
+  publish:
+    needs: [version, server, image, clients]
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
     permissions:
       contents: write
     env:
@@ -55,20 +142,18 @@ jobs:
         with:
           ref: ${{ needs.version.outputs.tag }}
           persist-credentials: false
-      - name: Build the binary
+      - uses: actions/download-artifact@v5
+        with:
+          path: dist
+          merge-multiple: true
+      - name: Publish the notes and the packages
         run: |
-          cargo build --release --locked
-          name="pilgrimage-$TAG-x86_64-unknown-linux-gnu"
-          # Outside the checkout, where the archive cannot end up in a package.
-          mkdir "$RUNNER_TEMP/$name"
-          cp target/release/pilgrimage README.md LICENSE CHANGELOG.md "$RUNNER_TEMP/$name"
-          cd "$RUNNER_TEMP"
-          tar -czf "$name.tar.gz" "$name"
-          sha256sum "$name.tar.gz" >"$name.tar.gz.sha256"
-      - name: Publish the notes and the binary
-        run: |
-          gh release create "$TAG" --verify-tag --notes-from-tag --title "$TAG" \
-            "$RUNNER_TEMP"/pilgrimage-*.tar.gz "$RUNNER_TEMP"/pilgrimage-*.sha256
+          cd dist
+          for file in *; do
+            [[ $file == *.sha256 || -e $file.sha256 ]] || sha256sum "$file" >"$file.sha256"
+          done
+          sha256sum --check --quiet ./*.sha256
+          gh release create "$TAG" --verify-tag --notes-from-tag --title "$TAG" ./*
         env:
           GH_TOKEN: ${{ github.token }}
 

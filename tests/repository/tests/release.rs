@@ -556,6 +556,29 @@ fn this_workspace_has_the_shape_that_a_release_rewrites() {
     assert_eq!(sorted(changed), sorted(expected));
 }
 
+#[test]
+fn a_release_gives_the_clients_its_version() {
+    let files = [
+        ("sdk/python/pyproject.toml", "\nversion = ", 1),
+        ("sdk/typescript/package.json", "\"version\": ", 1),
+        ("sdk/typescript/package-lock.json", "\"version\": ", 2),
+    ];
+    let read = |file: &str| fs::read_to_string(Path::new(ROOT).join(file)).unwrap();
+    let repository = Repository::released();
+    for (file, ..) in files {
+        repository.write(file, &read(file));
+    }
+    repository.git(&["add", "."]);
+    repository.commit("feat: add the clients");
+    repository.git(&["tag", "v77.0.0", "HEAD~1"]);
+    repository.decision(&[]);
+    for (file, key, count) in files {
+        let old = format!("{key}\"{}\"", env!("CARGO_PKG_VERSION"));
+        let expected = read(file).replacen(&old, &format!("{key}\"77.1.0\""), count);
+        assert_eq!(repository.git(&["show", &format!("HEAD:{file}")]), expected);
+    }
+}
+
 fn sorted(mut lines: Vec<String>) -> Vec<String> {
     lines.sort();
     lines

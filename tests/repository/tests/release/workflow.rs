@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::{Repository, isolated, text};
+use super::{ROOT, Repository, isolated, text};
 
 const WORKFLOW: &str = include_str!("../../../../.github/workflows/release.yml");
 
@@ -34,48 +34,50 @@ fn publishing_to_crates_io_is_optional_and_comes_after_the_release() {
 }
 
 #[test]
-fn the_archive_is_built_outside_the_package_root_and_attached_to_the_release() {
+fn the_packages_are_built_in_an_ignored_directory_and_attached_with_checksums() {
     let repository = Repository::released();
-    repository.write(".gitignore", "/target\n");
-    for file in ["README.md", "LICENSE", "target/release/pilgrimage"] {
+    for file in [".ci/release", ".gitignore", "README.md", "LICENSE"] {
         repository.write(file, "");
+        fs::copy(Path::new(ROOT).join(file), repository.path().join(file)).unwrap();
     }
+    repository.write(
+        "target/release/main.c",
+        "#include <stdio.h>\nint main(void) { puts(\"pilgrimage 0.1.0\"); }\n",
+    );
     repository.git(&["add", "."]);
-    repository.commit("docs: add what the archive contains");
+    repository.commit("docs: add what the packages contain");
     let before = repository.state();
-    let temp = tempfile::tempdir().unwrap();
-    let run = |directory: &Path, script: &str| {
-        // Nothing is compiled or uploaded: `gh` only prints its arguments.
-        let stubs = "cargo() { :; }; gh() { printf '%s\\n' \"$@\"; }";
+    let run = |script: &str| {
+        // `cargo` builds a program that only prints a version, and `gh` only prints its arguments.
+        let stubs = "cargo() { cc target/release/main.c -o target/release/pilgrimage; }\n\
+                     gh() { printf '%s\\n' \"$@\"; }";
         let output = isolated(
             Command::new("bash")
-                .current_dir(directory)
+                .current_dir(repository.path())
                 .args(["-ec", &format!("{stubs}\n{script}")])
-                .env("RUNNER_TEMP", temp.path())
+                .env("LC_ALL", "C")
                 .env("TAG", "v0.1.0"),
         );
         assert!(output.status.success(), "{}", text(&output.stderr));
         text(&output.stdout)
     };
 
-    run(repository.path(), &script("Build the binary"));
+    let built = run(&script("Build the archive and the wheel"));
+    assert_eq!(built.lines().count(), 2, "{built}");
+    // The other jobs' files come without a checksum.
+    repository.write("dist/client.tgz", "");
+    let arguments = run(&script("Publish the notes and the packages"));
     assert_eq!(repository.state(), before);
 
-    let downloads = tempfile::tempdir().unwrap();
-    let arguments = run(
-        repository.path(),
-        &script("Publish the notes and the binary"),
-    );
-    for asset in arguments.lines().filter(|word| word.contains(".tar.gz")) {
-        let asset = repository.path().join(asset);
-        fs::rename(&asset, downloads.path().join(asset.file_name().unwrap())).unwrap();
-    }
-    let name = "pilgrimage-v0.1.0-x86_64-unknown-linux-gnu";
-    let check = format!(
-        "sha256sum --check --quiet {name}.tar.gz.sha256; tar -xzf {name}.tar.gz; LC_ALL=C ls {name}"
-    );
-    assert_eq!(
-        run(downloads.path(), &check),
-        "CHANGELOG.md\nLICENSE\nREADME.md\npilgrimage\n"
-    );
+    let attached: Vec<&str> = arguments
+        .lines()
+        .filter_map(|word| word.strip_prefix("./"))
+        .collect();
+    let expected: Vec<String> = ["dist/client.tgz"]
+        .into_iter()
+        .chain(built.lines())
+        .map(|path| path.strip_prefix("dist/").unwrap())
+        .flat_map(|name| [name.to_owned(), format!("{name}.sha256")])
+        .collect();
+    assert_eq!(attached, expected);
 }
