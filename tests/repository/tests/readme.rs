@@ -70,6 +70,8 @@ fn documents() -> Vec<String> {
         "CONTRIBUTING.md",
         "CHANGELOG.md",
         "cli/README.md",
+        "sdk/python/README.md",
+        "sdk/typescript/README.md",
         "tests/fixtures/README.md",
     ];
     manual
@@ -134,7 +136,7 @@ fn every_relative_link_and_anchor_resolves() {
 #[test]
 fn every_quoted_path_exists() {
     let folders =
-        ".ci .github benches cli crates examples migrations openapi packaging src static tests";
+        ".ci .github benches cli crates examples migrations openapi packaging sdk src static tests";
     for document in documents() {
         let text = read(&document);
         let absent: Vec<&str> = quoted(&text)
@@ -257,6 +259,23 @@ fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
         ["cargo", "run", "--release", "--", "start"]
     );
     assert_eq!(commands.next().unwrap(), [".ci/run"]);
+}
+
+/// The clients' own tests run their READMEs.
+#[test]
+fn the_readmes_client_examples_are_excerpts_of_tested_ones() {
+    for (language, client) in [("python", "python"), ("ts", "typescript")] {
+        let first_example = |path: &str| {
+            let text = read(path);
+            let (_, rest) = text.split_once(&format!("```{language}\n")).unwrap();
+            rest.split_once("```").unwrap().0.to_owned()
+        };
+        let tested = first_example(&format!("sdk/{client}/README.md"));
+        let mut remaining = tested.lines();
+        for line in first_example("README.md").lines() {
+            assert!(remaining.any(|has| has == line), "{client}: {line}");
+        }
+    }
 }
 
 /// The name `pilgrimage` on crates.io belongs to another project.
