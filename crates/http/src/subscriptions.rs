@@ -17,6 +17,7 @@ use super::consume::groups::{PageParams, start};
 use super::consume::queues::{REDRIVEN, ROOM, counts_of};
 use super::error::ApiError;
 use super::extract::{Json, OptionalJson, Params, path_param, within};
+use crate::schemas::ValuesHeader;
 use pilgrimage_api::v1::{
     DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
     Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
@@ -274,7 +275,7 @@ pub(super) struct DeadLetterParams {
 
 /// Returns the newest dead letters of a subscription that are not redriven yet, oldest first, up to 16 MiB.
 #[utoipa::path(get, path = "/v1/subscriptions/{name}/dead-letters", tag = "Subscriptions",
-    params(("name" = String, Path, description = "Name of the subscription"), DeadLetterParams),
+    params(("name" = String, Path, description = "Name of the subscription"), DeadLetterParams, ValuesHeader),
     responses(
         (status = 200, body = DeadLetters),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -283,6 +284,7 @@ pub(super) async fn subscription_dead_letters(
     State(app): State<Arc<App>>,
     Name(name): Name,
     Params(params): Params<DeadLetterParams>,
+    headers: HeaderMap,
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
@@ -303,7 +305,7 @@ pub(super) async fn subscription_dead_letters(
             *partition,
             letter,
             &Decoded::default(),
-            Layout::Verbatim,
+            Layout::of_page(&headers),
         );
     }
     out.extend_from_slice(b"]}");

@@ -57,19 +57,9 @@ export class Queue {
   /** The newest dead letters, oldest first. Their `dead-letter-*` headers say where they came from and why. */
   async deadLetters<T = unknown>(options: DeadLetterOptions = {}): Promise<Array<StoredRecord<T>>> {
     onlyOptions(options, ["limit", "decode"]);
-    const { topic, records } = await this.#transport.json<wire.DeadLetters>("GET", `${this.#path}/dead-letters`, { query: { ...options } });
-    const letters: Array<StoredRecord<T>> = [];
-    if (!topic) return letters;
-    for (let record of records) {
-      // This route shows the JSON value null and a tombstone alike; a read distinguishes them.
-      if (record.value === null) {
-        const path = `${pathOf("topics", topic)}/partitions/${record.partition}/records`;
-        const query = { from: record.offset, limit: 1, decode: options.decode };
-        record = (await this.#transport.json<wire.RecordPage>("GET", path, { query, headers: EXACT_VALUES })).records[0] ?? record;
-      }
-      letters.push(deserialise(topic, record));
-    }
-    return letters;
+    const call = { query: { ...options }, headers: EXACT_VALUES };
+    const { topic, records } = await this.#transport.json<wire.DeadLetters>("GET", `${this.#path}/dead-letters`, call);
+    return topic ? records.map((record) => deserialise<T>(topic, record)) : [];
   }
 
   /** Delivers up to `max` dead letters again (default: 1,000), and returns how many. */

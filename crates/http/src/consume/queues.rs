@@ -425,7 +425,7 @@ pub(crate) struct LettersParams {
 /// dead-letter topic, the newest 100,000 records of each partition are searched. The list includes
 /// the messages whose reject has returned.
 #[utoipa::path(get, path = "/v1/queues/{group}/dead-letters", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue"), LettersParams),
+    params(("group" = String, Path, description = "Name of the queue"), LettersParams, ValuesHeader),
     responses(
         (status = 200, body = DeadLetters),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -434,6 +434,7 @@ pub(crate) async fn dead_letters(
     State(app): State<Arc<App>>,
     Group(queue): Group,
     Params(params): Params<LettersParams>,
+    headers: HeaderMap,
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
@@ -449,7 +450,7 @@ pub(crate) async fn dead_letters(
     let topic = settings.dead_letter.filter(|_| letters.is_some());
     put(&mut out, &topic);
     out.extend_from_slice(b",\"records\":[");
-    let letters = letters.unwrap_or_default();
+    let (letters, layout) = (letters.unwrap_or_default(), Layout::of_page(&headers));
     if let Some(topic) = topic.filter(|_| params.decode) {
         let letters = letters.into_iter().map(|letter| (topic.clone(), letter));
         return Ok(json_response(decoded_list(
@@ -457,16 +458,16 @@ pub(crate) async fn dead_letters(
             out,
             letters.collect::<Vec<_>>(),
             |(topic, (_, letter))| (topic, &letter.record),
-            |out, (_, (partition, letter)), decoded| {
+            move |out, (_, (partition, letter)), decoded| {
                 out.push(b'{');
-                put_stored(out, *partition, letter, decoded, Layout::Verbatim);
+                put_stored(out, *partition, letter, decoded, layout);
             },
         )));
     }
     let nothing = Decoded::default();
     for (index, (partition, letter)) in letters.iter().enumerate() {
         out.extend_from_slice(if index == 0 { b"{" } else { b",{" });
-        put_stored(&mut out, *partition, letter, &nothing, Layout::Verbatim);
+        put_stored(&mut out, *partition, letter, &nothing, layout);
     }
     out.extend_from_slice(b"]}");
     Ok(json_response(desk.hand_out(room, out.into())?.into()))

@@ -11,7 +11,7 @@ from typing import Any, Unpack
 from . import _wire
 from ._errors import PilgrimageError
 from ._handlers import POLL_WAIT, Runner, Stop
-from ._records import TOMBSTONE, Message, Record, decode_message, decode_record
+from ._records import Message, Record, decode_message, decode_record
 from ._time import Duration, duration_text, seconds, start_text
 from ._transport import Transport, log, path
 
@@ -66,14 +66,7 @@ class AsyncQueue:
     async def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
         """The newest dead letters. Their `dead-letter-*` headers give the source and the reason."""
         found: _wire.DeadLetters = await self._transport.json("GET", f"{self._route}/dead-letters", query={"limit": limit, "decode": decode})
-        letters = [decode_record(found.get("topic") or "", record) for record in found["records"]]
-        return [await self._exact(letter, decode) if letter.value is TOMBSTONE else letter for letter in letters]
-
-    async def _exact(self, letter: Record, decode: bool) -> Record:
-        """Reads a letter from its topic, because the list shows a JSON null as a tombstone."""
-        route = path("topics", letter.topic, f"/partitions/{letter.partition}/records")
-        page: _wire.RecordPage = await self._transport.json("GET", route, query={"from": letter.offset, "limit": 1, "decode": decode})
-        return next((decode_record(letter.topic, record) for record in page["records"] if record["offset"] == letter.offset), letter)
+        return [decode_record(found.get("topic") or "", record) for record in found["records"]]
 
     async def redrive(self, *, limit: int = 1000) -> int:
         """Sends up to `limit` dead letters back to their topics, and returns how many."""
