@@ -219,3 +219,45 @@ def test_a_page_whose_output_exceeds_a_transaction_is_split(node, client, name):
 
     asyncio.run(main())
     assert [record.key for record in client.read(f"{name}-out")] == [str(n) for n in range(12)]
+
+
+def test_a_client_outlives_the_main_thread(node, client, name):
+    program = """
+import atexit, sys, threading
+from pilgrimage import Client
+
+url, name = sys.argv[1:]
+client, last, stop = Client(url), Client(url), threading.Event()
+last.producer(name + "-last", linger=600).send("buffered")
+atexit.register(last.close)
+
+def handle(message):
+    print(message.value, message.attempt)
+    stop.set()
+
+def work():
+    threading.main_thread().join()
+    client.publish(name, "late")
+    client.queue(name).work(handle, stop=stop)
+
+threading.Thread(target=work).start()
+"""
+    # Unlike an address, a host name is resolved in a thread.
+    command = [sys.executable, "-c", program, node.url.replace("127.0.0.1", "localhost"), name]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
+    assert (result.stdout, result.stderr) == ("late 1\n", "")
+    assert values(client, f"{name}-last") == ["buffered"]
+
+
+@pytest.mark.parametrize("kind", [asyncio.CancelledError, SystemExit])
+def test_an_async_handler_that_is_cancelled_or_exits_fails_like_any_other(client, http, name, kind):
+    fill(client, name, [0, 1])
+
+    async def handle(record):
+        if record.value == 1:
+            raise kind
+
+    with pytest.raises(RuntimeError, match=f"the handler raised {kind.__name__}"):
+        client.group(name, name).consume(handle)
+    group = http.get(f"/v1/groups/{name}").json()
+    assert (group["members"], group["lag"]) == ([], 1)

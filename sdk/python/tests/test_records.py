@@ -105,6 +105,27 @@ def test_encode_and_decode_use_the_topics_schema(client, http, name):
     assert sorted((record.value for record in seen), key=str) == sorted(expected * 2, key=str)
 
 
+def test_encoding_keeps_strings_that_look_like_json(client, http, name):
+    http.post(f"/subjects/{name}/versions", json={"schema": '"string"'}).raise_for_status()
+    client.topics.create(name)
+    http.put(f"/v1/topics/{name}/schema", json={"value": {"subject": name}}).raise_for_status()
+    texts = ['"quoted"', '{"a":1}', "[1]", "é", ""]
+    with client.producer(name, encode=True) as producer:
+        for text in texts:
+            client.publish(name, text, encode=True)
+        for text in texts:
+            producer.send(text)
+    client.publish(f"{name}-input", texts)
+
+    def copy(record, transaction):
+        for text in record.value:
+            transaction.send(name, text)
+
+    with running(client.group(name, f"{name}-input").process, copy, encode=True):
+        wait_until(lambda: len(values(client, name)) == 3 * len(texts))
+    assert values(client, name, decode=True) == texts * 3
+
+
 def test_topics_are_administered(client, name):
     created = client.topics.create(name, partitions=2, retention_ms="1h")
     assert (created["partitions"], created["retention_ms"]) == (2, 3_600_000)

@@ -84,7 +84,7 @@ class AsyncClient:
         key = uuid.uuid4().hex if idempotency_key is None else idempotency_key
         if not (key and key.isascii() and key.isprintable() and key == key.strip()):
             raise ValueError("an idempotency key must be printable ASCII, without white space around it")
-        [position] = await append(self._transport, path("topics", topic, "/records"), [encode_record(value, options)], encode, key)
+        [position] = await append(self._transport, path("topics", topic, "/records"), [encode_record(value, options, encode)], encode, key)
         return decode_position(position)
 
     def producer(

@@ -30,7 +30,8 @@ _TRANSACTION_BYTES = 4 * 2**20
 class Transaction:
     """Collects the output for one input record. It is stored together with the group's offset, or not at all."""
 
-    def __init__(self) -> None:
+    def __init__(self, encode: bool = False) -> None:
+        self._encode = encode
         self._records: list[tuple[str, bytes]] = []
         self._open = True
 
@@ -38,7 +39,7 @@ class Transaction:
         """Adds a record to the transaction."""
         if not self._open:
             raise RuntimeError("a transaction cannot be used after its handler has returned")
-        self._records.append((topic, encode_record(value, options)))
+        self._records.append((topic, encode_record(value, options, self._encode)))
 
 
 class AsyncGroup:
@@ -148,7 +149,7 @@ class _Member:
         if not self._transactional:
             await self._runner.call(record)
             return []
-        transaction = Transaction()
+        transaction = Transaction(self._encode)
         await self._runner.call(record, transaction)
         transaction._open = False
         return transaction._records

@@ -3,9 +3,11 @@
 import asyncio
 import contextvars
 import inspect
+import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol
+
+from ._threads import Threads
 
 # A request for messages is never cancelled, which would use up an attempt of each. Its wait bounds a shutdown.
 POLL_WAIT = 1.0
@@ -24,7 +26,7 @@ class Runner:
         if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
             raise TypeError("a handler must be a function, and not a generator")
         self._handler, self._stop, self._stopping = handler, stop, False
-        self._threads = ThreadPoolExecutor(threads, "pilgrimage-handler")
+        self._threads = Threads(threads, "pilgrimage-handler")
 
     def stop(self) -> None:
         self._stopping = True
@@ -33,6 +35,21 @@ class Runner:
         return self._stopping or (self._stop is not None and self._stop.is_set())
 
     async def call(self, *arguments: object) -> None:
+        try:
+            await self._call(arguments)
+        except asyncio.CancelledError as error:
+            if (task := asyncio.current_task()) is None or task.cancelling():
+                raise
+            # Something that the handler waited for was cancelled, and not the consumer.
+            raise RuntimeError(f"the handler raised {error!r}") from error
+        except (SystemExit, KeyboardInterrupt) as error:
+            if threading.current_thread() is threading.main_thread():
+                raise
+            # They would end only the event loop, and leave the program waiting for it.
+            self.stop()
+            raise RuntimeError(f"the handler raised {error!r}") from error
+
+    async def _call(self, arguments: tuple[object, ...]) -> None:
         if inspect.iscoroutinefunction(self._handler):
             result: object = self._handler(*arguments)
         else:

@@ -6,7 +6,10 @@ import signal
 import threading
 from collections.abc import Coroutine
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, TypeVar
+
+from ._threads import Threads
 
 T = TypeVar("T")
 
@@ -25,6 +28,8 @@ class LoopThread:
             raise RuntimeError("the client is closed")
         if self._started is None:
             loop = asyncio.new_event_loop()
+            # The loop resolves host names in its executor.
+            loop.set_default_executor(Threads())
             thread = threading.Thread(target=self._serve, args=(loop,), name="pilgrimage", daemon=True)
             thread.start()
             self._started = loop, thread, os.getpid()
@@ -43,7 +48,8 @@ class LoopThread:
     @staticmethod
     def _serve(loop: asyncio.AbstractEventLoop) -> None:
         # The runner cancels the remaining tasks, which releases the threads that wait for them.
-        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+        # Its last step needs a new thread, which Python 3.12 refuses in an `atexit` function.
+        with suppress(RuntimeError), asyncio.Runner(loop_factory=lambda: loop) as runner:
             runner.get_loop().run_forever()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:

@@ -76,7 +76,7 @@ class Sender:
     ) -> None:
         if not 0 < batch_bytes <= _MAX_BATCH_BYTES or buffer_bytes <= 0:
             raise ValueError("batch_bytes must be between 1 and 16 MiB, and buffer_bytes greater than 0")
-        self._transport, self._route, self._encode = transport, path("topics", topic, "/records"), encode
+        self._transport, self._route, self.encode = transport, path("topics", topic, "/records"), encode
         self._linger, self._batch_bytes, self._buffer_bytes = seconds(linger), batch_bytes, buffer_bytes
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
@@ -169,7 +169,7 @@ class Sender:
         while parts:
             indexes, key, uncertain = parts.pop()
             try:
-                positions = await append(self._transport, self._route, [batch.records[i] for i in indexes], self._encode, key)
+                positions = await append(self._transport, self._route, [batch.records[i] for i in indexes], self.encode, key)
             except PilgrimageError as error:
                 if uncertain:
                     error.outcome = "unknown"
@@ -222,7 +222,7 @@ class AsyncProducer:
 
     async def send(self, value: object, **options: Unpack[RecordOptions]) -> Delivery:
         """Buffers a record, and waits only while the buffer is full."""
-        record = encode_record(value, options)
+        record = encode_record(value, options, self._sender.encode)
         async with self._order:
             while isinstance(offered := self._sender.offer(record), Future):
                 await asyncio.wrap_future(offered)

@@ -89,14 +89,14 @@ def from_json(text: bytes) -> Any:
         return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
 
 
-def encode_record(value: object, options: RecordOptions) -> bytes:
+def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
     """Serialises a record once, so that every retry sends the same bytes."""
     record: _wire.NewRecord
     if isinstance(value, _BINARY):
         record = {"value_base64": b64encode(value).decode()}
-    elif value is None:
-        # Alone, null would be a tombstone.
-        record = {"value": None, "value_base64": b64encode(b"null").decode()}
+    elif value is None or (encode and isinstance(value, str)):
+        # Alone, null would be a tombstone, and a string would be text, which a schema parses if it looks like JSON.
+        record = {"value": value, "value_base64": b64encode(to_json(value)).decode()}
     else:
         record = {"value": None if value is TOMBSTONE else value}
     if options:

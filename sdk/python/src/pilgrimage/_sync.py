@@ -52,7 +52,7 @@ class Producer:
     def send(self, value: object, **options: Unpack[RecordOptions]) -> Delivery:
         """Buffers a record, and blocks only while the buffer is full."""
         self._loop.check()
-        record = encode_record(value, options)
+        record = encode_record(value, options, self._sender.encode)
         while isinstance(offered := self._sender.offer(record), Future):
             offered.result()
         return offered
