@@ -261,3 +261,17 @@ def test_an_async_handler_that_is_cancelled_or_exits_fails_like_any_other(client
         client.group(name, name).consume(handle)
     group = http.get(f"/v1/groups/{name}").json()
     assert (group["members"], group["lag"]) == ([], 1)
+
+
+def test_output_for_too_many_partitions_is_stored_in_smaller_transactions(client, name):
+    output = f"{name}-output"
+    client.topics.create(output, partitions=102)
+    fill(client, name, [0, 51])
+
+    def spread(record, transaction):
+        for partition in range(record.value, record.value + 51):
+            transaction.send(output, partition, partition=partition)
+
+    with running(client.group(name, name).process, spread):
+        wait_until(lambda: len(values(client, output)) >= 102)
+    assert sorted(values(client, output)) == list(range(102))

@@ -86,7 +86,7 @@ export class Group {
           count++;
         }
       } finally {
-        if (output.size > 0) await member.transact(output, positionsAfter(page, count), encode);
+        if (output.size > 0) await member.transact(output, positionsAfter(page, count), count, encode);
         else member.finished = positionsAfter(page, count);
       }
     });

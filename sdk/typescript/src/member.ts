@@ -36,6 +36,8 @@ export class Member {
   readonly #session: number;
   /** Short enough to fail over from a node that hangs before the session expires. */
   readonly #timeout: number;
+  /** Replaces the option `limit` once the output of a page has been too much for one transaction. */
+  #limit: number | undefined;
   // An id of our own makes the first poll safe to retry.
   #identity = { member: randomId(8), generation: 0 };
 
@@ -60,7 +62,7 @@ export class Member {
       commit: this.finished,
       start: startText(start),
       instance,
-      limit,
+      limit: this.#limit ?? limit,
       wait: `${wait}ms`,
       session_timeout: `${this.#session}ms`,
     };
@@ -105,7 +107,7 @@ export class Member {
   }
 
   /** Appends serialised records by topic and commits `commit`, atomically. If that fails, the input is polled again. */
-  async transact(output: Map<string, string[]>, commit: wire.GroupPosition[], encode: boolean): Promise<void> {
+  async transact(output: Map<string, string[]>, commit: wire.GroupPosition[], inputs: number, encode: boolean): Promise<void> {
     const group: wire.TransactionGroup = { group: this.group, ...this.#identity, commit };
     const lists = Array.from(output, ([topic, records]) => `${JSON.stringify(topic)}:[${records.join(",")}]`);
     const body = `{"records":{${lists.join(",")}},"group":${JSON.stringify(group)}}`;
@@ -113,7 +115,8 @@ export class Member {
       await this.transport.send("POST", "/v1/transactions", { body, query: { encode }, headers: { "idempotency-key": randomId() } });
     } catch (error) {
       // An unknown outcome is safe too: of two transactions with the same input, the coordinator refuses the later.
-      if (!this.#recover(error)) await this.transport.survive(error, this.options.signal);
+      if (hasCode(error, "too_large") && inputs > 1) this.#limit = Math.floor(inputs / 2);
+      else if (!this.#recover(error)) await this.transport.survive(error, this.options.signal);
     }
   }
 

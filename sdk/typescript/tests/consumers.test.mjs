@@ -136,6 +136,18 @@ describe("queues and groups", { concurrency: 4 }, () => {
     assert.deepEqual([await values(client, "output"), calls], [range(10), 13]);
   });
 
+  test("process stores output for too many partitions in smaller transactions", async () => {
+    await client.topics.create("wide", { partitions: 102 });
+    await fill(client, "narrow", [0, 51]);
+    const stop = new AbortController();
+    const handler = ({ value }, transaction) => range(51).forEach((index) => transaction.send("wide", value + index, { partition: value + index }));
+    const stored = until("all output", async () => stop.signal.aborted || (await values(client, "wide")).length >= 102);
+    const processing = client.group("spreading", "narrow").process(handler, { signal: stop.signal });
+    await Promise.race([stored, processing]).finally(() => stop.abort());
+    await processing;
+    assert.deepEqual(sorted(await values(client, "wide")), range(102));
+  });
+
   test("process drops the output of a handler that throws, and splits a page with much output", async () => {
     await fill(client, "small", range(5));
     const group = client.group("growing", "small");

@@ -69,7 +69,7 @@ class AsyncGroup:
 class _Member:
     def __init__(self, group: AsyncGroup, runner: Runner, transactional: bool, encode: bool) -> None:
         self._group, self._transport, self._runner = group, group._transport, runner
-        self._transactional, self._encode = transactional, encode
+        self._transactional, self._encode, self._limit = transactional, encode, group._limit
         # A node that hangs must be given up before the session ends.
         self._timeout = min(self._transport.timeout, max(group._session / 3, 1))
         self._rejoin()
@@ -103,7 +103,7 @@ class _Member:
             **self._identity(self._finished),
             "topics": group._topics,
             "start": group._start,
-            "limit": group._limit,
+            "limit": self._limit,
             "wait": duration_text(wait),
             "session_timeout": duration_text(group._session),
         }
@@ -139,9 +139,9 @@ class _Member:
                     size += sum(len(record) for _, record in sent)
                     handled += 1
             except Exception:
-                await self._finish(_positions(page, handled), output)
+                await self._finish(page, handled, output)
                 raise
-            await self._finish(_positions(page, handled), output)
+            await self._finish(page, handled, output)
         finally:
             heartbeats.cancel()
 
@@ -154,7 +154,8 @@ class _Member:
         transaction._open = False
         return transaction._records
 
-    async def _finish(self, positions: list[_wire.GroupPosition], output: list[tuple[str, bytes]]) -> None:
+    async def _finish(self, page: _wire.Polled, handled: int, output: list[tuple[str, bytes]]) -> None:
+        positions = _positions(page, handled)
         if not output:
             self._finished = positions
             return
@@ -169,7 +170,10 @@ class _Member:
         except PilgrimageError as error:
             # Whatever the outcome, the next poll starts at the committed offsets, and no input can be finished twice.
             # Other errors, such as a missing output topic, would recur for ever.
-            if not (error.code in _REJOIN | {"stale_member", "not_owner"} or (error.retryable and not self._runner.stopping())):
+            if error.code == "too_large" and handled > 1:
+                # Only the node knows how many partitions the output goes to.
+                self._limit = handled // 2
+            elif not (error.code in _REJOIN | {"stale_member", "not_owner"} or (error.retryable and not self._runner.stopping())):
                 raise
             log.warning("a transaction failed, so its input may be processed again: %s", error)
 
