@@ -167,7 +167,7 @@ def test_a_real_push_delivery_verifies_and_a_changed_one_does_not(client, http, 
         client.publish(name, b"\xff")
         headers, body = deliveries.get(timeout=TIMEOUT)
         http.delete(f"/v1/subscriptions/{name}").raise_for_status()
-    assert verify_push(secret, headers, body) == verify_push(rotated, headers, body) == headers["webhook-id"]
+    assert verify_push(secret, headers, body) == verify_push(f"{rotated}\n", headers, body) == headers["webhook-id"]
     changes = [{"webhook-id": "other"}, {"webhook-timestamp": "soon"}, {"webhook-timestamp": "9" * 5000}, {"webhook-signature": "v1,é"}]
     for arguments in [(secret, headers, b"x"), ("whsec_AAAA", headers, body), (secret, {}, body), *((secret, dict(headers) | c, body) for c in changes)]:
         with pytest.raises(SignatureError):

@@ -23,7 +23,7 @@ def verify_push(secret: str, headers: Headers, body: bytes, *, tolerance: Durati
     The signature covers the id, the timestamp and the body, and no other header.
     """
     try:
-        key = b64decode(secret.removeprefix("whsec_"), validate=True)
+        key = b64decode(secret.strip().removeprefix("whsec_"), validate=True)
     except ValueError:
         key = b""
     if not key:
