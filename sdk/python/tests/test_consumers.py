@@ -34,7 +34,8 @@ def test_a_handler_accepts_retries_or_rejects(client, http, name):
     with running(queue.work, handle, concurrency=3):
         wait_until(lambda: len(seen) == 6)
     assert sorted(seen) == [(0, 1), (1, 1), (1, 2), (2, 1), (3, 1), (4, 1)]
-    assert counts(http, name) == {"dead": 3, "delayed": 1}
+    # A letter counts once it has been copied, which happens in the background.
+    wait_until(lambda: counts(http, name) == {"dead": 3, "delayed": 1})
     letters = {letter.value: letter.headers["dead-letter-reason"] for letter in queue.dead_letters()}
     assert letters.keys() == {"fails", None, TOMBSTONE} and letters[None] == "é" * 512
     assert queue.redrive() == 3
