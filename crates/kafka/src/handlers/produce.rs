@@ -226,7 +226,7 @@ async fn build_blocking(
 
 fn build(partition: &LedPartition, sent: &wire::Batch, once: &Once) -> Result<Batch, Failure> {
     let records = sent.records(limits::BATCH_BYTES)?;
-    // Without the batch's base timestamp, which kafkajs sets anew when it retries.
+    // Without the batch's base timestamp, which kafkajs sets again when it retries.
     let fingerprint = || {
         let mut sum = Fingerprint::default();
         sum.add_bytes(records.bytes());
