@@ -1,0 +1,1 @@
+//! Records and restore points in an object store.
