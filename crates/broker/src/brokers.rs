@@ -285,6 +285,7 @@ impl Owner {
         let masters = self.own.node().keyring().masters();
         let mut extra = ExtraOptions::default();
         extra.master_keys = masters.as_deref().cloned();
+        extra.object_store = self.own.parts.tiering.options().cloned();
         let opening = Broker::open_with(open, extra);
         let opened = self.closing.run_until_cancelled(opening).await;
         let broker = opened.ok_or(BrokerError::Closing)??;

@@ -118,7 +118,12 @@ impl Broker {
 
     async fn compact_led(&self, handle: &PartitionHandle) -> Outcome {
         let before = handle.reader().compaction_stats();
-        match self.replicas().compact_now(handle).await {
+        self.parts.tiering.upload_compacted(handle, false).await;
+        let compacted = self.replicas().compact_now(handle).await;
+        if compacted.is_ok() {
+            self.parts.tiering.upload_compacted(handle, true).await;
+        }
+        match compacted {
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
                 Err(NotLeader::default())
             }

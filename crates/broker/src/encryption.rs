@@ -94,14 +94,20 @@ impl Broker {
         let Some(topic) = self.node().topic_by_id(request.topic) else {
             return Vec::new();
         };
+        let catalog = self.node().store().catalog();
         let described = tokio::task::spawn_blocking(move || {
             let led = topic.hosted().filter(|handle| handle.role().leads);
             let described = led.filter_map(|handle| {
-                let from = handle.reader().encrypted_from().ok()?;
+                let mut from = handle.reader().encrypted_from().ok()?;
+                let (start, local_start) = (handle.start(), handle.reader().replica_start());
+                let pointer = catalog.pointer(request.topic, handle.name().partition);
+                if from == local_start && start < from {
+                    from = pointer.upload.plaintext_end.max(start);
+                }
                 Some(PartitionEncryption::from(PartitionEncryptionFields {
                     partition: handle.name().partition.0,
                     encrypted_from: from.0,
-                    has_plaintext: handle.reader().replica_start() < from,
+                    has_plaintext: local_start.min(start) < from,
                 }))
             });
             described.collect::<Vec<_>>()
@@ -139,6 +145,13 @@ impl Broker {
     /// continues where this call stopped.
     pub async fn rewrap_data_keys(&self) -> Result<RewrappedKeys, EncryptionError> {
         let (master_key, rewrapped) = self.node().rewrap_secrets().await?;
+        if self.node().store().catalog().has_object_store() {
+            // Until then, only the old master key opens the latest restore point.
+            self.parts.tiering.save_metadata().await.map_err(|error| {
+                let why = format!("keep the old master key and run it again: {error}");
+                EncryptionError::new(pilgrimage_core::types::Code::NodeUnreachable, why)
+            })?;
+        }
         Ok(RewrappedKeys::from(RewrappedKeysFields {
             master_key,
             rewrapped,

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use pilgrimage_core::record::{BatchError, InvalidRecord};
 use pilgrimage_core::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
 use pilgrimage_node::node::{RouteError, TopicError, UnknownPartition};
-use pilgrimage_node::partition::{self, AppendError, SequenceError};
+use pilgrimage_node::partition::{self, AppendError, ColdError, SequenceError};
 use pilgrimage_storage::ReadError;
+use pilgrimage_tier::StoreError;
 
 /// Why records were not taken, or may not have been.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -279,6 +280,9 @@ impl FetchError {
 
     pub(super) fn from_read(partition: &TopicPartition, asked: Offset, error: ReadError) -> Self {
         let partition = partition.clone();
+        if let Some(cold) = ColdError::of(&error) {
+            return Self::from_cold(partition, cold);
+        }
         match error {
             ReadError::OutOfRange { end } => Self::OutOfRange {
                 partition,
@@ -300,6 +304,28 @@ impl FetchError {
                 partition,
                 reason: partition::chain(&other),
             },
+        }
+    }
+
+    /// Only records that were lost before their upload may be skipped.
+    fn from_cold(partition: TopicPartition, error: &ColdError) -> Self {
+        let (offset, node, reason) = (error.offset, String::new(), error.to_string());
+        let goes_on = match error.cause {
+            StoreError::Lost { end } => Some(end),
+            StoreError::Missing(_) | StoreError::Corrupt(_) => None,
+            _ => {
+                return RouteError::Unreachable {
+                    partition,
+                    node,
+                    reason,
+                }
+                .into();
+            }
+        };
+        Self::Corrupt {
+            partition,
+            offset,
+            goes_on,
         }
     }
 }

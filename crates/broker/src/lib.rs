@@ -20,6 +20,7 @@ mod error;
 mod groups;
 mod history;
 mod lifecycle;
+mod object_storage;
 mod peer_server;
 mod queues;
 mod read;
@@ -57,6 +58,9 @@ pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
+pub use object_storage::{
+    ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
+};
 pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
@@ -67,6 +71,8 @@ pub use pilgrimage_node::node::{
     UnknownPartition,
 };
 pub use pilgrimage_node::replica::{DamageState, DamagedRange};
+pub use pilgrimage_node::tier::{Backup, RestoredBackup};
+pub use pilgrimage_tier::{ObjectStoreError, ObjectStoreOptions, ObjectStoreUrl};
 pub use queues::feed::Feed;
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
@@ -103,6 +109,7 @@ use pilgrimage_node::controller::Controller;
 use pilgrimage_node::membership::Membership;
 use pilgrimage_node::node::Node;
 use pilgrimage_node::replica::Replicas;
+use pilgrimage_node::tier::Tiering;
 
 /// A broker: topics, their partitions and the positions of consumers, kept in one directory.
 ///
@@ -117,6 +124,7 @@ pub struct Broker {
 struct Parts {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
+    tiering: Arc<Tiering>,
     controller: Arc<Controller>,
     membership: Membership,
     coordinators: Coordinators,

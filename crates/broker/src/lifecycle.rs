@@ -28,6 +28,7 @@ use pilgrimage_node::controller::Controller;
 use pilgrimage_node::membership::{Membership, check_identity, follow_recovered, prepare_restored};
 use pilgrimage_node::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
 use pilgrimage_node::replica::{Replicas, open_journal};
+use pilgrimage_node::tier::{Tiering, open_bucket};
 
 /// Elections by policy that may wait to be started.
 const ELECTIONS: usize = 64;
@@ -52,7 +53,18 @@ impl Broker {
 
     #[boxed]
     async fn open_boxed(mut options: Options, extra: ExtraOptions) -> Result<Self, OpenError> {
-        prepare_restored(&mut options, extra.master_keys.as_ref(), schemas::skip_ids).await?;
+        let bucket = match &extra.object_store {
+            Some(store) => Some((open_bucket(store).await?, store.cache_bytes)),
+            None => None,
+        };
+        let claimed = bucket.as_ref().map(|(bucket, _)| bucket);
+        prepare_restored(
+            &mut options,
+            extra.master_keys.as_ref(),
+            claimed,
+            schemas::skip_ids,
+        )
+        .await?;
         follow_recovered(&options, extra.master_keys.as_ref()).await?;
         let opened = Opened::new(options, extra.master_keys.clone()).await?;
         let (is_member, endpoint) = (opened.is_member, opened.endpoint.clone());
@@ -60,21 +72,28 @@ impl Broker {
             check_identity(&opened).await?;
         }
         let journal = open_journal(&opened.options.storage).await?;
-        let (node, startup) = opened.connect().await?;
+        let (node, startup) = opened.connect(bucket).await?;
         let serve = ServeOptions {
             secret: endpoint.secret.clone(),
             own: node.hello(),
             drain: Duration::from_secs(1),
         };
         let (replicas, logs) = Replicas::new(&node, startup.settled, journal);
+        let tiering = Tiering::new(
+            &node,
+            &replicas,
+            extra.object_store.clone(),
+            schemas::skip_ids,
+        );
         let (elections, leaderless) = mpsc::channel(ELECTIONS);
         let (controller, controller_tasks) = Controller::new(&node, &replicas, elections);
         let (watches, wanted) = Watches::new();
         let (positions, position_requests) = Desks::new();
         let parts = Arc::new(Parts {
             node: node.clone(),
-            membership: Membership::start(&node, &replicas, endpoint),
+            membership: Membership::start(&node, &replicas, &tiering, endpoint),
             replicas,
+            tiering,
             controller,
             coordinators: Coordinators::start(&node),
             passing: Passing::default(),
@@ -134,6 +153,7 @@ impl Broker {
             retention_floor::run(weak, node.options().maintenance),
         );
         restore::start(&broker).await;
+        broker.parts.tiering.start();
 
         metrics::counter!(telemetry::BROKER_STARTS).increment(1);
         // There from the beginning: what grows from nothing to one shows no growth.
@@ -166,6 +186,7 @@ impl Broker {
             return;
         }
         self.flush_audit().await;
+        Box::pin(self.parts.tiering.close()).await;
         self.parts.membership.leave().await;
         self.parts.passing.finish().await;
         node.tasks().stop();

@@ -41,6 +41,7 @@ use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
     REPLICATE,
 };
+use pilgrimage_node::tier::{CheckClaim, Cut, ListCorrupt, ReadStored, UploadLed};
 
 /// Bytes of a request that does not flow: the batches of one append, and their names.
 const REQUEST_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES + 1024 * 1024;
@@ -138,6 +139,16 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         DescribeActivity::PATH => plain(bytes, |ask| broker.serve_describe_activity(ask)).await,
         CompactPartition::PATH => plain(bytes, |ask| broker.serve_compact(ask)).await,
         DescribeCompaction::PATH => plain(bytes, |ask| broker.serve_describe_compaction(ask)).await,
+        UploadLed::PATH => plain(bytes, |ask| Box::pin(parts.tiering.upload_led(ask))).await,
+        CheckClaim::PATH => plain(bytes, |ask| parts.tiering.check_claim(ask)).await,
+        ListCorrupt::PATH => {
+            plain(bytes, |_: ListCorrupt| async {
+                parts.tiering.corrupt_here()
+            })
+            .await
+        }
+        Cut::PATH => plain(bytes, |ask| parts.tiering.cut_here(ask)).await,
+        ReadStored::PATH => on(bytes, |ask, _| parts.tiering.read_stored(ask)).await,
         Ping::PATH => on(bytes, |_: Ping, padding| async { ((), padding) }).await,
         Handover::PATH => plain(bytes, |ask| node.serve_handover(ask)).await,
         GetLevels::PATH => plain(bytes, |_: GetLevels| async { Levels::OWN }).await,

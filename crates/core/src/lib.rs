@@ -15,4 +15,5 @@ pub mod scaling;
 pub mod tasks;
 pub mod telemetry;
 pub mod text_file;
+pub mod tier;
 pub mod types;

@@ -195,6 +195,14 @@ pub const TLS_CERTIFICATE_EXPIRY: &str = "pilgrimage_tls_certificate_expiry_time
 pub const TOPIC_BYTES: &str = "pilgrimage_topic_bytes";
 /// Records that were ever committed to this node's replicas of a topic.
 pub const TOPIC_RECORDS: &str = "pilgrimage_topic_records_total";
+/// Requests to the object store, by operation and result.
+pub const OBJECT_STORE_REQUESTS: &str = "pilgrimage_object_store_requests_total";
+/// Bytes sent to and received from the object store, by direction.
+pub const OBJECT_STORE_BYTES: &str = "pilgrimage_object_store_transferred_bytes_total";
+/// Reads that found an object corrupt or missing.
+pub const OBJECT_STORE_CORRUPT: &str = "pilgrimage_object_store_corrupt_objects_total";
+/// Bytes in the cache of records from the object store.
+pub const OBJECT_STORE_CACHE_BYTES: &str = "pilgrimage_object_store_cache_bytes";
 /// Audit events that were not recorded: too many refusals, or `__audit` could not be written for long.
 pub const AUDIT_DROPPED: &str = "pilgrimage_audit_events_dropped_total";
 /// Autoscaler decisions of this controller, by action.

@@ -51,6 +51,8 @@ pub(super) fn drop_for(proposal: &Proposal, disk: &dyn Disk, dir: &Path) -> bool
             }
             _ => false,
         },
+        // A tiered topic deletes nothing from the disk without it.
+        Proposal::Tier { .. } => true,
         _ => false,
     };
     if !makes_room {

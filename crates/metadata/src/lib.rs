@@ -17,6 +17,7 @@ mod command;
 mod comparison;
 pub mod data_keys;
 mod database;
+mod export;
 pub mod level;
 mod lineage;
 mod master_keys;
@@ -33,6 +34,7 @@ mod store;
 mod survivor;
 #[cfg(test)]
 mod tests;
+pub mod tier;
 mod view;
 mod wal;
 
@@ -44,6 +46,7 @@ pub use chunked::ChunkedMap;
 pub use command::{Applied, Command, Heirs, Loss, Registration, Rejected};
 pub use data_keys::DataKeys;
 pub use database::{Identity, OpenError};
+pub use export::Export;
 pub use lineage::FollowRequest;
 pub use lineage::is_recovered_from;
 pub use master_keys::{EncryptionError, MasterKeys};

@@ -243,7 +243,8 @@ impl Owner {
                 if let EntryPayload::Normal(
                     Proposal::Command { id, .. }
                     | Proposal::Topic { id, .. }
-                    | Proposal::Catalog { id, .. },
+                    | Proposal::Catalog { id, .. }
+                    | Proposal::Tier { id, .. },
                 ) = &entry.payload
                 {
                     self.expected.remove(id);
@@ -264,12 +265,19 @@ impl Owner {
                     id,
                     command,
                     cleanup,
+                    tier,
                 }) => {
-                    let outcome = self.state.apply_with(command, cleanup, &mut changes);
+                    let outcome = self
+                        .state
+                        .apply_with(command, (*cleanup, **tier), &mut changes);
                     outcomes.push((*id, Outcome::Command(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Catalog { id, edit }) => {
                     let outcome = self.state.edit_catalog(edit, &mut changes);
+                    outcomes.push((*id, Outcome::Catalog(outcome)));
+                }
+                EntryPayload::Normal(Proposal::Tier { id, commit }) => {
+                    let outcome = self.state.commit_pointer(commit, &mut changes);
                     outcomes.push((*id, Outcome::Catalog(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Checksum {

@@ -19,7 +19,8 @@ use super::owner::{Message, Outcome};
 use super::raft::{self, HandleError, MAX_PROPOSAL, Proposal, RaftRpc};
 use super::store::{ApplyError, Closed, Inner, Store};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{CleanupPatch, NodeId};
+use pilgrimage_core::tier::Commit;
+use pilgrimage_core::types::{CleanupPatch, NodeId, TierPatch};
 
 /// How long to wait for word of another leader before asking again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -65,18 +66,20 @@ impl Store {
             .await
     }
 
-    /// As [`apply`](Self::apply), for a command that creates or alters a topic together with its cleanup settings.
+    /// As [`apply`](Self::apply), for a command that creates or alters a topic together with its further settings.
     #[boxed]
     #[doc(hidden)]
     pub async fn apply_with(
         &self,
         command: Command,
-        cleanup: CleanupPatch,
+        extra: (CleanupPatch, TierPatch),
     ) -> Result<Applied, ApplyError> {
+        let (cleanup, tier) = (extra.0, Box::new(extra.1));
         self.submit_command(|id| Proposal::Topic {
             id,
             command,
             cleanup,
+            tier,
         })
         .await
     }
@@ -96,6 +99,15 @@ impl Store {
     #[doc(hidden)]
     pub async fn edit_catalog(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
         let outcome = self.submit(|id| Proposal::Catalog { id, edit }).await?;
+        Ok(matches!(outcome, Outcome::Catalog(true)))
+    }
+
+    /// As [`apply`](Self::apply), for a partition's pointer into the object store. False if it was refused.
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn commit_pointer(&self, commit: Commit) -> Result<bool, ApplyError> {
+        let commit = Box::new(commit);
+        let outcome = self.submit(|id| Proposal::Tier { id, commit }).await?;
         Ok(matches!(outcome, Outcome::Catalog(true)))
     }
 

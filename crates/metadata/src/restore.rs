@@ -7,7 +7,8 @@ use std::error::Error;
 use tokio::sync::oneshot;
 
 use super::catalog::{Catalog, CatalogEntry};
-use super::owner::Message;
+use super::export::Export;
+use super::owner::{Message, Progress};
 use super::state::State;
 use super::store::{Closed, Store};
 use pilgrimage_core::tasks::boxed;
@@ -23,6 +24,8 @@ pub struct Restore {
     pub skip: u32,
     /// Set if the node's storage is a restored copy.
     pub backup: Option<Backup>,
+    /// Writes to the catalog.
+    pub entries: Vec<CatalogEntry>,
 }
 
 #[derive(Debug)]
@@ -30,8 +33,8 @@ pub struct Backup {
     /// The nodes that were restored together.
     pub present: BTreeSet<NodeId>,
     pub at: Timestamp,
-    /// Writes to the catalog.
-    pub entries: Vec<CatalogEntry>,
+    /// The state of a restore point, which replaces the node's own. Its nodes are gone.
+    pub export: Option<Export>,
 }
 
 impl Catalog {
@@ -49,15 +52,20 @@ impl Store {
     #[doc(hidden)]
     pub async fn restore(&self, restore: Restore) -> Result<(), Box<dyn Error + Send + Sync>> {
         let owner = &self.inner.owner;
-        let (reply, snapshot) = oneshot::channel();
-        owner.send(Message::Snapshot(reply)).await.or(Err(Closed))?;
-        let (progress, snapshot) = snapshot.await?;
-        let mut state = State::from_snapshot(snapshot)?;
+        let (progress, mut state) = self.state().await?;
         state.restore(&restore);
         let (reply, installed) = oneshot::channel();
         let install = Message::Install(Box::new((state, progress)), reply);
         owner.send(install).await.or(Err(Closed))?;
         installed.await??;
         Ok(self.forget_log().await?)
+    }
+
+    pub(super) async fn state(&self) -> Result<(Progress, State), Closed> {
+        let (reply, snapshot) = oneshot::channel();
+        let sent = self.inner.owner.send(Message::Snapshot(reply)).await;
+        sent.or(Err(Closed))?;
+        let (progress, snapshot) = snapshot.await.or(Err(Closed))?;
+        Ok((progress, State::from_snapshot(snapshot).or(Err(Closed))?))
     }
 }

@@ -9,3 +9,4 @@ pub mod membership;
 pub mod node;
 pub mod partition;
 pub mod replica;
+pub mod tier;

@@ -86,7 +86,8 @@ impl LogReader {
     }
 
     /// Stored batches as readers get them.
-    pub(super) fn decrypt(&self, batches: Bytes) -> Result<Bytes, ReadError> {
+    #[doc(hidden)]
+    pub fn decrypt(&self, batches: Bytes) -> Result<Bytes, ReadError> {
         cipher::decrypt(batches, |id| self.data_key(Some(id))).map_err(|error| match error {
             DecryptError::Corrupt(offset) => ReadError::Corrupt { offset },
             DecryptError::Key(KeyError::Deleted) => ReadError::Closed,

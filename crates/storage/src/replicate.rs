@@ -62,6 +62,22 @@ impl LogReader {
             .map_or_else(|| self.log_end(), |first| first.base)
     }
 
+    /// About how many bytes the log holds from `offset` on, and whether a sealed segment has some of them.
+    #[doc(hidden)]
+    pub fn bytes_from(&self, offset: Offset) -> (u64, bool) {
+        let segments = self.shared.segments.load();
+        let next = segments.partition_point(|segment| segment.base <= offset);
+        let later = segments.get(next..).unwrap_or_default();
+        let end = later.first().map_or(self.log_end(), |next| next.base);
+        let holding = next.checked_sub(1).and_then(|at| segments.get(at));
+        let part = holding.map_or(0.0, |segment| {
+            let offsets = end.0.saturating_sub(segment.base.0).max(1);
+            segment.len() as f64 * end.0.saturating_sub(offset.0) as f64 / offsets as f64
+        });
+        let bytes: u64 = later.iter().map(|segment| segment.len()).sum();
+        (bytes + part as u64, !later.is_empty())
+    }
+
     /// As [`LogReader::read`], for a follower: up to the log's end, whether or not that is durable
     /// (PROTOCOL A5), and down to [`replica_start`](LogReader::replica_start). Empty only when
     /// `from` is the log's end.

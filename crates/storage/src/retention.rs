@@ -68,17 +68,28 @@ impl PartitionLog {
         if self.active.as_ref().is_some_and(due) {
             self.roll_if_room()?;
         }
+        let limits = (self.options.retention_ms, self.options.retention_bytes);
+        let deleted = self.delete_before(self.expired(limits, now, keep)?)?;
+        self.note_idle();
+        Ok(deleted)
+    }
+
+    /// Where the log would start without the sealed segments that are beyond these limits of age and size.
+    #[doc(hidden)]
+    pub fn expired(
+        &self,
+        (max_ms, max_bytes): (Option<u64>, Option<u64>),
+        now: Timestamp,
+        keep: Offset,
+    ) -> Result<Offset, StorageError> {
         let segments = self.shared.segments.load_full();
         let keep = keep.min(self.shared.high_watermark());
         let mut bytes: u64 = segments.iter().map(|segment| segment.len()).sum();
         let mut start = self.log_start();
         for (at, pair) in segments.windows(2).enumerate() {
             let [oldest, next] = pair else { continue };
-            let too_much = self
-                .options
-                .retention_bytes
-                .is_some_and(|most| most < bytes);
-            let too_old = match self.options.retention_ms {
+            let too_much = max_bytes.is_some_and(|most| most < bytes);
+            let too_old = match max_ms {
                 Some(ms) if !too_much => {
                     let age = now
                         .0
@@ -93,9 +104,7 @@ impl PartitionLog {
             bytes -= oldest.len();
             start = start.max(next.base);
         }
-        let deleted = self.delete_before(start)?;
-        self.note_idle();
-        Ok(deleted)
+        Ok(start)
     }
 
     /// When the first of these segments, which is sealed, was last appended to. Its records' own times count only

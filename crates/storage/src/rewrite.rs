@@ -386,7 +386,8 @@ impl LogReader {
 
     /// Cuts rewritten batches that cross an end of `offsets`: the replica that requests them may have other
     /// batch boundaries.
-    pub(super) fn clip(&self, batches: Bytes, offsets: Range<Offset>) -> Result<Bytes, ReadError> {
+    #[doc(hidden)]
+    pub fn clip(&self, batches: Bytes, offsets: Range<Offset>) -> Result<Bytes, ReadError> {
         let offset = offsets.start;
         let mut clipped = Vec::with_capacity(batches.len());
         for stored in split_batches(batches).map_err(|_| ReadError::Corrupt { offset })? {

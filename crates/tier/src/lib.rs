@@ -1,1 +1,30 @@
-//! Records and restore points in an object store.
+//! Records and restore points in an object store: their layout, and how they are uploaded, read and swept
+//! (PROTOCOL 2.22). Who may do what is decided by the metadata, above this crate.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+#![allow(missing_docs, reason = "exported only to our other crates")]
+
+mod bucket;
+pub mod claim;
+pub mod envelope;
+mod error;
+mod http;
+mod manifest;
+mod names;
+mod options;
+mod reader;
+mod remote_log;
+pub mod restore_points;
+mod s3;
+pub mod seed;
+pub mod sweep;
+pub mod upload;
+mod writer;
+
+pub use bucket::{Bucket, Sink};
+pub use error::{ObjectStoreError, StoreError};
+pub use names::Dir;
+pub use options::{ObjectStoreOptions, ObjectStoreUrl};
+pub use reader::Reader;
+pub use remote_log::RemoteLog;

@@ -109,6 +109,7 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
     ),
     ("rand_core", 3, "0.6: rand 0.8; 0.9: rand 0.9"),
     ("sha2", 2, "0.10: sqlx-core"),
+    ("spin", 2, "0.9: flume (sqlx-sqlite)"),
     ("syn", 2, "2: the older derive macros; not in the binary"),
     (
         "synstructure",

@@ -100,7 +100,7 @@ impl Broker {
         let source = led.as_ref().map(|(_, handle)| (key, handle.role().epoch));
         let cache = &self.parts.queue_reads;
         if let (Some((_, handle)), Some(source)) = (&led, source)
-            && handle.reader().log_start() <= offset
+            && handle.start() <= offset
             && let Some(batches) = cache.get(source, offset, Instant::now())
         {
             return Ok((batches, handle.reader().last_stable_offset()));

@@ -62,7 +62,10 @@ pub(crate) async fn run(broker: WeakBroker, every: Duration) {
 fn may_delete(topic: &Topic) -> bool {
     let settings = &topic.entry.settings;
     let is_bounded = settings.retention_ms.is_some() || settings.retention_bytes.is_some();
-    let has_old = |log: &PartitionHandle| log.role().leads && 1 < log.reader().stats().segments;
+    let has_old = |log: &PartitionHandle| {
+        let has_cold = || log.start() < log.reader().log_start();
+        log.role().leads && (1 < log.reader().stats().segments || has_cold())
+    };
     is_bounded && topic.hosted().any(has_old)
 }
 

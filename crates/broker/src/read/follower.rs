@@ -103,8 +103,12 @@ impl Source {
     /// # Errors
     /// See [`FetchError`].
     pub async fn resolve(&self, from: From) -> Result<Offset, FetchError> {
+        // A follower may evict records before its metadata says that they are in the object store.
+        let catalog = self.broker.node().store().catalog();
         match (self.follower(), from) {
-            (Some(copy), From::Earliest) => Ok(copy.reader().log_start()),
+            (Some(copy), From::Earliest) if !catalog.has_object_store() => {
+                Ok(copy.reader().log_start())
+            }
             _ => self.broker.resolve(&self.topic, self.partition, from).await,
         }
     }
@@ -148,7 +152,8 @@ impl Source {
         max_bytes: usize,
     ) -> Result<Fetched, FetchError> {
         let broker = &self.broker;
-        if let Some(copy) = self.follower() {
+        let is_on_disk = |copy: &PartitionHandle| copy.reader().log_start() <= from.offset;
+        if let Some(copy) = self.follower().filter(is_on_disk) {
             broker.check_kept(&copy, from)?;
             let committed = copy.reader().high_watermark();
             let end = match committed < from.offset {

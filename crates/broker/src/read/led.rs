@@ -15,7 +15,7 @@ use pilgrimage_storage::ReadError;
 impl LedPartition {
     /// The first offset that can be read.
     pub fn log_start(&self) -> Offset {
-        self.handle.reader().log_start()
+        self.handle.start()
     }
 
     /// The end of what readers may see, as far as this node knows now.

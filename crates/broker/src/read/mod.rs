@@ -35,6 +35,9 @@ use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::{DamageState, open_range};
 use pilgrimage_storage::ReadError;
 
+/// How long a description waits for the object store to learn the age of a record.
+const COLD_AGE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(250);
+
 /// Where a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum From {
@@ -142,7 +145,7 @@ impl Broker {
                 Ok(found) => found,
                 Err(ReadError::Closed) => return Err(NotLeader::default()),
                 Err(error) => {
-                    let start = reader.log_start();
+                    let start = handle.start();
                     self.replicas().read_failed(handle, start, &error);
                     return Ok(Err(self.unread(handle, start, error)));
                 }
@@ -164,11 +167,11 @@ impl Broker {
             return Ok(Err(error));
         }
         Ok(match from {
-            From::Earliest => Ok(reader.log_start()),
+            From::Earliest => Ok(handle.start()),
             From::Latest => Ok(reader.last_stable_offset()),
             From::Offset(asked) => {
                 let partition = handle.name().clone();
-                let (start, end) = (reader.log_start(), reader.high_watermark());
+                let (start, end) = (handle.start(), reader.high_watermark());
                 if asked < start {
                     Err(FetchError::Trimmed {
                         partition,
@@ -366,7 +369,9 @@ impl Broker {
     fn unread(&self, handle: &PartitionHandle, asked: Offset, error: ReadError) -> FetchError {
         let mut error = FetchError::from_read(handle.name(), asked, error);
         if let FetchError::Corrupt {
-            offset, goes_on, ..
+            offset,
+            goes_on: goes_on @ None,
+            ..
         } = &mut error
         {
             let damaged = self.replicas().damaged();
@@ -482,11 +487,14 @@ impl Broker {
         handle: &PartitionHandle,
         next: Option<Offset>,
     ) -> Result<(Offset, Offset, Option<Timestamp>), NotLeader> {
-        let reader = handle.reader();
         let end = self.stable_end(handle, Offset(u64::MAX)).await;
-        let (start, end) = (reader.log_start(), end.map_err(|_| NotLeader::default())?);
+        let (start, end) = (handle.start(), end.map_err(|_| NotLeader::default())?);
         let next = next.map(|next| next.max(start)).filter(|next| *next < end);
         let batch = match next {
+            Some(next) if next < handle.reader().log_start() => {
+                let read = tokio::time::timeout(COLD_AGE_TIMEOUT, handle.read(next, 1));
+                read.await.ok().and_then(Result::ok)
+            }
             Some(next) => handle.read(next, 1).await.ok(),
             None => None,
         };

@@ -8,15 +8,17 @@ use uuid::Uuid;
 use super::TopicDescription;
 use crate::{Broker, ProduceError};
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, InvalidSettings, TopicConfig, TopicConfigPatch, TopicId,
-    TopicName, TopicPatch, TopicSettings,
+    CleanupPatch, CleanupSettings, InvalidSettings, TierPatch, TopicConfig, TopicConfigPatch,
+    TopicId, TopicName, TopicPatch, TopicSettings,
 };
+use pilgrimage_metadata::tier::LEVEL;
 use pilgrimage_metadata::{ApplyError, Command, Rejected};
 use pilgrimage_node::controller;
 use pilgrimage_node::node::{Topic, TopicError};
 
 /// How long a deletion waits for this node's files to go.
 const REMOVE: Duration = Duration::from_secs(5);
+const INTERNAL: &str = "cannot be set on an internal topic";
 
 /// The part of `cleanup` to propose. An internal topic accepts only the defaults, and stores nothing for them.
 fn cleanup_to_propose(
@@ -28,10 +30,7 @@ fn cleanup_to_propose(
         (false, _) => Ok(*cleanup),
         (true, true) => Ok(CleanupPatch::default()),
         (true, false) => {
-            let (setting, why) = (
-                "cleanup".into(),
-                "cannot be set on an internal topic".into(),
-            );
+            let (setting, why) = ("cleanup".into(), INTERNAL.into());
             Err(InvalidSettings { setting, why }.into())
         }
     }
@@ -59,6 +58,33 @@ impl Broker {
             Err(error) => return Err(error.into()),
         }
         Ok(self.node().existing_topic(name).await?)
+    }
+
+    /// The part of `tier` to propose. Below level 3 no topic is tiered, and nothing may be stored about it.
+    fn tier_to_propose(&self, name: &TopicName, tier: &TierPatch) -> Result<TierPatch, TopicError> {
+        let catalog = self.node().store().catalog();
+        let refuse = |setting: &'static str, why: &'static str| {
+            let (setting, why) = (setting.into(), why.into());
+            Err(InvalidSettings { setting, why }.into())
+        };
+        match tier.needs_store() {
+            Some(setting) if catalog.level() < LEVEL => refuse(
+                setting,
+                "needs an object store, and `pilgrimage cluster finalize`",
+            ),
+            _ if catalog.level() < LEVEL => Ok(TierPatch::default()),
+            _ if !name.is_internal() => Ok(*tier),
+            _ if tier.tiered == Some(false) && catalog.has_object_store() => {
+                refuse("tiered", "is always true for an internal topic")
+            }
+            _ if tier.local_retention_ms.flatten().is_some() => {
+                refuse("local_retention_ms", INTERNAL)
+            }
+            _ if tier.local_retention_bytes.flatten().is_some() => {
+                refuse("local_retention_bytes", INTERNAL)
+            }
+            _ => Ok(TierPatch::default()),
+        }
     }
 
     /// Settings of a topic that is made now and says nothing else.
@@ -122,17 +148,19 @@ impl Broker {
     ) -> Result<(bool, TopicDescription), TopicError> {
         let config = TopicConfig::from(self.defaults()).of_new_topic(patch)?;
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
+        let tier = self.tier_to_propose(name, &patch.tier)?;
         let create = Command::CreateTopic {
             name: name.clone(),
             id: TopicId(Uuid::now_v7()),
             settings: config.settings,
             at: self.node().now(),
         };
-        let created = match self.node().change_with(create, cleanup).await {
+        let created = match self.node().change_with(create, (cleanup, tier)).await {
             Ok(_) => true,
             Err(ApplyError::Rejected(Rejected::TopicExists {
                 same_settings: true,
             })) => false,
+            Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => return Err(error.into()),
             Err(error) => return Err(TopicError::from_apply(name, &error)),
         };
         Ok((created, self.topic(name).await?))
@@ -174,12 +202,13 @@ impl Broker {
         patch: &TopicConfigPatch,
     ) -> Result<TopicDescription, TopicError> {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
+        let tier = self.tier_to_propose(name, &patch.tier)?;
         let alter = Command::AlterTopic {
             name: name.clone(),
             patch: patch.settings.clone(),
             at: self.node().now(),
         };
-        match self.node().change_with(alter, cleanup).await {
+        match self.node().change_with(alter, (cleanup, tier)).await {
             Ok(_) => {
                 if cleanup.cleanup.is_some() {
                     // Writes check keys by the local topic table. A node that lags accepts records without

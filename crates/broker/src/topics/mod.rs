@@ -165,7 +165,7 @@ async fn led_here(topic: &Topic) -> Vec<PartitionStatus> {
         led.push(PartitionStatus {
             partition: Partition(index as u32),
             record: place.record.clone(),
-            log_start: handle.reader().log_start(),
+            log_start: handle.start(),
             high_watermark: handle.reader().high_watermark(),
             log_end: handle.reader().log_end(),
             stats: handle.reader().stats(),
@@ -195,7 +195,9 @@ impl Broker {
 
     /// All settings of a topic that was described.
     pub fn topic_config(&self, topic: &TopicDescription) -> TopicConfig {
-        (topic.settings.clone(), self.cleanup_settings(topic)).into()
+        let mut config = TopicConfig::from((topic.settings.clone(), self.cleanup_settings(topic)));
+        config.tier = self.node().store().catalog().tier_of(topic.id);
+        config
     }
 
     /// Up to `limit` topics by name, those after `after` whose names begin with `prefix`, and
@@ -370,7 +372,7 @@ impl Broker {
         if end < before {
             return Ok(Err(TrimError::BeyondEnd(end)));
         }
-        match handle.trim(before).await {
+        match self.parts.tiering.trim(handle, before).await {
             // Whoever leads it now deletes them: what was deleted here does no harm.
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
                 Err(NotLeader::default())

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::control::{UNKNOWN_END, bump, note_unclean};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionRecord};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionRecord, Replica};
 
 /// In `unclean_ends`: the backup was restored, and no replica was elected yet. It tells no reader of a loss.
 const RESTORED: (LeaderEpoch, Offset) = (LeaderEpoch(u32::MAX), Offset(u64::MAX - 1));
@@ -25,6 +25,25 @@ pub fn restore(record: &mut PartitionRecord, epochs: u32, present: &BTreeSet<Nod
     record.leader_epoch = LeaderEpoch(record.leader_epoch.0.saturating_add(epochs));
     note_unclean(record, RESTORED);
     bump(record);
+}
+
+/// O8: makes `replica` the only one of a partition whose nodes are gone. [`restore`] follows.
+pub fn move_to(record: &mut PartitionRecord, replica: Replica) {
+    // An earlier restore was still under way: its epochs may have been used since.
+    if awaits_election(record) {
+        record.unclean_epochs.pop();
+        record.unclean_ends.pop();
+    }
+    *record = PartitionRecord {
+        replicas: vec![replica],
+        leader_epoch: record.leader_epoch,
+        partition_epoch: record.partition_epoch,
+        unclean_epochs: std::mem::take(&mut record.unclean_epochs),
+        unclean_ends: std::mem::take(&mut record.unclean_ends),
+        added_at: record.added_at,
+        first_epoch: record.first_epoch,
+        ..PartitionRecord::default()
+    };
 }
 
 /// Whether the partition was restored, and waits for the replicas in its last known ELR.

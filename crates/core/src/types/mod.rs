@@ -14,6 +14,7 @@ mod name;
 mod position;
 mod secret;
 mod settings;
+mod tier;
 mod topic_config;
 
 pub use address_range::{AddressRange, InvalidAddressRange};
@@ -39,4 +40,5 @@ pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,
     TopicSettings, UncleanElection, majority_above_two,
 };
+pub use tier::{TierPatch, TierSettings};
 pub use topic_config::{TopicConfig, TopicConfigPatch};

@@ -218,15 +218,15 @@ pub struct TopicPatch {
 }
 
 /// Tells `null` (lift the bound) from absent (leave it).
-mod nullable {
+pub(super) mod nullable {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         from: D,
     ) -> Result<Option<Option<u64>>, D::Error> {
         Option::<u64>::deserialize(from).map(Some)
     }
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         value: &Option<Option<u64>>,
         to: S,
     ) -> Result<S::Ok, S::Error> {

@@ -9,7 +9,8 @@ use serde::de::value::{self, MapAccessDeserializer, StrDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 
 use super::{
-    CleanupPatch, CleanupPolicy, CleanupSettings, InvalidSettings, TopicPatch, TopicSettings,
+    CleanupPatch, CleanupPolicy, CleanupSettings, InvalidSettings, TierPatch, TierSettings,
+    TopicPatch, TopicSettings,
 };
 
 /// All settings of a topic.
@@ -20,6 +21,8 @@ pub struct TopicConfig {
     pub settings: TopicSettings,
     /// How old records are removed.
     pub cleanup: CleanupSettings,
+    /// What is kept in the object store.
+    pub tier: TierSettings,
 }
 
 impl TopicConfig {
@@ -32,7 +35,19 @@ impl TopicConfig {
         let settings = self
             .settings
             .of_new_topic(&cleanup.restrict(&patch.settings)?)?;
-        Ok(Self { settings, cleanup })
+        // Whether there is a store is checked when the topic is created.
+        let tier = TierSettings::TIERED.with(&patch.tier, &cleanup)?;
+        let is_tiered = self.tier.tiered || patch.tier.needs_store().is_some();
+        let tier = if is_tiered {
+            tier
+        } else {
+            TierSettings::default()
+        };
+        Ok(Self {
+            settings,
+            cleanup,
+            tier,
+        })
     }
 }
 
@@ -44,7 +59,12 @@ impl From<TopicSettings> for TopicConfig {
 
 impl From<(TopicSettings, CleanupSettings)> for TopicConfig {
     fn from((settings, cleanup): (TopicSettings, CleanupSettings)) -> Self {
-        Self { settings, cleanup }
+        let tier = TierSettings::default();
+        Self {
+            settings,
+            cleanup,
+            tier,
+        }
     }
 }
 
@@ -58,6 +78,9 @@ pub struct TopicConfigPatch {
     /// How old records are removed.
     #[serde(flatten)]
     pub cleanup: CleanupPatch,
+    /// What is kept in the object store.
+    #[serde(flatten)]
+    pub tier: TierPatch,
 }
 
 impl From<TopicPatch> for TopicConfigPatch {
@@ -74,7 +97,12 @@ impl From<CleanupPolicy> for TopicConfigPatch {
 
 impl From<(TopicPatch, CleanupPatch)> for TopicConfigPatch {
     fn from((settings, cleanup): (TopicPatch, CleanupPatch)) -> Self {
-        Self { settings, cleanup }
+        let tier = TierPatch::default();
+        Self {
+            settings,
+            cleanup,
+            tier,
+        }
     }
 }
 
@@ -96,37 +124,42 @@ impl<'de> Visitor<'de> for PatchVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
         let mut patch = TopicConfigPatch::default();
-        let cleanup = &mut patch.cleanup;
-        let rest = MapAccessDeserializer::new(WithoutCleanup { map, cleanup });
+        let (cleanup, tier) = (&mut patch.cleanup, &mut patch.tier);
+        let rest = MapAccessDeserializer::new(ReleasedFields { map, cleanup, tier });
         patch.settings = TopicPatch::deserialize(rest)?;
         Ok(patch)
     }
 }
 
-/// The fields of an object, except those that it moves into `cleanup`.
-struct WithoutCleanup<'a, A> {
+/// The fields of an object, except those that it moves into `cleanup` and `tier`.
+struct ReleasedFields<'a, A> {
     map: A,
     cleanup: &'a mut CleanupPatch,
+    tier: &'a mut TierPatch,
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutCleanup<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for ReleasedFields<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, A::Error> {
-        let Self { map, cleanup } = self;
+        let Self { map, cleanup, tier } = self;
         while let Some(name) = map.next_key::<String>()? {
             match name.as_str() {
                 "cleanup" => cleanup.cleanup = map.next_value()?,
                 "tombstone_retention_ms" => cleanup.tombstone_retention_ms = map.next_value()?,
                 "min_compaction_lag_ms" => cleanup.min_compaction_lag_ms = map.next_value()?,
+                "tiered" => tier.tiered = map.next_value()?,
+                "local_retention_ms" => tier.local_retention_ms = Some(map.next_value()?),
+                "local_retention_bytes" => tier.local_retention_bytes = Some(map.next_value()?),
                 other => {
                     let known = seed.deserialize(StrDeserializer::<value::Error>::new(other));
                     return known.map(Some).map_err(|unknown| {
                         A::Error::custom(format_args!(
-                            "{unknown}, `cleanup`, `tombstone_retention_ms`, `min_compaction_lag_ms`"
+                            "{unknown}, `cleanup`, `tombstone_retention_ms`, `min_compaction_lag_ms`, `tiered`, \
+                             `local_retention_ms`, `local_retention_bytes`"
                         ))
                     });
                 }

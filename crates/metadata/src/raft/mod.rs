@@ -27,7 +27,8 @@ use uuid::Uuid;
 
 use super::catalog::CatalogEdit;
 use super::command::Command;
-use pilgrimage_core::types::CleanupPatch;
+use pilgrimage_core::tier::Commit;
+use pilgrimage_core::types::{CleanupPatch, TierPatch};
 
 pub(super) use guard::NAME as GUARD;
 pub(super) use log::{Opened as OpenedLog, RaftLog};
@@ -80,13 +81,19 @@ pub(super) enum Proposal {
     /// A change of the catalog, named as a command is.
     #[serde(rename = "catalog/1")]
     Catalog { id: Uuid, edit: CatalogEdit },
-    /// A command that creates or alters a topic, and the cleanup settings that change with it.
+    /// A command that creates or alters a topic, and the further settings that change with it.
     #[serde(rename = "topic/1")]
     Topic {
         id: Uuid,
         command: Command,
         cleanup: CleanupPatch,
+        /// Empty below cluster level 3.
+        #[serde(default, skip_serializing_if = "TierPatch::is_empty")]
+        tier: Box<TierPatch>,
     },
+    /// A change of a partition's pointer into the object store. Needs cluster level 3.
+    #[serde(rename = "tier/1")]
+    Tier { id: Uuid, commit: Box<Commit> },
     /// What a voter's state was when everything up to an entry had been applied (M4).
     #[serde(rename = "checksum/1")]
     Checksum {
@@ -107,6 +114,7 @@ impl fmt::Display for Proposal {
         match self {
             Self::Command { id, .. } | Self::Topic { id, .. } => write!(f, "command {id}"),
             Self::Catalog { id, .. } => write!(f, "catalog edit {id}"),
+            Self::Tier { id, .. } => write!(f, "pointer commit {id}"),
             Self::Checksum { index, .. } => write!(f, "checksum of {index}"),
         }
     }

@@ -4,6 +4,7 @@ mod nodes;
 mod partitions;
 mod restore;
 pub(super) mod snapshot;
+mod tier;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -15,8 +16,8 @@ use super::catalog::{Catalog, CatalogEdit, CatalogEntry};
 use super::command::{Applied, Command, Rejected};
 use super::view::{DeletedTopic, Key, NodeEntry, TopicEntry, View};
 use pilgrimage_core::types::{
-    BrokerId, CleanupPatch, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
-    TopicId, limits,
+    BrokerId, CleanupPatch, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, TierPatch,
+    Timestamp, TopicId, limits,
 };
 
 /// A row to write so that the database says what the state says. Rows are written in the order in
@@ -80,14 +81,14 @@ impl State {
         command: &Command,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
-        self.apply_with(command, &CleanupPatch::default(), changes)
+        self.apply_with(command, Default::default(), changes)
     }
 
-    /// As [`apply`](Self::apply). `cleanup` applies to the topic that the command creates or alters.
+    /// As [`apply`](Self::apply). `extra` applies to the topic that the command creates or alters.
     pub(super) fn apply_with(
         &mut self,
         command: &Command,
-        cleanup: &CleanupPatch,
+        extra: (CleanupPatch, TierPatch),
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
         let applied = match command {
@@ -96,9 +97,9 @@ impl State {
                 id,
                 settings,
                 at,
-            } => self.create_topic(name, *id, settings, cleanup, *at, changes),
+            } => self.create_topic(name, *id, settings, extra, *at, changes),
             Command::AlterTopic { name, patch, at } => {
-                self.alter_topic(name, patch, cleanup, *at, changes)
+                self.alter_topic(name, patch, extra, *at, changes)
             }
             Command::DeleteTopic { name, id, at } => self.delete_topic(name, *id, *at, changes),
             Command::FinishDelete { id, node } => self.finish_delete(*id, *node, changes),

@@ -7,8 +7,8 @@ use super::{Change, State};
 use crate::command::{Applied, Rejected};
 use crate::view::{DeletedTopic, TopicEntry};
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, InvalidSettings, NodeId, Timestamp, TopicId, TopicName,
-    TopicPatch, TopicSettings, limits,
+    CleanupPatch, CleanupSettings, InvalidSettings, NodeId, TierPatch, Timestamp, TopicId,
+    TopicName, TopicPatch, TopicSettings, limits,
 };
 
 impl State {
@@ -17,17 +17,19 @@ impl State {
         name: &TopicName,
         id: TopicId,
         settings: &TopicSettings,
-        cleanup: &CleanupPatch,
+        (cleanup, tier): (CleanupPatch, TierPatch),
         at: Timestamp,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
-        let cleanup = CleanupSettings::default().with(cleanup)?;
+        let cleanup = CleanupSettings::default().with(&cleanup)?;
         let settings = settings.with(&cleanup.restrict(&TopicPatch::default())?)?;
-        let topics = &self.view.topics;
+        let tier = self.tier_after(id, &tier, &cleanup)?;
+        let (topics, catalog) = (&self.view.topics, &self.view.catalog);
         if let Some(existing) = topics.by_name.get(name) {
             return Err(Rejected::TopicExists {
                 same_settings: existing.settings.satisfies(&settings)
-                    && self.view.cleanup_of(existing.id) == cleanup,
+                    && self.view.cleanup_of(existing.id) == cleanup
+                    && (catalog.stored_tier_of(existing.id) == tier || !catalog.has_object_store()),
             });
         }
         if topics.by_id.contains_key(&id) || topics.deleted.contains_key(&id) {
@@ -52,6 +54,7 @@ impl State {
         self.add_topic(topic.clone());
         changes.push(Change::PutTopic(topic.clone()));
         self.put_cleanup(id, &cleanup, changes);
+        self.put_tier(id, &tier, changes);
         self.add_partitions(id, 0, places, None, changes);
         Ok(Applied::TopicCreated(topic))
     }
@@ -60,7 +63,7 @@ impl State {
         &mut self,
         name: &TopicName,
         patch: &TopicPatch,
-        cleanup: &CleanupPatch,
+        (cleanup, tier): (CleanupPatch, TierPatch),
         at: Timestamp,
         changes: &mut Vec<Change>,
     ) -> Result<Applied, Rejected> {
@@ -76,7 +79,7 @@ impl State {
         if asked < current {
             return Err(Rejected::FewerPartitions { current, asked });
         }
-        let cleanup = self.view.cleanup_of(topic.id).with(cleanup)?;
+        let cleanup = self.view.cleanup_of(topic.id).with(&cleanup)?;
         if current < asked && cleanup.compacts() {
             let why =
                 "cannot grow on a compacted topic: keys would move away from their older records";
@@ -84,6 +87,7 @@ impl State {
             return Err(InvalidSettings { setting, why }.into());
         }
         let settings = topic.settings.with(&cleanup.restrict(patch)?)?;
+        let tier = self.tier_after(topic.id, &tier, &cleanup)?;
         self.admit_partitions(asked - current)?;
         let places = self.places(&settings, asked - current)?;
         let min_before = topic.settings.min_insync_replicas;
@@ -100,6 +104,7 @@ impl State {
         topics.by_id.insert(topic.id, topic.clone());
         changes.push(Change::PutTopic(topic.clone()));
         self.put_cleanup(topic.id, &cleanup, changes);
+        self.put_tier(topic.id, &tier, changes);
         if min_changed {
             self.min_insync_changed(&topic, min_before, changes);
         }

@@ -502,6 +502,9 @@ impl Owner {
     /// Keeps the log short: the oldest whole states are written anew, and what stands before all of
     /// them is trimmed.
     async fn shorten(&mut self, fold: &Fold, gathered: &mut Gathered) {
+        if self.partition.is_kept() {
+            return;
+        }
         let reader = self.partition.reader().clone();
         let (start, end) = (reader.log_start(), reader.high_watermark());
         // What is written anew to make room must be the smaller part.

@@ -16,6 +16,7 @@ use super::founding::{Round, Step};
 use crate::node::OpenError;
 use crate::node::rpc::{AskError, ask, ask_at};
 use crate::partition;
+use crate::tier::LACKS_STORE;
 use pilgrimage_cluster::{Peers, Probe};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{BrokerId, NodeId};
@@ -45,6 +46,8 @@ pub struct Join {
     /// The cluster levels that its binary supports.
     #[serde(default)]
     pub(crate) levels: Levels,
+    #[serde(default)]
+    pub(crate) has_object_store: bool,
 }
 
 ask!(Join, "/cluster/join", Control, Joined);
@@ -106,6 +109,7 @@ pub(super) async fn enter(
     let (store, peering, options) = (local.store(), local.peering(), &local.options().cluster);
     let failed = |reason: String| OpenError::Join { reason };
     let begin = async || {
+        membership.tiering.check_founding().await?;
         let begun = store.bootstrap().await;
         begun
             .map(|()| true)
@@ -279,7 +283,13 @@ impl Membership {
                 Err(error) => Joined::Later(error.to_string()),
             };
         }
+        if self.is_setting_up.load(Ordering::SeqCst) {
+            return Joined::Later("its first node is still setting up the object store".into());
+        }
         let view = local.view();
+        if view.catalog.has_object_store() && !join.has_object_store {
+            return Joined::Refused(LACKS_STORE.into());
+        }
         let fits = join.levels.check(view.catalog.level());
         if let Err(reason) = fits.and_then(|()| check_master_keys(&view.catalog, &join.master_keys))
         {

@@ -21,7 +21,7 @@ pub use restore::prepare_restored;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -29,6 +29,7 @@ use uuid::Uuid;
 use self::join::enter;
 use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
 use crate::replica::{self, Replicas};
+use crate::tier::Tiering;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_metadata::level::Levels;
 use pilgrimage_metadata::{FollowRequest, Loss};
@@ -37,7 +38,10 @@ use pilgrimage_metadata::{FollowRequest, Loss};
 pub struct Membership {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
+    tiering: Arc<Tiering>,
     endpoint: Endpoint,
+    /// Set while a new cluster is restored or claims its object store, and admits no other node.
+    is_setting_up: AtomicBool,
     /// Set while this node announces that it is about to found a cluster.
     founding: AtomicBool,
     /// Descriptions of the nodes of other clusters among ours, by address.
@@ -46,7 +50,12 @@ pub struct Membership {
 
 impl Membership {
     /// Starts to track the other nodes' addresses, which may all have changed since the last run.
-    pub fn start(node: &Arc<Node>, replicas: &Arc<Replicas>, endpoint: Endpoint) -> Self {
+    pub fn start(
+        node: &Arc<Node>,
+        replicas: &Arc<Replicas>,
+        tiering: &Arc<Tiering>,
+        endpoint: Endpoint,
+    ) -> Self {
         let (published, strangers) = watch::channel(BTreeMap::new());
         if let Some(gossip) = node.gossip() {
             let (peering, tasks) = (node.peering(), node.tasks());
@@ -63,7 +72,11 @@ impl Membership {
         Self {
             node: node.clone(),
             replicas: replicas.clone(),
+            tiering: tiering.clone(),
             endpoint,
+            is_setting_up: AtomicBool::new(
+                tiering.options().is_some() && node.view().nodes().len() == 0,
+            ),
             founding: AtomicBool::new(false),
             strangers,
         }
@@ -92,6 +105,9 @@ impl Membership {
             options.waits.send_replace(String::new());
             follow::clear(&options.storage).await;
         }
+        if has_founded || is_member {
+            self.tiering.restore_if_asked().await?;
+        }
         // The logs are open before the cluster hears of this process.
         let lossy = logs.open_logs().await;
         let loss = match lossy.is_empty() {
@@ -103,7 +119,9 @@ impl Membership {
         level::raise_if_alone(&self.node, has_founded).await;
         follow_keys::import(&self.node).await?;
         self.node.start_encryption().await?;
+        self.tiering.attach().await?;
         self.activate().await;
+        self.is_setting_up.store(false, Ordering::SeqCst);
         logs.start().await;
         Ok(())
     }
@@ -119,6 +137,7 @@ impl Membership {
             target: requested.and_then(|request| request.target),
             master_keys: self.node.keyring().ids(),
             levels: Levels::OWN,
+            has_object_store: self.tiering.options().is_some(),
         }
     }
 

@@ -12,7 +12,7 @@ use pilgrimage_storage::{StdDisk, create_dirs};
 const LOCK: &str = "lock";
 
 /// Makes the directory if need be, proves that it can be written, and locks it for this process.
-pub(super) fn claim(storage: &Path) -> Result<File, OpenError> {
+pub(crate) fn claim(storage: &Path) -> Result<File, OpenError> {
     let unusable = |error: std::io::Error| OpenError::Unusable {
         path: storage.to_owned(),
         reason: error.to_string(),

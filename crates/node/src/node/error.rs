@@ -163,11 +163,18 @@ impl TopicError {
             Self::LimitReached(_) => Code::LimitReached,
             Self::BeyondEnd { .. } => Code::OffsetOutOfRange,
             Self::Maintain(error) if error.is_full() => Code::InsufficientStorage,
+            Self::Maintain(error) if error.is_kept() => Code::Overloaded,
             Self::Maintain(_) | Self::Metadata(_) => Code::Internal,
             Self::Apply(error) => error.code(),
             Self::Route(error) => error.code(),
             Self::Closing => Code::NotReady,
         }
+    }
+}
+
+impl From<TopicError> for pilgrimage_tier::ObjectStoreError {
+    fn from(error: TopicError) -> Self {
+        Self::new(error.code(), error.to_string())
     }
 }
 

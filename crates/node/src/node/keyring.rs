@@ -27,7 +27,7 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    pub(super) fn new(masters: Option<MasterKeys>, view: watch::Receiver<Arc<View>>) -> Self {
+    pub(crate) fn new(masters: Option<MasterKeys>, view: watch::Receiver<Arc<View>>) -> Self {
         let masters = masters.map(|masters| Arc::new(ArcSwap::from_pointee(masters)));
         Self { masters, view }
     }

@@ -27,12 +27,14 @@ pub use catalog::CatalogError;
 pub use catalog::KnowsCatalog;
 pub use catch_up::CatchUp;
 pub(crate) use cluster_time::ClusterClocks;
+pub(crate) use dir_lock::claim as lock_directory;
 pub(crate) use disk_space::Space;
 pub use disk_space::kept_free;
 pub use encryption::ListMasterKeys;
 pub use error::{OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
 pub use handover::Handover;
+pub(crate) use keyring::Keyring;
 pub use open::Opened;
 pub(crate) use open::{Endpoint, blocking, has_copies, listen, topics_dir};
 pub use options::{ClusterOptions, ExtraOptions, Options, Scrub};
@@ -57,8 +59,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::cluster_time::ClusterTime;
 use self::contact::Contact;
-use self::keyring::Keyring;
 use self::rpc::Peering;
+use crate::partition::ColdStore;
 use pilgrimage_cluster::{Gossip, Hello};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
@@ -78,6 +80,7 @@ pub struct Node {
     hello: watch::Sender<Hello>,
     store: Store,
     keyring: Arc<Keyring>,
+    cold_store: Option<Arc<ColdStore>>,
     peering: Peering,
     gossip: Option<Gossip>,
     topics: Arc<ArcSwap<TopicMap>>,
@@ -132,6 +135,11 @@ impl Node {
 
     pub fn keyring(&self) -> &Arc<Keyring> {
         &self.keyring
+    }
+
+    /// None if the node has no object store.
+    pub(crate) fn cold_store(&self) -> Option<&Arc<ColdStore>> {
+        self.cold_store.as_ref()
     }
 
     /// The newest metadata that this node has applied.

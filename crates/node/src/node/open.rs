@@ -22,7 +22,7 @@ use super::keyring::Keyring;
 use super::options::{ClusterOptions, Options};
 use super::rpc::{Peering, Wires};
 use super::{Node, read_index};
-use crate::partition;
+use crate::partition::{self, ColdStore};
 use pilgrimage_cluster::{
     ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
     SecretError, reachable,
@@ -33,6 +33,7 @@ use pilgrimage_core::types::{Clock, Incarnation, SystemClock, Timestamp, TopicPa
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
 use pilgrimage_storage::{FileCache, StdDisk};
+use pilgrimage_tier::{Bucket, Reader};
 
 /// How long a directory is waited for: a broker that was only dropped is still closing its logs.
 const CLAIM: Duration = Duration::from_secs(1);
@@ -158,9 +159,12 @@ impl Opened {
         })
     }
 
-    /// Connects Raft to the network and starts to gossip.
+    /// Connects Raft to the network and starts to gossip. `bucket` comes with the size of its cache.
     #[boxed]
-    pub async fn connect(self) -> Result<(Arc<Node>, Startup), OpenError> {
+    pub async fn connect(
+        self,
+        bucket: Option<(Bucket, u64)>,
+    ) -> Result<(Arc<Node>, Startup), OpenError> {
         let peering = Peering::new(self.peers.clone(), self.store.view(), self.tasks.clone());
         self.wires.connect(peering.clone());
         let space = Arc::new(Space::default());
@@ -172,6 +176,11 @@ impl Opened {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let settled = watch::Sender::new(Arc::new(View::default()));
         let (confirms, waiting) = mpsc::channel(read_index::WAITING);
+        let keyring = Arc::new(Keyring::new(self.master_keys, self.store.view()));
+        let cold_store = bucket.map(|(bucket, cache_bytes)| {
+            let reader = Reader::new(bucket, cache_bytes, self.tasks.clone());
+            Arc::new(ColdStore::new(reader, self.store.view(), keyring.clone()))
+        });
         let node = Arc::new(Node {
             options: self.options,
             id: self.store.node(),
@@ -180,7 +189,8 @@ impl Opened {
             clock,
             stats: Arc::default(),
             hello: self.hello,
-            keyring: Arc::new(Keyring::new(self.master_keys, self.store.view())),
+            keyring,
+            cold_store,
             store: self.store,
             peering,
             gossip,

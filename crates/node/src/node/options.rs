@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use pilgrimage_cluster::ClusterSecret;
 use pilgrimage_core::types::{AddressRange, BrokerId, HostPattern, RoundTrip, TopicSettings};
 use pilgrimage_metadata::MasterKeys;
+use pilgrimage_tier::ObjectStoreOptions;
 
 /// How a broker is opened.
 #[derive(Debug, Clone)]
@@ -68,6 +69,8 @@ pub struct ExtraOptions {
     /// The only hosts that the URLs of push subscriptions may name. None allows every host, and an empty list turns
     /// push subscriptions off.
     pub push_hosts: Option<Vec<HostPattern>>,
+    /// Uploads records and metadata to this store. Once a cluster has one, the broker does not open without it.
+    pub object_store: Option<ObjectStoreOptions>,
 }
 
 /// How a broker meets other nodes.

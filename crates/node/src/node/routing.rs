@@ -42,12 +42,12 @@ pub enum RouteError {
         /// The partition.
         partition: TopicPartition,
     },
-    /// The leader's node cannot be reached; nothing was sent to it.
-    #[error("node {node}, which leads {partition}, cannot be reached: {reason}")]
+    /// The leader's node cannot be reached; nothing was sent to it. Or the leader cannot read the object store.
+    #[error("{}: {reason}", unreachable(.partition, .node))]
     Unreachable {
         /// The partition.
         partition: TopicPartition,
-        /// The node, as people call it.
+        /// The node, as people call it; empty for the object store.
         node: String,
         /// What the connection said.
         reason: String,
@@ -69,6 +69,13 @@ pub enum RouteError {
         /// What the connection said.
         reason: String,
     },
+}
+
+fn unreachable(partition: &TopicPartition, node: &str) -> String {
+    match node {
+        "" => format!("these records of {partition} are only in the object store"),
+        node => format!("node {node}, which leads {partition}, cannot be reached"),
+    }
 }
 
 impl RouteError {

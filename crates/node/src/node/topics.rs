@@ -15,7 +15,8 @@ use super::rpc::{NotLeader, PartitionKey};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, Partition, PartitionRecord, TopicId, TopicName, TopicPartition,
+    CleanupPatch, CleanupSettings, Partition, PartitionRecord, TierPatch, TopicId, TopicName,
+    TopicPartition,
 };
 use pilgrimage_metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry};
 
@@ -145,19 +146,19 @@ impl Node {
 
     /// Changes the metadata, and waits until this node works by it.
     pub async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
-        self.change_with(command, CleanupPatch::default()).await
+        self.change_with(command, Default::default()).await
     }
 
-    /// As [`change`](Self::change), for a command that creates or alters a topic together with its cleanup settings.
+    /// As [`change`](Self::change), for a command that creates or alters a topic together with its further settings.
     #[boxed]
     pub async fn change_with(
         &self,
         command: Command,
-        cleanup: CleanupPatch,
+        extra: (CleanupPatch, TierPatch),
     ) -> Result<Applied, ApplyError> {
-        let applied = match cleanup == CleanupPatch::default() {
+        let applied = match extra == Default::default() {
             true => self.apply_planned(command).await,
-            false => self.store().apply_with(command, cleanup).await,
+            false => self.store().apply_with(command, extra).await,
         };
         // Who is refused is told of what others have changed, and acts on it.
         if applied

@@ -1,14 +1,14 @@
 //! The cheap end of a partition: appends go through its mailbox, reads go straight to the log.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::encrypt::Unmasked;
-use super::{AppendError, MaintainError};
+use super::{AppendError, ColdStore, MaintainError};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf};
 use pilgrimage_core::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
@@ -195,6 +195,8 @@ pub(super) enum Message {
     Recompressed(Result<Option<Recompressed>, String>),
     /// Maintenance that sends its own reply.
     WithLog(Box<dyn FnOnce(&mut PartitionLog) + Send>),
+    /// The same for a log without a leader; it may move the log's ends.
+    Refill(Box<dyn FnOnce(&mut PartitionLog) + Send>),
     Mended {
         done: Box<Mended>,
         reply: Reply<bool, MaintainError>,
@@ -225,6 +227,9 @@ pub(super) struct Shared {
     pub(super) hot: AtomicU64,
     /// The number of pauses in force.
     pub(super) pauses: AtomicU32,
+    pub(super) keeps: AtomicU32,
+    pub(super) transfer: Arc<Semaphore>,
+    pub(super) cold: OnceLock<Arc<ColdStore>>,
 }
 
 impl std::fmt::Debug for PartitionHandle {
@@ -362,11 +367,18 @@ impl PartitionHandle {
     }
 
     /// Batches from the one that holds `from`, at most about `max_bytes`, never beyond the
-    /// [last stable offset](LogReader::last_stable_offset).
+    /// [last stable offset](LogReader::last_stable_offset). What has left the disk comes from the object store.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        match self.read_local(from, max_bytes).await {
+            Err(ReadError::Trimmed { .. }) => Box::pin(self.read_cold(from, max_bytes)).await,
+            read => read,
+        }
+    }
+
+    async fn read_local(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
         // What was written moments ago is in the page cache: a thread hop would cost more than the read.
         if max_bytes <= INLINE_READ && self.shared.hot.load(Ordering::Relaxed) <= from.0 {
             return self.shared.reader.read(from, max_bytes);
@@ -420,9 +432,19 @@ impl PartitionHandle {
         &self,
         time: Timestamp,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let reader = self.shared.reader.clone();
-        let found = tokio::task::spawn_blocking(move || reader.offset_for_timestamp(time)).await;
-        found.unwrap_or(Err(ReadError::Closed))
+        loop {
+            let reader = self.shared.reader.clone();
+            let local_start = reader.log_start();
+            if let Some(found) = Box::pin(self.seek_cold(time, local_start)).await? {
+                return Ok(Some(found));
+            }
+            let found =
+                tokio::task::spawn_blocking(move || reader.offset_for_timestamp(time)).await;
+            // Otherwise records have left the disk that neither search saw.
+            if self.reader().log_start() <= local_start.max(self.start()) {
+                return found.unwrap_or(Err(ReadError::Closed));
+            }
+        }
     }
 
     /// Deletes everything below `before`; returns the first offset that is left.
@@ -478,6 +500,15 @@ impl PartitionHandle {
             }))
         })
         .await
+    }
+
+    /// Runs `work` on the log of a partition that has no leader, which `work` must check.
+    pub(crate) async fn refill<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut PartitionLog) -> T + Send + 'static,
+    ) -> Result<T, MaintainError> {
+        self.ask(|reply| Message::Refill(Box::new(move |log| drop(reply.send(Ok(work(log)))))))
+            .await
     }
 
     /// Syncs the log and ends the task.

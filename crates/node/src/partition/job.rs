@@ -144,6 +144,7 @@ pub(super) enum Outcome {
         installed: bool,
         /// Records may be there that were not.
         mended: bool,
+        refilled: bool,
         failed: Option<String>,
     },
 }
@@ -196,10 +197,12 @@ impl Job {
             Self::Maintain(message) => {
                 let installed = matches!(message, Message::Recompressed(_));
                 let mended = matches!(message, Message::Mended { .. });
+                let refilled = matches!(message, Message::Refill(_));
                 let done = maintain(&mut log, message, &around);
                 Outcome::Maintained {
                     installed,
                     mended,
+                    refilled,
                     failed: done.err().map(|error| chain(&error)),
                 }
             }
@@ -332,7 +335,7 @@ fn maintain(
                 .compression_saved_bytes
                 .fetch_add(saved, Ordering::Relaxed);
         }
-        Message::WithLog(work) => work(log),
+        Message::WithLog(work) | Message::Refill(work) => work(log),
         Message::Mended { done, reply } => {
             let installed = log.install_mended(*done);
             let _ = reply.send(installed.map_err(|error| MaintainError::storage(name, &error)));

@@ -11,11 +11,13 @@
 //! leader is still syncing (PROTOCOL A5).
 
 mod append;
+mod cold;
 mod encrypt;
 mod follow;
 mod group_commit;
 mod handle;
 mod job;
+mod keep;
 mod lead;
 mod once;
 mod pause;
@@ -25,6 +27,7 @@ mod task;
 mod tests;
 
 pub use append::{Enqueued, Reservation};
+pub use cold::{ColdError, ColdStore};
 pub(crate) use group_commit::GroupCommit;
 pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,
@@ -216,7 +219,19 @@ pub enum MaintainError {
 const NO_SPACE: &str =
     "not enough free disk space; delete or trim topics, or lower their retention";
 
+/// The same while a log's records must stay in place.
+const KEPT: &str = "it is being backed up or uploaded; compact it afterwards";
+
 impl MaintainError {
+    pub(crate) fn kept(partition: &TopicPartition) -> Self {
+        let (partition, reason) = (partition.clone(), KEPT.into());
+        Self::Storage { partition, reason }
+    }
+
+    pub(crate) fn is_kept(&self) -> bool {
+        matches!(self, Self::Storage { reason, .. } if reason == KEPT)
+    }
+
     pub(crate) fn storage(partition: &TopicPartition, error: &StorageError) -> Self {
         Self::Storage {
             partition: partition.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::log_dirs::log_options;
+use super::log_dirs::{log_options, shortened};
 use super::replication_stream::Following;
 use crate::node::rpc::PartitionKey;
 use crate::node::{Topic, TopicMap};
@@ -67,14 +67,14 @@ impl Assignments {
             false => changed.iter().filter_map(|name| topics.get(name)).collect(),
         };
         for topic in affected {
-            self.assign(topic, affects_all, &mut followed);
+            self.assign(view, topic, affects_all, &mut followed);
         }
         self.following
             .send_if_modified(|following| update_following(following, followed));
     }
 
     /// Sends a topic's replicas what is new, or their assignment in any case with `force`.
-    fn assign(&mut self, topic: &Topic, force: bool, followed: &mut Vec<Followed>) {
+    fn assign(&mut self, view: &View, topic: &Topic, force: bool, followed: &mut Vec<Followed>) {
         let entry = &topic.entry;
         for (partition, place) in (0..).map(Partition).zip(&topic.partitions) {
             let (Some(handle), record) = (&place.hosted, &place.record) else {
@@ -94,7 +94,10 @@ impl Assignments {
                 continue;
             }
             if before.is_none_or(|old| old.record.replicas.len() != record.replicas.len()) {
-                handle.set_options(log_options(&entry.settings, record));
+                let mut options = log_options(&entry.settings, record);
+                let local_ms = view.catalog.tier_of(entry.id).local_retention_ms;
+                options.segment_ms = shortened(options.segment_ms, local_ms);
+                handle.set_options(options);
             }
             let peers = record.replicas.iter().filter_map(|replica| {
                 let standing = self.nodes.get(&replica.node)?;

@@ -23,6 +23,8 @@ use pilgrimage_storage::{
 const HORIZON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a requested run waits for the records of the segment that it sealed to become stable.
 const STABLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a requested run waits for a backup or an upload of the log.
+const KEPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest backoff after a failed background run.
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 /// Attempts of a run that is interrupted or meets corrupt records.
@@ -199,6 +201,17 @@ impl Replicas {
         if !is_requested && !compaction.is_due(appended_until, self.node.now()) {
             return Ok(Ok(()));
         }
+        // Only now: a copy that starts later includes all that this run looks at.
+        let deadline = Instant::now() + KEPT_TIMEOUT;
+        while partition.is_kept() {
+            if !is_requested {
+                return Ok(Ok(()));
+            }
+            if deadline <= Instant::now() {
+                return Err(MaintainError::kept(partition.name()));
+            }
+            tokio::time::sleep(KEPT_TIMEOUT / 100).await;
+        }
         // One rewrite per node at a time, which also bounds the memory of key indexes.
         let permit = self.compressors.clone().acquire_owned().await;
         let expired = compaction.tombstones_compacted_by(aged(settings.tombstone_retention_ms));
@@ -250,7 +263,11 @@ impl Replicas {
         let others = record.replicas.iter().map(|replica| replica.node);
         let others: Vec<_> = others.filter(|node| *node != self.node.id()).collect();
         let compacted = join_all(others.into_iter().map(compacted_on)).await;
-        Some(compacted.into_iter().min().unwrap_or(Offset(u64::MAX)))
+        // The object store is one more replica: it must get a tombstone before that goes.
+        let is_tiered = view.catalog.tier_of(key.topic).tiered;
+        let uploaded = is_tiered.then(|| view.catalog.pointer(key.topic, key.partition).end());
+        let limit = compacted.into_iter().chain(uploaded).min();
+        Some(limit.unwrap_or(Offset(u64::MAX)))
     }
 }
 

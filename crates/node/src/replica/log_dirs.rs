@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::repair::{DamageState, Discovery};
 use crate::node::{OpenError, Topic};
-use crate::partition::{self, GroupCommit, Hosted, PartitionHandle, Proposal};
+use crate::partition::{self, ColdStore, GroupCommit, Hosted, PartitionHandle, Proposal};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::{
@@ -37,6 +37,7 @@ pub(super) struct Host {
     pub(super) files: Arc<FileCache>,
     pub(super) keys: Arc<KnownKeys>,
     pub(super) key_source: Option<Arc<dyn KeySource>>,
+    pub(super) cold_store: Option<Arc<ColdStore>>,
     pub(super) group_commit: Option<GroupCommit>,
     pub(super) hosting: Hosting,
 }
@@ -127,6 +128,9 @@ impl Host {
         };
         let group_commit = self.group_commit.clone();
         let handle = partition::spawn_with(topic.name_of(partition), log, hosted, group_commit);
+        if let Some(store) = &self.cold_store {
+            handle.set_cold_store(store.clone());
+        }
         let damaged = recovery.corrupt.iter().map(|range| Discovery::Unreadable {
             partition: handle.clone(),
             at: range.start,
@@ -204,12 +208,15 @@ impl Host {
 
 /// The age at which a segment is sealed. Retention deletes only sealed segments, so a short retention time
 /// shortens it.
-fn segment_ms(settings: &TopicSettings) -> u64 {
-    let by_retention = settings.retention_ms.map(|kept| (kept / 4).max(1_000));
-    settings.segment_ms.min(by_retention.unwrap_or(u64::MAX))
+pub(crate) fn segment_ms(settings: &TopicSettings) -> u64 {
+    shortened(settings.segment_ms, settings.retention_ms)
 }
 
-pub(super) fn log_options(settings: &TopicSettings, record: &PartitionRecord) -> LogOptions {
+pub(super) fn shortened(segment_ms: u64, retention_ms: Option<u64>) -> u64 {
+    segment_ms.min(retention_ms.map_or(u64::MAX, |kept| (kept / 4).max(1_000)))
+}
+
+pub(crate) fn log_options(settings: &TopicSettings, record: &PartitionRecord) -> LogOptions {
     LogOptions {
         segment_bytes: settings.segment_bytes,
         segment_ms: segment_ms(settings),
@@ -238,6 +245,7 @@ mod tests {
             files: Arc::new(FileCache::new(1)),
             keys: Arc::default(),
             key_source: None,
+            cold_store: None,
             group_commit: None,
             hosting: Hosting {
                 tasks: Tasks::new(),

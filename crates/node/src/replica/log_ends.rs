@@ -178,6 +178,9 @@ impl Replicas {
             .await
             .ok()?
             .ok()?;
+        if !self.is_seeded(&handle, question.epoch, EXTENT / 4).await {
+            return None;
+        }
         let reader = handle.reader();
         let end = reader.log_end();
         let Some(last) = end.0.checked_sub(1) else {
@@ -186,7 +189,11 @@ impl Replicas {
         let last_epoch = match handle.read_replica(Offset(last), 1, false).await {
             Ok(read) => Header::parse(&read.batches).ok()?.leader_epoch,
             // Retention has deleted everything.
-            Err(ReadError::Trimmed { .. }) => handle.last_epoch().await.unwrap_or_default(),
+            Err(ReadError::Trimmed { .. }) => handle.last_epoch().await.unwrap_or_else(|| {
+                // A log that was seeded empty does not know it.
+                let PartitionKey { topic, partition } = question.key;
+                self.node.store().catalog().pointer(topic, partition).epoch
+            }),
             // It goes on behind what it has lost: others keep what they have of that, and mend it.
             Err(ReadError::Corrupt { .. }) => handle.last_epoch().await?,
             Err(_) => return None,

@@ -13,11 +13,13 @@ mod repair_source;
 mod replication_stream;
 mod retention;
 mod scrub;
+mod seeding;
 #[doc(hidden)]
 pub mod testing;
 
 pub use compaction::CompactReplica;
 pub use compaction::GetHorizon;
+pub(crate) use log_dirs::{log_options, segment_ms};
 pub use log_ends::AskExtent;
 pub use log_ends::FollowerEnds;
 pub use repair::open_range;
@@ -120,6 +122,7 @@ impl Replicas {
             files: node.files().clone(),
             keys: replicas.keys.clone(),
             key_source: Some(node.keyring().clone()),
+            cold_store: node.cold_store().cloned(),
             group_commit: Some(replicas.group_commit.clone()),
             hosting: Hosting {
                 tasks: node.tasks().clone(),
@@ -225,7 +228,6 @@ impl Startup {
         );
         tasks.spawn("scrub", scrub::run(replicas.clone()));
         tasks.spawn("compaction", compaction::run(replicas.clone()));
-        let floor = replicas.retention_floor.subscribe();
-        tasks.spawn("maintenance", retention::run(node.clone(), floor));
+        tasks.spawn("maintenance", retention::run(replicas.clone()));
     }
 }

@@ -20,6 +20,7 @@ use super::Replicas;
 use super::repair_source::gather;
 use crate::node::Node;
 use crate::node::rpc::PartitionKey;
+use crate::partition::ColdError;
 use crate::partition::{self, PartitionHandle, Proposal};
 use pilgrimage_core::types::{NodeId, Offset, Timestamp, TopicPartition};
 use pilgrimage_storage::{Damage, Gap, ReadError, Survey};
@@ -131,7 +132,7 @@ impl Replicas {
     /// What a follower that has come to `at` goes on without. Only what no copy has: it will count as a whole
     /// one, and others may be given up for it. And only what is committed, or it would be acknowledged so;
     /// unless too few complete copies are left to commit anything again without that follower (H2).
-    pub(super) async fn gap_at(&self, partition: &PartitionHandle, at: Offset) -> Option<Gap> {
+    pub(crate) async fn gap_at(&self, partition: &PartitionHandle, at: Offset) -> Option<Gap> {
         let damaged = self.damaged();
         let range = open_range(&damaged, partition.name(), at)?;
         let end = range.offsets.end;
@@ -153,7 +154,7 @@ impl Replicas {
     pub fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
         let at = match error {
             ReadError::Corrupt { offset } => *offset,
-            ReadError::Io(_) if !error.lacks_key() => at,
+            ReadError::Io(_) if !error.lacks_key() && ColdError::of(error).is_none() => at,
             _ => return,
         };
         let reads = &self.node.stats().corrupt_reads;

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
-use crate::node::Node;
+use super::Replicas;
+use crate::node::rpc::PartitionKey;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 
 /// From where on queues need the records of partitions.
@@ -15,8 +14,22 @@ pub type Needed = BTreeMap<(TopicId, Partition), Offset>;
 /// None until all coordinators have said so once: so long everything stays.
 pub(crate) type Known = Option<Arc<Needed>>;
 
+impl Replicas {
+    /// The offset from which queues need a partition's records.
+    pub(crate) fn needed_from(&self, key: PartitionKey) -> Offset {
+        self.retention_floor
+            .borrow()
+            .as_ref()
+            .map_or(Offset::ZERO, |needed| {
+                let found = needed.get(&(key.topic, key.partition));
+                found.copied().unwrap_or(Offset(u64::MAX))
+            })
+    }
+}
+
 /// Looks after all logs, again and again.
-pub(super) async fn run(local: Arc<Node>, needed: watch::Receiver<Known>) {
+pub(super) async fn run(replicas: Arc<Replicas>) {
+    let local = &replicas.node;
     let stop = local.tasks().stopping();
     let mut every = tokio::time::interval(local.options().maintenance);
     loop {
@@ -24,14 +37,15 @@ pub(super) async fn run(local: Arc<Node>, needed: watch::Receiver<Known>) {
             () = stop.cancelled() => return,
             _ = every.tick() => {}
         }
-        let needed = needed.borrow().clone();
-        let now = local.cluster_time().deletes_by();
+        let (now, catalog) = (local.cluster_time().deletes_by(), local.store().catalog());
         for topic in local.topics().values() {
+            // A tiered topic commits its start before it deletes (PROTOCOL O3).
+            let is_tiered = catalog.tier_of(topic.entry.id).tiered;
             for partition in topic.hosted().filter(|p| p.reader().stats().bytes != 0) {
-                let keep = needed.as_ref().map_or(Offset::ZERO, |needed| {
-                    let key = (topic.entry.id, partition.name().partition);
-                    needed.get(&key).copied().unwrap_or(Offset(u64::MAX))
-                });
+                let keep = match is_tiered {
+                    true => Offset::ZERO,
+                    false => replicas.needed_from(PartitionKey::of(partition)),
+                };
                 partition.maintain(now, keep);
             }
         }

@@ -14,6 +14,7 @@ pub async fn reconcile_once(local: &Node, view: View) {
         files: Arc::new(FileCache::new(1)),
         keys: Arc::default(),
         key_source: None,
+        cold_store: None,
         group_commit: None,
         hosting: Hosting {
             tasks: tasks.clone(),

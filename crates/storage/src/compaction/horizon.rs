@@ -25,6 +25,12 @@ impl Horizon {
         }
     }
 
+    /// Whether batches up to `end`, read from the log's start under this horizon, give every key the value that
+    /// it had at `end`.
+    pub fn is_whole_at(self, end: Offset) -> bool {
+        self.purged <= self.compacted && self.reach <= end
+    }
+
     /// The horizon after taking batches from `from` on from a replica with the horizon `source`. None if a deleted
     /// key could come back: one side may lack a tombstone whose older records the other side still has.
     pub fn with(self, source: Self, from: Offset) -> Option<Self> {

@@ -13,6 +13,7 @@ const ROWS: &[(&str, u8)] = &[
     ("coordinators", 1),
     ("schemas", 1),
     ("topics", 2),
+    ("object_storage", 2),
     ("read", 3),
     ("enforcement", 4),
     ("render", 5),

@@ -21,6 +21,7 @@ const LAYERS: &[(&str, Layers)] = &[
                 "queue",
                 "replication",
                 "scaling",
+                "tier",
             ],
         ],
     ),
@@ -32,6 +33,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["coordinator", "ask"],
             &["node"],
             &["replica"],
+            &["tier"],
             &["controller", "membership"],
         ],
     ),
@@ -64,6 +66,10 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/placement/",
     "crates/core/src/scaling/",
     "crates/core/src/producer/",
+    "crates/core/src/tier.rs",
+    "crates/tier/src/envelope.rs",
+    "crates/tier/src/manifest.rs",
+    "crates/tier/src/names.rs",
     "crates/broker/src/subscriptions/address.rs",
     "crates/broker/src/subscriptions/payload.rs",
     "crates/broker/src/subscriptions/secrets.rs",
@@ -148,6 +154,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/node/rpc/append_batcher.rs", 1),
     // What heartbeats have shown: their task writes it, and requests read it.
     ("crates/node/src/node/contact.rs", 2),
+    // The last check of the object store's owner: concurrent uploads wait for one check and share it.
+    ("crates/node/src/tier/claim.rs", 1),
     // The claims of restored nodes: peers add theirs while this node decides.
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who waits for messages of a queue: each request looks up the line that it stands in.

@@ -9,25 +9,17 @@ mod meeting;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use uuid::Uuid;
-
 use self::meeting::Outcome;
 use super::follow;
 use crate::node::{OpenError, Options, blocking, copy_marker};
 use crate::partition;
+use crate::tier::{SkipIds, random_skip, reclaim};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Clock, NodeId, SystemClock};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::restore::{Backup, Restore};
-use pilgrimage_metadata::{Catalog, CatalogEntry, MasterKeys, RECOVERED_MARKER, Store, Survivor};
-
-/// More epochs than a partition goes through in years.
-const MIN_SKIP: u32 = 100_000;
-/// A random part is added, so that two restores of one backup issue different numbers too.
-const RANDOM_SKIP: u32 = 1 << 20;
-
-/// Returns the writes that make the layers above skip so many of the ids that they keep in the catalog.
-type SkipIds = fn(&Catalog, u32) -> Vec<CatalogEntry>;
+use pilgrimage_metadata::{MasterKeys, RECOVERED_MARKER, Store, Survivor};
+use pilgrimage_tier::Bucket;
 
 /// Prepares the metadata of a restored or recovered node for its start. A node that is to follow gets the address
 /// of the newest copy in `options`.
@@ -35,6 +27,7 @@ type SkipIds = fn(&Catalog, u32) -> Vec<CatalogEntry>;
 pub async fn prepare_restored(
     options: &mut Options,
     master_keys: Option<&MasterKeys>,
+    bucket: Option<&Bucket>,
     skip_ids: SkipIds,
 ) -> Result<(), OpenError> {
     let storage = options.storage.clone();
@@ -65,6 +58,7 @@ pub async fn prepare_restored(
     };
     let (own, view) = (remains.node, survivor.view().clone());
     let mut present = BTreeSet::from([own]);
+    let is_fenced = is_recovered || 1 < view.nodes().len();
     if is_recovered || view.nodes().all(|node| node.id == own) {
         survivor.close().await;
     } else {
@@ -87,24 +81,43 @@ pub async fn prepare_restored(
             }
         }
     }
-    let rewritten = rewrite(&path, is_copy.then_some(present), skip_ids).await;
+    let rewritten = rewrite(
+        &path,
+        is_copy.then_some(present),
+        is_fenced,
+        bucket,
+        skip_ids,
+    )
+    .await;
     rewritten.map_err(|error| failed(&*error))
 }
 
-/// `present` is none unless the storage is a copy.
+/// `present` is none unless the storage is a copy. If it `is_fenced`, its last command is not its original's.
 async fn rewrite(
     path: &Path,
     present: Option<BTreeSet<NodeId>>,
+    is_fenced: bool,
+    bucket: Option<&Bucket>,
     skip_ids: SkipIds,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let store = Store::open(path).await?;
-    let skip = MIN_SKIP + Uuid::new_v4().as_fields().0 % RANDOM_SKIP;
+    let view = store.view().borrow().clone();
+    let applied = view.applied.saturating_sub(is_fenced.into());
+    let mut entries = match reclaim(bucket, &view, applied).await {
+        Ok(claim) => Vec::from_iter(claim),
+        Err(error) => {
+            store.close().await;
+            return Err(error.into());
+        }
+    };
+    let skip = random_skip();
     let backup = present.map(|present| Backup {
         present,
         at: SystemClock.now(),
-        entries: skip_ids(&store.catalog(), skip),
+        export: None,
     });
     if backup.is_some() {
+        entries.extend(skip_ids(&view.catalog, skip));
         tracing::warn!(
             "this storage is a restored copy: whatever was written after it was taken is lost"
         );
@@ -115,6 +128,7 @@ async fn rewrite(
             survivor,
             skip,
             backup,
+            entries,
         })
         .await;
     store.close().await;

@@ -89,6 +89,9 @@ pub(crate) fn spawn_with(
         state: state_seen,
         hot: AtomicU64::new(log.log_end().0),
         pauses: Default::default(),
+        keeps: Default::default(),
+        transfer: Arc::new(Semaphore::new(1)),
+        cold: Default::default(),
     });
     let tasks = hosted.tasks.clone();
     let task = Task {
@@ -453,9 +456,13 @@ impl Task {
             Outcome::Maintained {
                 installed,
                 mended,
+                refilled,
                 failed,
             } => {
-                self.epochs_known &= !mended;
+                self.epochs_known &= !(mended || refilled);
+                if refilled {
+                    self.refilled(&log);
+                }
                 if installed {
                     self.recompressing = false;
                 }

@@ -29,6 +29,16 @@ impl Task {
         });
     }
 
+    /// Tells the follower of a partition without a leader where its seeded log stands.
+    pub(super) fn refilled(&mut self, log: &PartitionLog) {
+        if let Role::Follow(follow) = &mut self.role
+            && follow.core.record().leader.is_none()
+        {
+            follow.core.restarted(log.log_start());
+            follow.core.appended(log.log_end());
+        }
+    }
+
     pub(super) async fn end(mut self, log: PartitionLog, end: End) {
         // Who still waits for followers is told that nobody knows.
         self.depose();

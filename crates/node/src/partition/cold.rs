@@ -1,0 +1,280 @@
+//! Reads records that have left the disk (PROTOCOL O9).
+#![allow(missing_docs, reason = "exported only to our other crates")]
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quick_cache::sync::Cache;
+use tokio::sync::watch;
+
+use super::PartitionHandle;
+use pilgrimage_core::record::split_batches;
+use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
+use pilgrimage_core::tier::{Pointer, Upload};
+use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_metadata::View;
+use pilgrimage_storage::{KeySource, ReadError, StorageError};
+use pilgrimage_tier::{Dir, Reader, RemoteLog, StoreError};
+
+/// With the way to the leader, a reader gets its error within 5 s.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// Corrupt objects that are remembered.
+const CORRUPT_OBJECTS: usize = 64;
+
+/// The object store, as all partitions of a node read it.
+pub struct ColdStore {
+    pub(crate) reader: Arc<Reader>,
+    view: watch::Receiver<Arc<View>>,
+    keys: Arc<dyn KeySource>,
+    /// The path of the object that a read at this offset found corrupt.
+    corrupt: Cache<(Dir, Offset), String>,
+}
+
+/// Why records could not be read from the store. `ReadError` is released, so this travels inside its `Io`.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub struct ColdError {
+    pub offset: Offset,
+    pub cause: StoreError,
+}
+
+impl ColdError {
+    pub fn of(error: &ReadError) -> Option<&Self> {
+        match error {
+            ReadError::Io(StorageError::Io { source, .. }) => source.get_ref()?.downcast_ref(),
+            _ => None,
+        }
+    }
+}
+
+fn failure(offset: Offset, cause: StoreError) -> ReadError {
+    ReadError::Io(StorageError::Io {
+        action: "read the object store",
+        path: PathBuf::new(),
+        source: io::Error::other(ColdError { offset, cause }),
+    })
+}
+
+impl ColdStore {
+    pub(crate) fn new(
+        reader: Arc<Reader>,
+        view: watch::Receiver<Arc<View>>,
+        keys: Arc<dyn KeySource>,
+    ) -> Self {
+        let corrupt = Cache::new(CORRUPT_OBJECTS);
+        Self {
+            reader,
+            view,
+            keys,
+            corrupt,
+        }
+    }
+
+    pub(crate) fn log<'a>(&'a self, dir: Dir, upload: &'a Upload) -> RemoteLog<'a> {
+        let (reader, keys) = (&self.reader, Some(&*self.keys));
+        RemoteLog {
+            reader,
+            dir,
+            upload,
+            keys,
+        }
+    }
+
+    /// None once the topic is deleted.
+    fn pointer(&self, dir: Dir) -> Option<Pointer> {
+        let view = self.view.borrow().clone();
+        view.topic_by_id(dir.topic)?;
+        Some(view.catalog.pointer(dir.topic, dir.partition))
+    }
+
+    /// The objects that reads found corrupt or missing, unless their records were read or deleted since.
+    pub(crate) fn corrupt_objects(&self) -> Vec<String> {
+        self.corrupt
+            .retain(|(dir, offset), _| self.pointer(*dir).is_some_and(|it| it.start <= *offset));
+        self.corrupt.iter().map(|(_, path)| path).collect()
+    }
+
+    /// Runs `look` on the current upload, and again if a newer one has replaced an object meanwhile.
+    async fn look<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        dir: Dir,
+        from: Offset,
+        look: impl Fn(Upload) -> F,
+    ) -> Result<T, ReadError> {
+        loop {
+            let Pointer { start, upload, .. } = self.pointer(dir).ok_or(ReadError::Closed)?;
+            if from < start {
+                return Err(ReadError::Trimmed { start });
+            }
+            let sequence = upload.sequence;
+            let cause = match look(upload).await {
+                Ok(found) => {
+                    self.corrupt.remove(&(dir, from));
+                    return Ok(found);
+                }
+                Err(cause) => cause,
+            };
+            if let Some(path) = cause.bad_object() {
+                if self
+                    .pointer(dir)
+                    .is_none_or(|now| now.upload.sequence != sequence)
+                {
+                    continue;
+                }
+                metrics::counter!(OBJECT_STORE_CORRUPT).increment(1);
+                if !self.corrupt.contains_key(&(dir, from)) {
+                    tracing::error!(offset = %from, error = %cause, "records cannot be read");
+                    self.corrupt.insert((dir, from), path.to_owned());
+                }
+            }
+            return Err(failure(from, cause));
+        }
+    }
+}
+
+async fn in_time<T>(
+    from: Offset,
+    read: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, ReadError> {
+    let late = |_| {
+        let why = format!("no response within {} s", TIMEOUT.as_secs());
+        failure(from, StoreError::Unavailable(why))
+    };
+    tokio::time::timeout(TIMEOUT, read).await.map_err(late)?
+}
+
+impl PartitionHandle {
+    pub(crate) fn set_cold_store(&self, store: Arc<ColdStore>) {
+        let _ = self.shared.cold.set(store);
+    }
+
+    pub(crate) fn dir(&self) -> Dir {
+        Dir {
+            topic: self.reader().topic_id(),
+            partition: self.name().partition,
+        }
+    }
+
+    /// The first offset that can be read, from the disk or from the object store. Only the leader is sure to know it.
+    #[doc(hidden)]
+    pub fn start(&self) -> Offset {
+        // In this order: the pointer moves before the log does.
+        let local = self.reader().log_start();
+        let store = self.shared.cold.get().filter(|_| local != Offset::ZERO);
+        match store.and_then(|store| store.pointer(self.dir())) {
+            Some(pointer) if pointer.upload.manifest.is_some() => pointer.start.min(local),
+            _ => local,
+        }
+    }
+
+    /// Stored batches from below the local start.
+    async fn read_cold_stored(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        let (start, dir) = (self.start(), self.dir());
+        let Some(store) = self.shared.cold.get().filter(|_| start <= from) else {
+            return Err(ReadError::Trimmed { start });
+        };
+        let read = move |upload: Upload| async move {
+            if upload.end <= from {
+                return Err(StoreError::interrupted("this node's metadata is behind"));
+            }
+            let offsets = from..self.reader().log_start();
+            store.log(dir, &upload).read(offsets, max_bytes).await
+        };
+        store.look(dir, from, read).await
+    }
+
+    pub(super) async fn read_cold(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Bytes, ReadError> {
+        let batches = in_time(from, self.read_cold_stored(from, max_bytes)).await?;
+        self.reader().decrypt(batches)
+    }
+
+    /// The first record at or after `time` in the blocks that begin below `until`.
+    pub(super) async fn seek_cold(
+        &self,
+        time: Timestamp,
+        until: Offset,
+    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+        let (Some(store), dir) = (self.shared.cold.get(), self.dir()) else {
+            return Ok(None);
+        };
+        let search = async {
+            let mut from = self.start();
+            while from < until {
+                let seek = move |upload: Upload| async move {
+                    store.log(dir, &upload).seek(time, from).await
+                };
+                let read = async {
+                    match store.look(dir, from, seek).await?.filter(|at| *at < until) {
+                        Some(at) => self.read_cold(at, usize::MAX).await.map(Some),
+                        None => Ok(None),
+                    }
+                };
+                match read.await {
+                    Ok(None) => break,
+                    Ok(Some(batches)) => match first_at(batches, time, from)? {
+                        Ok(found) => return Ok(Some(found)),
+                        Err(end) => from = end,
+                    },
+                    Err(ReadError::Trimmed { start }) => from = start,
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(None)
+        };
+        in_time(self.start(), search).await
+    }
+
+    /// Batches as they are stored, from the disk or the store: from the one that holds the start of `offsets`, and
+    /// none beyond its end.
+    pub(crate) async fn read_stored(
+        &self,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<Bytes, ReadError> {
+        let (reader, from, until) = (self.reader().clone(), offsets.start, offsets.end);
+        let local = tokio::task::spawn_blocking(move || reader.read_replica(from, max_bytes));
+        let batches = match local.await.unwrap_or(Err(ReadError::Closed)) {
+            Err(ReadError::Trimmed { .. }) => self.read_cold_stored(from, max_bytes).await?,
+            read => read?.batches,
+        };
+        let reader = self.reader().clone();
+        let clipped = tokio::task::spawn_blocking(move || {
+            let batches = reader.clip(batches, offsets)?;
+            let all =
+                split_batches(batches.clone()).or(Err(ReadError::Corrupt { offset: from }))?;
+            let within = all
+                .iter()
+                .take_while(|batch| batch.header.end_offset() <= until);
+            Ok(batches.slice(..within.map(|batch| batch.bytes().len()).sum::<usize>()))
+        });
+        clipped.await.unwrap_or(Err(ReadError::Closed))
+    }
+}
+
+/// The first record from `from` on whose time is `time` or later, or else where the batches end.
+fn first_at(
+    batches: Bytes,
+    time: Timestamp,
+    from: Offset,
+) -> Result<Result<(Offset, Timestamp), Offset>, ReadError> {
+    let corrupt = || failure(from, StoreError::interrupted("a batch cannot be unpacked"));
+    let mut end = from;
+    for batch in split_batches(batches).map_err(|_| corrupt())? {
+        for record in batch.unpack().map_err(|_| corrupt())?.records() {
+            let record = record.map_err(|_| corrupt())?;
+            if from <= record.offset && time <= record.timestamp {
+                return Ok(Ok((record.offset, record.timestamp)));
+            }
+        }
+        end = batch.header.end_offset();
+    }
+    Ok(Err(end))
+}

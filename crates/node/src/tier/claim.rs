@@ -1,0 +1,206 @@
+//! Opens the object store, claims it for the cluster, and confirms that the cluster still owns it (PROTOCOL O7).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::{PEER_TIMEOUT, RoundStatus, Tiering};
+use crate::node::rpc::ask;
+use crate::node::{CatalogError, OpenError, blocking};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::InvalidSettings;
+use pilgrimage_metadata::tier::{CLAIM, LEVEL, STATUS, entry};
+use pilgrimage_metadata::{Catalog, CatalogEntry, View};
+use pilgrimage_tier::claim::{self, Claim};
+use pilgrimage_tier::restore_points::{self, Name};
+use pilgrimage_tier::{Bucket, ObjectStoreOptions, StoreError};
+
+pub(crate) const LACKS_STORE: &str =
+    "the cluster keeps records in an object store: start this node with the same --object-store";
+pub(super) const IS_USED: &str = "it holds another cluster's data. To rebuild that cluster, start a node with \
+    --restore and an empty --storage; for a new cluster, use an empty bucket or prefix";
+
+/// Has a node confirm that its object store holds this claim.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct CheckClaim {
+    claim: Claim,
+}
+
+ask!(CheckClaim, "/tier/check-claim", Control, Result<(), StoreError>);
+
+/// When the last check of the claim began, and its result.
+pub(super) type Confirmation = Mutex<Option<(Instant, Result<Claim, StoreError>)>>;
+
+pub(super) fn unusable(options: &ObjectStoreOptions, reason: impl ToString) -> OpenError {
+    OpenError::Unusable {
+        path: options.url.to_string().into(),
+        reason: match reason.to_string() {
+            reason if reason.contains("object store") => reason,
+            reason => format!("as an object store, {reason}"),
+        },
+    }
+}
+
+/// Fails on what an operator must correct. A store that is only down does not keep a member from starting.
+#[boxed]
+pub async fn open_bucket(options: &ObjectStoreOptions) -> Result<Bucket, OpenError> {
+    if options.upload_interval < Duration::from_secs(1) {
+        let (setting, why) = ("upload_interval".into(), "must be at least 1 s".into());
+        return Err(InvalidSettings { setting, why }.into());
+    }
+    let owned = options.clone();
+    let open =
+        move || Bucket::open(&owned, !owned.restore).map_err(|error| unusable(&owned, error));
+    let bucket = blocking(open).await?;
+    match claim::is_used(&bucket).await {
+        Err(error @ StoreError::Refused(_)) => Err(unusable(options, error)),
+        _ => Ok(bucket),
+    }
+}
+
+/// Takes the store over for a restored copy or a recovered cluster, whose original may still run. Returns the write
+/// that records this. `applied` counts the commands that the original knew too.
+pub(crate) async fn reclaim(
+    bucket: Option<&Bucket>,
+    view: &View,
+    applied: u64,
+) -> Result<Option<CatalogEntry>, StoreError> {
+    let Some(own) = view.catalog.parsed::<Claim>(CLAIM) else {
+        return Ok(None);
+    };
+    let bucket = bucket.ok_or_else(|| StoreError::Refused(LACKS_STORE.into()))?;
+    match own.confirm(bucket).await {
+        Ok(()) | Err(StoreError::TakenOver) => {}
+        Err(error) => return Err(error),
+    }
+    // Older metadata may point to swept objects, and its own sweeps would delete newer ones.
+    let generation = own.generation;
+    let check = || async move {
+        match Some(Name { generation, applied }) < restore_points::latest(bucket).await? {
+            false => Ok(()),
+            true => Err(StoreError::Refused(
+                "the object store has a newer restore point than this storage: start a node with --restore and \
+                 an empty --storage instead"
+                    .into(),
+            )),
+        }
+    };
+    check().await?;
+    let claim = claim::take_over(bucket).await?;
+    check().await?;
+    Ok(Some(entry(CLAIM, &claim)))
+}
+
+impl Tiering {
+    /// Refuses a node that lacks its cluster's store, and claims the store if all nodes have it. Runs after the
+    /// registration, when the catalog is current, and before any replica leads.
+    #[boxed]
+    pub(crate) async fn attach(&self) -> Result<(), OpenError> {
+        let is_claimed = self.node.store().catalog().has_object_store();
+        let Some(options) = &self.options else {
+            let reason = LACKS_STORE.into();
+            return if is_claimed {
+                Err(OpenError::Join { reason })
+            } else {
+                Ok(())
+            };
+        };
+        let attached = match is_claimed {
+            true => self.confirm(Instant::now()).await.map(drop),
+            false => self.claim().await,
+        };
+        match attached {
+            Ok(()) => {}
+            Err(error @ (StoreError::TakenOver | StoreError::Interrupted(_))) => {
+                tracing::warn!("{error}")
+            }
+            Err(error @ StoreError::Unavailable(_)) if is_claimed => tracing::warn!("{error}"),
+            Err(error) => return Err(unusable(options, error)),
+        }
+        Ok(())
+    }
+
+    /// Makes the store the cluster's. Waits for offline nodes too: without the store they could not start again.
+    pub(super) async fn claim(&self) -> Result<(), StoreError> {
+        let node = &self.node;
+        let claim = claim::first(self.bucket()?, node.store().identity().cluster_id).await?;
+        let claim = claim.ok_or_else(|| StoreError::Refused(IS_USED.into()))?;
+        let waits = |why: String| {
+            StoreError::Interrupted(format!("the object store is not in use yet: {why}"))
+        };
+        let view = node.view();
+        if view.catalog.level() < LEVEL {
+            return Err(waits(
+                "upgrade all nodes and run `pilgrimage cluster finalize`".into(),
+            ));
+        }
+        let others = view
+            .nodes()
+            .filter(|other| other.id != node.id() && !view.is_given_up(other.id));
+        let others: Vec<_> = others.map(|other| (other.id, other.name.clone())).collect();
+        let each = others.into_iter().map(|(id, name)| async move {
+            let request = CheckClaim { claim };
+            match tokio::time::timeout(PEER_TIMEOUT, node.peering().ask(id, &request, &[])).await {
+                Ok(Ok((checked, _))) => {
+                    checked.map_err(|error| waits(format!("node {name}: {error}")))
+                }
+                _ => Err(waits(format!("node {name} does not respond"))),
+            }
+        });
+        join_all(each)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        let status = RoundStatus {
+            restorable_at: (view.topic_count() == 0).then(|| node.now()),
+            ..RoundStatus::default()
+        };
+        let decide = |catalog: Arc<Catalog>| {
+            let writes = vec![entry(CLAIM, &claim), entry(STATUS, &status)];
+            let writes = if catalog.has_object_store() {
+                Vec::new()
+            } else {
+                writes
+            };
+            std::future::ready(Ok::<_, CatalogError>((writes, ())))
+        };
+        node.edit_catalog(CLAIM, decide)
+            .await
+            .map_err(StoreError::interrupted)?;
+        self.save(true).await.map(drop)
+    }
+
+    /// Whether this node has found that another cluster owns the store.
+    pub fn is_taken_over(&self) -> bool {
+        let last = self.confirmation.try_lock();
+        last.is_ok_and(|last| matches!(*last, Some((_, Err(StoreError::TakenOver)))))
+    }
+
+    /// Serves [`CheckClaim`].
+    pub async fn check_claim(&self, request: CheckClaim) -> Result<(), StoreError> {
+        request.claim.confirm(self.bucket()?).await
+    }
+
+    /// The cluster's claim, if the store confirms it at `since` or later. Concurrent callers share one check.
+    pub(super) async fn confirm(&self, since: Instant) -> Result<Claim, StoreError> {
+        let mut last = self.confirmation.lock().await;
+        if let Some((began, result)) = &*last
+            && (since <= *began || *result == Err(StoreError::TakenOver))
+        {
+            return result.clone();
+        }
+        let (began, claim) = (
+            Instant::now(),
+            self.node.store().catalog().parsed::<Claim>(CLAIM),
+        );
+        let claim =
+            claim.ok_or_else(|| StoreError::interrupted("the object store is not in use yet"))?;
+        let result = claim.confirm(self.bucket()?).await.map(|()| claim);
+        *last = Some((began, result.clone()));
+        result
+    }
+}

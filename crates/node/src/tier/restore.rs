@@ -1,0 +1,366 @@
+//! Rebuilds a cluster's logs and metadata on one node, from an object store or a backup (PROTOCOL O8).
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::claim::{IS_USED, unusable};
+use super::restore_point::{RestorePoint, off_thread};
+use super::{RoundStatus, Tiering, is_groups};
+use crate::node::{Keyring, OpenError, lock_directory, topics_dir};
+use crate::partition::chain;
+use crate::replica::log_options;
+use pilgrimage_core::auth::directory::{self, REVISION, SIGNING_KEY};
+use pilgrimage_core::record::seal::random;
+use pilgrimage_core::tasks::{Tasks, boxed};
+use pilgrimage_core::tier::Pointer;
+use pilgrimage_core::types::{Clock, Code, PartitionRecord, SystemClock, Timestamp};
+use pilgrimage_metadata::data_keys::SESSION_KEY;
+use pilgrimage_metadata::restore::{Backup, Restore};
+use pilgrimage_metadata::tier::{CLAIM, STATUS, entry, pointer_entry};
+use pilgrimage_metadata::{Catalog, CatalogEntry, Export, MasterKeys, Store};
+use pilgrimage_storage::{FileCache, KeySource, LogOptions, PartitionLog, StdDisk};
+use pilgrimage_tier::seed::Seeding;
+use pilgrimage_tier::{Bucket, Dir, ObjectStoreError, Reader, RemoteLog, StoreError, claim};
+
+/// More epochs than a partition goes through in years.
+const MIN_SKIP: u32 = 100_000;
+/// A random part is added, so that two restores of one backup issue different numbers too.
+const RANDOM_SKIP: u32 = 1 << 20;
+/// Logs that are written at once, and the memory for their blocks.
+const CONCURRENT_LOGS: usize = 8;
+const CACHE_BYTES: u64 = 64 << 20;
+const NO_RESTORE_POINT: &str =
+    "it has no restore point: check the address, or start a new cluster without --restore";
+
+/// Returns the writes that make the layers above skip so many of the ids that they keep in the catalog.
+pub type SkipIds = fn(&Catalog, u32) -> Vec<CatalogEntry>;
+
+/// B3: how many numbers a restore skips.
+pub(crate) fn random_skip() -> u32 {
+    MIN_SKIP + Uuid::new_v4().as_fields().0 % RANDOM_SKIP
+}
+
+/// What was restored from a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoredBackup {
+    /// When the backup was taken.
+    pub taken_at: Timestamp,
+    /// Topics, without internal ones.
+    pub topics: u64,
+    /// Bytes of records.
+    pub bytes: u64,
+}
+
+struct Logs<'a> {
+    bucket: &'a Bucket,
+    storage: &'a Path,
+    masters: Option<Arc<MasterKeys>>,
+    /// Whether the cluster goes on with this store, which can then keep the older records.
+    keeps_store: bool,
+    /// Is told the bytes written so far.
+    progress: &'a (dyn Fn(u64) + Send + Sync),
+}
+
+impl Logs<'_> {
+    /// Writes all logs, and takes from `metadata` the pointers that will mean nothing. Returns their bytes.
+    #[boxed]
+    async fn write(&self, metadata: &mut Export) -> Result<u64, StoreError> {
+        let view = Arc::new(metadata.view().clone());
+        let keys = Keyring::new(
+            self.masters.as_deref().cloned(),
+            watch::channel(view.clone()).1,
+        );
+        let reader = Reader::new(self.bucket.clone(), CACHE_BYTES, Tasks::new());
+        let done = AtomicU64::new(0);
+        let mut all = Vec::new();
+        for topic in view.topics() {
+            let is_tiered = self.keeps_store && view.catalog.stored_tier_of(topic.id).tiered;
+            let is_whole =
+                !is_tiered || is_groups(&topic.name) || view.cleanup_of(topic.id).compacts();
+            let options = log_options(&topic.settings, &PartitionRecord::default());
+            for (partition, pointer) in view.catalog.pointers(topic.id) {
+                if !is_tiered {
+                    // An election needs the epoch of a log that has no records.
+                    let rest = Pointer {
+                        epoch: pointer.epoch,
+                        ..pointer.emptied()
+                    };
+                    metadata.put(pointer_entry(topic.id, partition, &rest));
+                }
+                let (dir, options) = (
+                    Dir {
+                        topic: topic.id,
+                        partition,
+                    },
+                    options.clone(),
+                );
+                let (reader, keys, done) = (&reader, Some(&keys as &dyn KeySource), &done);
+                all.push(async move {
+                    if pointer.end().0 == 0 {
+                        return Ok(());
+                    }
+                    let log = RemoteLog {
+                        reader,
+                        dir,
+                        upload: &pointer.upload,
+                        keys,
+                    };
+                    let seeding = Seeding::new(log, pointer.start, is_whole);
+                    self.write_log(dir, options, seeding, done).await
+                });
+            }
+        }
+        stream::iter(all)
+            .buffer_unordered(CONCURRENT_LOGS)
+            .try_collect::<()>()
+            .await?;
+        Ok(done.load(Ordering::Relaxed))
+    }
+
+    async fn write_log(
+        &self,
+        dir: Dir,
+        options: LogOptions,
+        mut seeding: Seeding<'_>,
+        done: &AtomicU64,
+    ) -> Result<(), StoreError> {
+        let failed = |error: &dyn std::error::Error| StoreError::Interrupted(chain(error));
+        let path = topics_dir(self.storage)
+            .join(dir.topic.to_string())
+            .join(dir.partition.to_string());
+        let (mut log, _) = off_thread(move || {
+            let (disk, files) = (Arc::new(StdDisk), Arc::new(FileCache::new(4)));
+            PartitionLog::open(disk, files, &path, dir.topic, dir.partition, options)
+                .map_err(|error| failed(&error))
+        })
+        .await?;
+        while let Some(step) = seeding.next().await? {
+            let bytes = step.bytes();
+            log = off_thread(move || {
+                step.apply(&mut log, SystemClock.now())
+                    .map_err(|error| failed(&*error))?;
+                Ok(log)
+            })
+            .await?;
+            (self.progress)(done.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        }
+        off_thread(move || log.close().map_err(|error| failed(&error))).await
+    }
+}
+
+/// Replaces the state of a store that has nothing yet. Elections follow when the node has registered (B2).
+async fn install(
+    store: &Store,
+    metadata: Export,
+    mut entries: Vec<CatalogEntry>,
+    skip_ids: SkipIds,
+) -> Result<(), StoreError> {
+    let (catalog, skip) = (metadata.view().catalog.clone(), random_skip());
+    entries.extend(skip_ids(&catalog, skip));
+    if catalog.get(REVISION).is_some() && catalog.get(SESSION_KEY).is_none() {
+        entries.push(entry(SIGNING_KEY, &directory::hex(&random::<32>())));
+    }
+    let backup = Backup {
+        present: BTreeSet::from([store.node()]),
+        at: SystemClock.now(),
+        export: Some(metadata),
+    };
+    let restore = Restore {
+        survivor: store.node(),
+        skip,
+        backup: Some(backup),
+        entries,
+    };
+    store
+        .restore(restore)
+        .await
+        .map_err(|error| StoreError::Interrupted(chain(&*error)))
+}
+
+/// Removes the entries of a directory that `is_ours` selects.
+async fn clear(dir: PathBuf, is_ours: fn(&str) -> bool) -> Result<(), StoreError> {
+    off_thread(move || {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+            let path = entry.path();
+            if entry.file_name().to_str().is_some_and(is_ours) {
+                let removed = if path.is_dir() {
+                    std::fs::remove_dir_all(path)
+                } else {
+                    std::fs::remove_file(path)
+                };
+                removed.map_err(StoreError::interrupted)?;
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+impl Tiering {
+    /// Refuses to found a cluster on a used store, or to restore one that cannot be restored.
+    #[boxed]
+    pub(crate) async fn check_founding(&self) -> Result<(), OpenError> {
+        let Some(options) = &self.options else {
+            return Ok(());
+        };
+        let checked = async {
+            let (bucket, masters) = (self.bucket()?, self.node.keyring().masters());
+            match options.restore {
+                true => RestorePoint::read(bucket, masters, NO_RESTORE_POINT)
+                    .await
+                    .map(drop),
+                false if claim::is_used(bucket).await? => Err(StoreError::Refused(IS_USED.into())),
+                false => Ok(()),
+            }
+        };
+        checked.await.map_err(|error| unusable(options, error))
+    }
+
+    /// Restores the store's cluster if that was asked for, and this node has founded one that has nothing yet. A
+    /// restore that was interrupted starts over.
+    #[boxed]
+    pub(crate) async fn restore_if_asked(&self) -> Result<(), OpenError> {
+        let store = self.node.store();
+        let Some(options) = self.options.as_ref().filter(|options| options.restore) else {
+            return Ok(());
+        };
+        let restored = async {
+            if self.node.view().applied != 0 || 1 < store.status().voters.len() {
+                return Ok(());
+            }
+            store
+                .read_barrier()
+                .await
+                .map_err(StoreError::interrupted)?;
+            if self.node.view().applied != 0 || !store.is_leader() {
+                return Ok(());
+            }
+            self.restore().await
+        };
+        restored.await.map_err(|error| unusable(options, error))
+    }
+
+    async fn restore(&self) -> Result<(), StoreError> {
+        let (bucket, options, masters) = (
+            self.bucket()?,
+            self.node.options(),
+            self.node.keyring().masters(),
+        );
+        // A wrong master key must not fence the cluster that has the store.
+        RestorePoint::read(bucket, masters.clone(), NO_RESTORE_POINT).await?;
+        let claim = claim::take_over(bucket).await?;
+        let mut point = RestorePoint::read(bucket, masters.clone(), NO_RESTORE_POINT).await?;
+        options
+            .waits
+            .send_replace("it restores its cluster from the object store".into());
+        clear(topics_dir(&options.storage), |name| {
+            name.parse::<Uuid>().is_ok()
+        })
+        .await?;
+        let logs = Logs {
+            bucket,
+            storage: &options.storage,
+            masters,
+            keeps_store: true,
+            progress: &drop,
+        };
+        logs.write(&mut point.metadata).await?;
+        let status = RoundStatus {
+            restorable_at: Some(self.node.now()),
+            ..RoundStatus::default()
+        };
+        let entries = vec![entry(CLAIM, &claim), entry(STATUS, &status)];
+        install(self.node.store(), point.metadata, entries, self.skip_ids).await?;
+        options.waits.send_replace(String::new());
+        let age_s = (self.node.now().0 - point.taken_at.0) / 1000;
+        tracing::warn!(
+            age_s,
+            "restored the cluster from the object store: whatever was not uploaded is lost"
+        );
+        Ok(())
+    }
+}
+
+/// Restores the backup in a directory into `storage`, which must be empty or absent. It is empty after a failure.
+#[boxed]
+pub async fn restore_backup(
+    backup: &Path,
+    storage: &Path,
+    masters: Option<MasterKeys>,
+    progress: &(dyn Fn(u64, u64) + Send + Sync),
+    skip_ids: SkipIds,
+) -> Result<RestoredBackup, ObjectStoreError> {
+    let refused = |error: StoreError| {
+        ObjectStoreError::new(
+            Code::Conflict,
+            format!("cannot restore {}: {error}", backup.display()),
+        )
+    };
+    let (masters, path) = (masters.map(Arc::new), backup.to_owned());
+    let bucket = off_thread(move || Bucket::directory(&path))
+        .await
+        .map_err(refused)?;
+    let absent = "it has no restore point, so it is not a backup, or is incomplete";
+    let point = RestorePoint::read(&bucket, masters.clone(), absent).await;
+    let RestorePoint {
+        taken_at,
+        mut metadata,
+    } = point.map_err(refused)?;
+    let path = storage.to_owned();
+    let lock = off_thread(move || {
+        let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
+        if entries
+            .into_iter()
+            .any(|entry| entry.file_name() != "lost+found")
+        {
+            return Err(StoreError::Refused(format!(
+                "storage {} is not empty",
+                path.display()
+            )));
+        }
+        lock_directory(&path).map_err(StoreError::interrupted)
+    });
+    let _lock = lock.await.map_err(refused)?;
+
+    let view = metadata.view().clone();
+    let pointers = view
+        .topics()
+        .flat_map(|topic| view.catalog.pointers(topic.id));
+    let total = pointers.map(|(_, pointer)| pointer.upload.bytes).sum();
+    let progress = |done| progress(done, total);
+    let logs = Logs {
+        bucket: &bucket,
+        storage,
+        masters,
+        keeps_store: false,
+        progress: &progress,
+    };
+    let restored = async {
+        // The metadata comes last: a node does not start on logs without it.
+        let bytes = logs.write(&mut metadata).await?;
+        let store = Store::open(&storage.join("metadata.db")).await;
+        let store = store.map_err(|error| StoreError::Interrupted(chain(&error)))?;
+        let installed = install(&store, metadata, vec![(CLAIM.into(), None)], skip_ids).await;
+        store.close().await;
+        installed.map(|()| bytes)
+    };
+    let restored = restored.await;
+    if restored.is_err() {
+        let _ = clear(storage.to_owned(), |name| name != "lost+found").await;
+    }
+    Ok(RestoredBackup {
+        taken_at,
+        topics: view
+            .topics()
+            .filter(|topic| !topic.name.is_internal())
+            .count() as u64,
+        bytes: restored.map_err(refused)?,
+    })
+}

@@ -1,0 +1,225 @@
+//! Deletes and evicts the records of tiered partitions, and uploads what cannot wait for a round (PROTOCOL O3).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::claim::LACKS_STORE;
+use super::upload::Led;
+use super::{Tiering, UPLOADS, is_groups};
+use crate::node::Fatal;
+use crate::node::rpc::PartitionKey;
+use crate::partition::{MaintainError, PartitionHandle, chain};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tier::{Commit, Pointer, Retention};
+use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_tier::StoreError;
+
+/// After a failed upload, others wait so long. Rounds try in any case.
+const BACKOFF: Duration = Duration::from_secs(15);
+
+impl Tiering {
+    pub(super) async fn run_upkeep(self: Arc<Self>) {
+        let retry_at = watch::Sender::new(Instant::now());
+        loop {
+            let _ =
+                tokio::time::timeout(self.node.options().maintenance, self.wake.notified()).await;
+            let (catalog, began) = (self.node.store().catalog(), Instant::now());
+            if !catalog.has_object_store() {
+                continue;
+            }
+            if self.options.is_none() {
+                // It joined at the moment when the others claimed the store.
+                tracing::error!(reason = LACKS_STORE, "the node stops");
+                return self.node.fail(Fatal::Metadata);
+            }
+            let mut led = Vec::new();
+            for topic in self.node.topics().values() {
+                if catalog.tier_of(topic.entry.id).tiered && !is_groups(&topic.entry.name) {
+                    led.extend(topic.hosted().filter_map(|handle| Led::new(topic, handle)));
+                }
+            }
+            let each = stream::iter(led);
+            each.for_each_concurrent(UPLOADS, |led| self.look_after(led, began, &retry_at))
+                .await;
+        }
+    }
+
+    async fn look_after(
+        self: &Arc<Self>,
+        led: Led,
+        began: Instant,
+        retry_at: &watch::Sender<Instant>,
+    ) {
+        if let Err(error) = self.enforce_retention(&led, began).await {
+            tracing::debug!(partition = %led.handle.name(), %error, "retention waits");
+        }
+        let limits_disk = self
+            .node
+            .store()
+            .catalog()
+            .tier_of(led.topic.entry.id)
+            .limits_disk();
+        let is_due =
+            *retry_at.borrow() <= began && led.is_due(&self.pointer(&led.handle), limits_disk);
+        let Some(turn) = is_due.then(|| led.handle.try_transfer()).flatten() else {
+            return;
+        };
+        let (tiering, retry_at) = (self.clone(), retry_at.clone());
+        self.spawn("upload", async move {
+            let _turn = turn;
+            match tiering.upload(&led, false, began).await {
+                Ok(()) if limits_disk => drop(tiering.enforce_retention(&led, began).await),
+                Ok(()) => {}
+                // The next round reports it, if it lasts.
+                Err(StoreError::Interrupted(error)) => tracing::debug!(error, "cannot upload"),
+                Err(_) => drop(retry_at.send_replace(Instant::now() + BACKOFF)),
+            }
+        });
+    }
+
+    /// Commits what the topic's limits delete or evict, and then removes it from the disk. Without the store,
+    /// only records that are on disk are deleted, and none are evicted.
+    #[boxed]
+    pub(super) async fn enforce_retention(
+        &self,
+        led: &Led,
+        since: Instant,
+    ) -> Result<(), StoreError> {
+        let (handle, pointer) = (&led.handle, self.pointer(&led.handle));
+        let log_start = handle.reader().log_start();
+        let now = self.node.cluster_time().deletes_by();
+        let keep = self.replicas.needed_from(PartitionKey::of(handle));
+        let (expired, evicted) = self.expired_on_disk(led, &pointer, now, keep).await?;
+        let mut start = pointer.start;
+        if log_start < expired {
+            start = start.max(expired);
+        } else if start < log_start.min(keep) {
+            let cold = self.expired_in_store(led, &pointer, now, log_start.min(keep), since);
+            start = start.max(cold.await.unwrap_or_default());
+        }
+        let mut local_start = log_start;
+        let evicted = evicted.max(pointer.local_start);
+        if log_start.max(start) < evicted && self.confirm(since).await.is_ok() {
+            local_start = evicted;
+        }
+        // A seeded log starts later without any eviction.
+        let cold_end = local_start.min(pointer.upload.end);
+        let is_colder =
+            start.max(pointer.local_start) < cold_end && pointer.upload.manifest.is_some();
+        if pointer.start < start || is_colder {
+            let local_start = if is_colder { cold_end } else { Offset::ZERO };
+            self.commit(Commit {
+                start,
+                local_start,
+                ..led.commit()
+            })
+            .await?;
+        }
+        if log_start < start.max(local_start) {
+            let before = handle.reader().stats().bytes;
+            handle
+                .trim(start.max(local_start))
+                .await
+                .map_err(StoreError::interrupted)?;
+            if local_start <= start {
+                let deleted = before.saturating_sub(handle.reader().stats().bytes);
+                self.node
+                    .stats()
+                    .retention_deleted_bytes
+                    .fetch_add(deleted, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
+
+    /// Where the log on disk would start by the limits of the whole log, and by the local ones.
+    async fn expired_on_disk(
+        &self,
+        led: &Led,
+        pointer: &Pointer,
+        now: Option<Timestamp>,
+        keep: Offset,
+    ) -> Result<(Offset, Offset), StoreError> {
+        if led.handle.reader().stats().segments < 2 {
+            return Ok((Offset::ZERO, Offset::ZERO));
+        }
+        let (settings, uploaded) = (&led.topic.entry.settings, pointer.upload.end);
+        let tier = self.node.store().catalog().tier_of(led.topic.entry.id);
+        let total = (settings.retention_ms, settings.retention_bytes);
+        let local = (tier.local_retention_ms, tier.local_retention_bytes);
+        // By a clock that is not believed, nothing is old.
+        let now = now.unwrap_or_default();
+        let expired = led.handle.with_log(move |log| {
+            Ok((
+                log.expired(total, now, keep)?,
+                log.expired(local, now, uploaded)?,
+            ))
+        });
+        expired.await.map_err(StoreError::interrupted)
+    }
+
+    async fn expired_in_store(
+        &self,
+        led: &Led,
+        pointer: &Pointer,
+        now: Option<Timestamp>,
+        until: Offset,
+        since: Instant,
+    ) -> Result<Offset, StoreError> {
+        let (settings, upload) = (&led.topic.entry.settings, &pointer.upload);
+        let age = now.zip(settings.retention_ms);
+        let retention = Retention {
+            appended_before: age.map(|(now, ms)| Timestamp(now.0.saturating_sub_unsigned(ms))),
+            bytes: settings.retention_bytes,
+        };
+        if !upload
+            .oldest
+            .is_some_and(|oldest| retention.drops(&oldest, upload.bytes))
+        {
+            return Ok(Offset::ZERO);
+        }
+        // While the store hangs, one shared check fails instead of a read for each partition.
+        self.confirm(since).await?;
+        self.cold_store()?
+            .log(led.handle.dir(), upload)
+            .expired(retention, until)
+            .await
+    }
+
+    /// Deletes the records below `before`, wherever they are. Returns the first offset that is left.
+    #[boxed]
+    pub async fn trim(
+        &self,
+        handle: &PartitionHandle,
+        before: Offset,
+    ) -> Result<Offset, MaintainError> {
+        let (key, partition) = (PartitionKey::of(handle), || handle.name().clone());
+        if self.node.store().catalog().tier_of(key.topic).tiered
+            && self.pointer(handle).start < before
+        {
+            let led = self
+                .led(key)
+                .map_err(|_| MaintainError::NotLeader(partition()))?;
+            let commit = Commit {
+                start: before,
+                ..led.commit()
+            };
+            match self.node.store().commit_pointer(commit).await {
+                Ok(true) => {}
+                Ok(false) => return Err(MaintainError::NotLeader(partition())),
+                Err(error) => {
+                    let (partition, reason) = (partition(), chain(&error));
+                    return Err(MaintainError::Storage { partition, reason });
+                }
+            }
+        }
+        handle.trim(before).await?;
+        self.wake.notify_one();
+        Ok(handle.start())
+    }
+}

@@ -1,0 +1,146 @@
+//! The controller deletes the objects that no restore point needs any more (PROTOCOL O5).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+
+use super::{Tiering, UPLOADS};
+use pilgrimage_core::types::TopicId;
+use pilgrimage_metadata::View;
+use pilgrimage_metadata::tier::CLAIM;
+use pilgrimage_tier::claim::Claim;
+use pilgrimage_tier::{Dir, StoreError, sweep};
+
+/// Each sweep writes a restore point, and retention drops objects all the time.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The whole store is listed after so many upload intervals, unless nothing was uploaded.
+const INTERVALS_PER_SURVEY: u32 = 60;
+
+/// For each partition, the sequence numbers of its last upload and of the last one that dropped records.
+type Sequences = BTreeMap<Dir, (u64, u64)>;
+
+/// What this controller's sweeps have dealt with.
+#[derive(Default)]
+struct Progress {
+    surveyed: Option<(Instant, Sequences)>,
+    swept: Sequences,
+    /// Topics that may have objects.
+    topics: BTreeSet<TopicId>,
+    /// Deleted topics that are swept once more: an upload may have been under way.
+    again: BTreeSet<TopicId>,
+}
+
+fn sequences(view: &View) -> Sequences {
+    let all = view.topics().flat_map(|topic| {
+        view.catalog.pointers(topic.id).map(|(partition, pointer)| {
+            let dir = Dir {
+                topic: topic.id,
+                partition,
+            };
+            (dir, (pointer.upload.sequence, pointer.upload.dropped))
+        })
+    });
+    all.collect()
+}
+
+impl Progress {
+    fn dropped(&self, now: &Sequences) -> Vec<Dir> {
+        let is_new =
+            |(dir, new): &(&Dir, &(u64, u64))| self.swept.get(dir).map_or(0, |old| old.1) < new.1;
+        now.iter().filter(is_new).map(|(dir, _)| *dir).collect()
+    }
+}
+
+impl Tiering {
+    pub(super) async fn run_sweeps(self: Arc<Self>, interval: Duration) {
+        let survey_interval = interval.saturating_mul(INTERVALS_PER_SURVEY);
+        let mut progress = Progress::default();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let view = self.node.view();
+            if !(self.node.store().is_leader() && view.catalog.has_object_store()) {
+                progress = Progress::default();
+                continue;
+            }
+            let now = sequences(&view);
+            progress.topics.extend(view.topics().map(|topic| topic.id));
+            let surveyed = progress.surveyed.as_ref();
+            let surveys =
+                surveyed.is_none_or(|(at, then)| survey_interval <= at.elapsed() && *then != now);
+            let is_due = surveys
+                || !progress.again.is_empty()
+                || progress
+                    .topics
+                    .iter()
+                    .any(|id| view.topic_by_id(*id).is_none())
+                || !progress.dropped(&now).is_empty();
+            if is_due && let Err(error) = self.sweep(&mut progress, surveys).await {
+                tracing::warn!(%error, "cannot sweep the object store");
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn sweep(&self, progress: &mut Progress, surveys: bool) -> Result<(), StoreError> {
+        let (store, bucket) = (self.cold_store()?, self.bucket()?);
+        let saved = self.save(false).await?;
+        let generation = saved
+            .catalog
+            .parsed::<Claim>(CLAIM)
+            .map_or(0, |claim| claim.generation);
+        let upload_of = |dir: Dir| saved.catalog.pointer(dir.topic, dir.partition).upload;
+        let now = sequences(&saved);
+        let mut untidy = progress.dropped(&now);
+        if surveys {
+            let found = sweep::survey(bucket, generation, &upload_of).await?;
+            progress
+                .topics
+                .extend(found.iter().map(|(dir, _)| dir.topic));
+            untidy = found
+                .into_iter()
+                .filter_map(|(dir, is_untidy)| is_untidy.then_some(dir))
+                .collect();
+            // A topic that the restore point lacks may be newer than it.
+            self.node
+                .store()
+                .read_barrier()
+                .await
+                .map_err(StoreError::interrupted)?;
+        }
+        let current = self.node.view();
+        let is_deleted =
+            |id: &TopicId| saved.topic_by_id(*id).is_none() && current.topic_by_id(*id).is_none();
+        let deleted: BTreeSet<TopicId> =
+            progress.topics.iter().copied().filter(is_deleted).collect();
+        for topic in &deleted | &progress.again {
+            sweep::topic(bucket, generation, topic).await?;
+        }
+        progress.topics = &progress.topics - &deleted;
+        progress.again = deleted;
+
+        let each = untidy.into_iter().map(|dir| {
+            let upload = upload_of(dir);
+            async move { sweep::partition(store.log(dir, &upload), generation).await }
+        });
+        let results = stream::iter(each.collect::<Vec<_>>()).buffer_unordered(UPLOADS);
+        for error in results
+            .collect::<Vec<_>>()
+            .await
+            .into_iter()
+            .filter_map(Result::err)
+        {
+            match error.bad_object() {
+                Some(_) => tracing::error!(%error, "a partition's objects cannot be swept"),
+                None => return Err(error),
+            }
+        }
+        if surveys {
+            progress.surveyed = Some((Instant::now(), now.clone()));
+        }
+        progress.swept = now;
+        Ok(())
+    }
+}

@@ -1,0 +1,348 @@
+//! A leader uploads its partitions and commits their pointers (PROTOCOL O1 to O3).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::source::LocalSource;
+use super::{Tiering, is_groups};
+use crate::node::Topic;
+use crate::node::rpc::{PartitionKey, ask};
+use crate::partition::PartitionHandle;
+use crate::replica::segment_ms;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tier::{Commit, Pointer};
+use pilgrimage_core::types::{LeaderEpoch, Offset, TopicId};
+use pilgrimage_storage::KeySource;
+use pilgrimage_tier::StoreError;
+use pilgrimage_tier::upload::{Job, MAX_OBJECT_BYTES, Mode, Shape};
+
+/// How long a node works on an [`UploadLed`] before it responds. Its uploads go on.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an upload waits for a new leader's high watermark, and for open transactions.
+const STABLE_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// An upload that had to wait longer than this checks the claim again before it writes.
+const CLAIM_MAX_AGE: Duration = Duration::from_secs(2);
+
+/// Has a leader upload everything that is committed in these partitions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct UploadLed {
+    pub(super) partitions: Vec<PartitionKey>,
+    /// The topic whose records should also leave the disk, as far as its limits say.
+    pub(super) offloads: Option<TopicId>,
+}
+
+/// For `__groups`, the commit that the round makes after all other partitions have made theirs.
+pub(super) type Uploaded = Result<Option<Commit>, StoreError>;
+
+// The response lacks the partitions whose uploads still run.
+ask!(
+    UploadLed,
+    "/tier/upload",
+    Bulk,
+    Vec<(PartitionKey, Uploaded)>
+);
+
+/// A partition that this node leads.
+#[derive(Clone)]
+pub(super) struct Led {
+    pub(super) topic: Arc<Topic>,
+    pub(super) handle: PartitionHandle,
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Led {
+    pub(super) fn new(topic: &Arc<Topic>, handle: &PartitionHandle) -> Option<Self> {
+        let role = handle.role();
+        role.leads.then(|| Self {
+            topic: topic.clone(),
+            handle: handle.clone(),
+            epoch: role.epoch,
+        })
+    }
+
+    /// A commit that changes nothing yet.
+    pub(super) fn commit(&self) -> Commit {
+        Commit {
+            topic: self.topic.entry.id,
+            partition: self.handle.name().partition,
+            epoch: self.epoch,
+            start: Offset::ZERO,
+            local_start: Offset::ZERO,
+            upload: None,
+        }
+    }
+
+    /// Whether compaction has left the store with twice the bytes of the disk.
+    fn is_bloated(&self, pointer: &Pointer) -> bool {
+        self.topic.cleanup.compacts()
+            && 2 * self.handle.reader().stats().bytes < pointer.upload.bytes
+    }
+
+    /// Whether it should upload before the next round.
+    pub(super) fn is_due(&self, pointer: &Pointer, limits_disk: bool) -> bool {
+        let reader = self.handle.reader();
+        let (pending, is_sealed) = reader.bytes_from(pointer.end());
+        let has_more = pointer.end() < reader.last_stable_offset();
+        (has_more && (MAX_OBJECT_BYTES <= pending || (is_sealed && limits_disk)))
+            || pointer.has_deleted_objects()
+            || self.is_bloated(pointer)
+    }
+
+    async fn wait_until(
+        &self,
+        what: &str,
+        holds: impl Fn(&PartitionHandle) -> bool,
+    ) -> Result<(), StoreError> {
+        let deadline = Instant::now() + STABLE_TIMEOUT;
+        while !holds(&self.handle) {
+            if deadline <= Instant::now() {
+                return Err(StoreError::Interrupted(format!(
+                    "{} {what}",
+                    self.handle.name()
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn caught_up(&self) -> Result<(), StoreError> {
+        let is_known =
+            |handle: &PartitionHandle| handle.role().caught_up && handle.role().epoch == self.epoch;
+        self.wait_until("has too few in-sync replicas to know its end", is_known)
+            .await
+    }
+}
+
+impl Tiering {
+    /// The partition, if this node leads it by the metadata that it has applied (R2).
+    pub(super) fn led(&self, key: PartitionKey) -> Result<Led, StoreError> {
+        let view = self.node.view();
+        let epoch = view
+            .partition(key.topic, key.partition)
+            .map(|it| it.leader_epoch);
+        let led = self.node.led_partition(key).ok();
+        let led = led.and_then(|(topic, handle)| Led::new(&topic, &handle));
+        let led = led.filter(|led| Some(led.epoch) == epoch);
+        led.ok_or_else(|| StoreError::interrupted("the leadership of a partition is moving"))
+    }
+
+    /// Serves [`UploadLed`].
+    pub async fn upload_led(self: &Arc<Self>, request: UploadLed) -> Vec<(PartitionKey, Uploaded)> {
+        let asked_at = Instant::now();
+        let is_current = self
+            .node
+            .store()
+            .read_barrier()
+            .await
+            .map_err(StoreError::interrupted);
+        let each = request.partitions.iter().map(|&key| {
+            let (offloads, is_current) = (request.offloads == Some(key.topic), is_current.clone());
+            async move {
+                let uploaded = async {
+                    is_current?;
+                    self.upload_committed(self.led(key)?, offloads, asked_at)
+                        .await
+                };
+                (key, uploaded.await)
+            }
+        });
+        let each: FuturesUnordered<_> = each.collect();
+        each.take_until(tokio::time::sleep(RESPONSE_TIMEOUT))
+            .collect()
+            .await
+    }
+
+    /// The upload runs in its own task, so that it outlasts the request.
+    async fn upload_committed(
+        self: &Arc<Self>,
+        led: Led,
+        offloads: bool,
+        asked_at: Instant,
+    ) -> Uploaded {
+        let is_known = led.caught_up().await;
+        let committed = led.handle.reader().high_watermark();
+        if !offloads && committed <= self.pointer(&led.handle).end() {
+            return is_known.map(|()| None);
+        }
+        let (turn, tiering) = (led.handle.transfer().await, self.clone());
+        let (reply, uploaded) = oneshot::channel();
+        let upload = async move {
+            if is_groups(&led.topic.entry.name) {
+                return tiering.stage_groups(&led, asked_at).await;
+            }
+            let evicts = offloads
+                && tiering
+                    .node
+                    .store()
+                    .catalog()
+                    .tier_of(led.topic.entry.id)
+                    .limits_disk();
+            if evicts {
+                let sealed = led.handle.with_log(|log| log.seal_now()).await;
+                sealed.map_err(StoreError::interrupted)?;
+            }
+            let is_stable =
+                |handle: &PartitionHandle| committed <= handle.reader().last_stable_offset();
+            let is_stable = led
+                .wait_until("has a transaction that is not complete", is_stable)
+                .await;
+            tiering.upload(&led, false, asked_at).await?;
+            if evicts {
+                tiering.enforce_retention(&led, asked_at).await?;
+            }
+            is_stable.map(|()| None)
+        };
+        self.spawn("upload", async move {
+            drop((reply.send(upload.await), turn));
+        });
+        let uploaded = uploaded
+            .await
+            .or(Err(StoreError::interrupted("the node is shutting down")))?;
+        is_known.and(uploaded)
+    }
+
+    /// Uploads a compacted partition's new records, so that compaction may remove their tombstones. With `afresh`,
+    /// replaces all its objects, so that what compaction removed leaves the store too. Failures are only logged.
+    pub async fn upload_compacted(self: &Arc<Self>, handle: &PartitionHandle, afresh: bool) {
+        let key = PartitionKey::of(handle);
+        let is_tiered = self.node.store().catalog().tier_of(key.topic).tiered;
+        let Some(led) = self.led(key).ok().filter(|_| is_tiered) else {
+            return;
+        };
+        let (tiering, (done, ended)) = (self.clone(), oneshot::channel::<()>());
+        let started = async move {
+            let turn = led.handle.transfer().await;
+            self.spawn("upload", async move {
+                if let Err(error) = tiering.upload(&led, afresh, Instant::now()).await {
+                    tracing::warn!(partition = %led.handle.name(), %error, "cannot upload");
+                }
+                drop((done, turn));
+            });
+            let _ = ended.await;
+        };
+        let _ = tokio::time::timeout(RESPONSE_TIMEOUT / 4, started).await;
+    }
+
+    /// Uploads up to the last stable offset. The caller has the partition's turn to transfer.
+    #[boxed]
+    pub(super) async fn upload(
+        &self,
+        led: &Led,
+        mut afresh: bool,
+        asked_at: Instant,
+    ) -> Result<(), StoreError> {
+        let compacts = led.topic.cleanup.compacts();
+        let _keep = compacts.then(|| led.handle.keep());
+        let until = led.handle.reader().last_stable_offset();
+        afresh |= led.is_bloated(&self.pointer(&led.handle));
+        loop {
+            let pointer = self.pointer(&led.handle);
+            // A new leader may not know yet that all uploaded records are committed.
+            let rewrites = std::mem::take(&mut afresh) && pointer.end() <= until;
+            if !(rewrites || pointer.end() < until || pointer.has_deleted_objects()) {
+                return Ok(());
+            }
+            let is_first = pointer.upload.manifest.is_none();
+            let mode = match rewrites || (compacts && is_first) {
+                true => Mode::Afresh,
+                false => Mode::Step,
+            };
+            let start = match is_first {
+                true => pointer.start.max(led.handle.reader().log_start()),
+                false => pointer.start,
+            };
+            let commit = self
+                .stage(led, &pointer, start..until, mode, asked_at)
+                .await?;
+            self.commit(commit).await?;
+        }
+    }
+
+    /// `__groups` is trimmed without a commit, and only a start and an end that were seen together make sense.
+    async fn stage_groups(&self, led: &Led, asked_at: Instant) -> Uploaded {
+        let _keep = led.handle.keep();
+        let (reader, pointer) = (led.handle.reader(), self.pointer(&led.handle));
+        let start = pointer.start.max(reader.log_start());
+        let offsets = start..reader.high_watermark();
+        self.stage(led, &pointer, offsets, Mode::All, asked_at)
+            .await
+            .map(Some)
+    }
+
+    /// Writes the objects for a log that holds `offsets`, and returns the commit that makes them count.
+    #[boxed]
+    async fn stage(
+        &self,
+        led: &Led,
+        pointer: &Pointer,
+        offsets: std::ops::Range<Offset>,
+        mode: Mode,
+        asked_at: Instant,
+    ) -> Result<Commit, StoreError> {
+        let (store, handle, settings) =
+            (self.cold_store()?, &led.handle, &led.topic.entry.settings);
+        let permit = self.uploads.acquire().await;
+        let recently = Instant::now()
+            .checked_sub(CLAIM_MAX_AGE)
+            .unwrap_or(asked_at);
+        let claim = self.confirm(asked_at.max(recently)).await?;
+        let damaged = self.replicas.damaged();
+        let damaged = damaged
+            .iter()
+            .filter(|range| range.partition == *handle.name());
+        let damaged = damaged
+            .map(|range| range.offsets.end)
+            .max()
+            .unwrap_or_default();
+        let job = Job {
+            sink: store.reader.bucket(),
+            source: &LocalSource {
+                replicas: &self.replicas,
+                handle,
+            },
+            keys: Some(&**self.node.keyring() as &dyn KeySource),
+            large_objects: &self.large_objects,
+            dir: handle.dir(),
+            generation: claim.generation,
+            mode,
+            shape: Shape::like_segments(settings.segment_bytes, segment_ms(settings)),
+            now: self.node.now(),
+            start: offsets.start,
+            offsets: handle.reader().log_start()..offsets.end,
+            unchanged_from: damaged.max(handle.reader().horizon().reach),
+        };
+        if mode == Mode::All && offsets.start < job.offsets.start {
+            return Err(StoreError::Interrupted(format!(
+                "{} was shortened meanwhile",
+                handle.name()
+            )));
+        }
+        let upload = job.run(Some(store.log(job.dir, &pointer.upload))).await?;
+        drop(permit);
+        // A directory that was unmounted meanwhile has taken the objects without an error.
+        self.confirm(Instant::now()).await?;
+        Ok(Commit {
+            start: offsets.start,
+            upload: Some(upload),
+            ..led.commit()
+        })
+    }
+
+    pub(super) async fn commit(&self, commit: Commit) -> Result<(), StoreError> {
+        match self.node.store().commit_pointer(commit).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(StoreError::interrupted(
+                "a partition's leader or settings changed during its upload",
+            )),
+            Err(error) => Err(StoreError::interrupted(error)),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The requests that we make of an object store, each with a timeout.
+
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, GetOptions, ObjectStore, PutMode, PutPayload};
+
+use crate::options::Location;
+use crate::s3::Variables;
+use crate::{ObjectStoreOptions, StoreError};
+use pilgrimage_core::telemetry::{OBJECT_STORE_BYTES, OBJECT_STORE_REQUESTS};
+
+/// How long a request may take beyond the time that its bytes need.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// For each page of a listing, and each bulk deletion.
+const BULK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest transfer that is waited for, in bytes per second.
+const MIN_RATE: u64 = 256 << 10;
+/// The most that one S3 request deletes.
+const DELETES: usize = 1000;
+/// The largest object that is read whole.
+const MAX_BYTES: u64 = 1 << 30;
+
+/// Where new objects go: a bucket, or a backup.
+#[async_trait]
+pub trait Sink: Send + Sync {
+    async fn put(&self, path: &str, parts: Vec<Bytes>) -> Result<(), StoreError>;
+}
+
+#[derive(Debug, Clone)]
+pub struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    uses_instance_role: bool,
+}
+
+impl Bucket {
+    /// Blocking; makes no request. With `creates`, a missing directory is created if its parent exists.
+    pub fn open(options: &ObjectStoreOptions, creates: bool) -> Result<Self, StoreError> {
+        match &options.url.0 {
+            Location::S3 { bucket, prefix } => {
+                let variables = Variables::new(&options.variables);
+                let client = variables.client(bucket).map_err(StoreError::Refused)?;
+                let prefix = Path::parse(prefix).unwrap_or_default();
+                Ok(Self {
+                    store: Arc::new(PrefixStore::new(client, prefix)),
+                    uses_instance_role: variables.use_instance_role(),
+                })
+            }
+            Location::Directory(path) => {
+                if creates {
+                    // Opening it says what is wrong.
+                    let _ = std::fs::DirBuilder::new().mode(0o700).create(path);
+                }
+                Self::directory(path)
+            }
+        }
+    }
+
+    /// Blocking.
+    pub fn directory(path: &std::path::Path) -> Result<Self, StoreError> {
+        let refused = |why: &dyn std::fmt::Display| {
+            StoreError::Refused(format!(
+                "the directory {} cannot be opened: {why}",
+                path.display()
+            ))
+        };
+        std::fs::read_dir(path).map_err(|error| refused(&error))?;
+        let store = LocalFileSystem::new_with_prefix(path).map_err(|error| refused(&error))?;
+        let store = store.with_fsync(true).with_automatic_cleanup(true);
+        Ok(Self::new(Arc::new(store)))
+    }
+
+    pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
+        Self {
+            store,
+            uses_instance_role: false,
+        }
+    }
+
+    /// Writes an object unless it exists. Some servers overwrite it anyway.
+    pub(crate) async fn create(&self, path: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.write(path, bytes.into(), PutMode::Create).await
+    }
+
+    async fn write(
+        &self,
+        path: &str,
+        payload: PutPayload,
+        mode: PutMode,
+    ) -> Result<(), StoreError> {
+        let len = payload.content_length() as u64;
+        let put = async {
+            let is_new = mode == PutMode::Create;
+            match self
+                .store
+                .put_opts(&path.into(), payload, mode.into())
+                .await
+            {
+                Err(Error::AlreadyExists { .. }) if is_new => Ok(()),
+                put => put.map(drop),
+            }
+        };
+        count("put", self.within(time_for(len), path, put).await)?;
+        metrics::counter!(OBJECT_STORE_BYTES, "direction" => "up").increment(len);
+        Ok(())
+    }
+
+    pub(crate) async fn get(
+        &self,
+        path: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Bytes, StoreError> {
+        let get = async {
+            let (location, options) = (path.into(), GetOptions::new().with_range(range));
+            let found = self.store.get_opts(&location, options);
+            let found = self.within(TIMEOUT, path, found).await?;
+            let len = found.range.end - found.range.start;
+            if MAX_BYTES < len {
+                return Err(StoreError::Corrupt(path.to_owned()));
+            }
+            self.within(time_for(len), path, found.bytes()).await
+        };
+        let bytes = count("get", get.await)?;
+        metrics::counter!(OBJECT_STORE_BYTES, "direction" => "down").increment(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    /// Calls `each` with the path of every object below `prefix`, in no particular order.
+    pub(crate) async fn list(
+        &self,
+        prefix: &str,
+        mut each: impl FnMut(&str),
+    ) -> Result<(), StoreError> {
+        let mut objects = self.store.list(Some(&prefix.into()));
+        let listed = async {
+            let mut timeout = 2 * TIMEOUT;
+            loop {
+                let next = async { objects.next().await.transpose() };
+                match self.within(timeout, prefix, next).await? {
+                    Some(object) => each(object.location.as_ref()),
+                    None => return Ok(()),
+                }
+                timeout = BULK_TIMEOUT;
+            }
+        };
+        count("list", listed.await)
+    }
+
+    pub(crate) async fn delete(&self, paths: &[String]) -> Result<(), StoreError> {
+        for paths in paths.chunks(DELETES) {
+            let all: Vec<_> = paths.iter().map(|path| Ok(Path::from(&**path))).collect();
+            let mut results = self.store.delete_stream(stream::iter(all).boxed());
+            let deleted = async {
+                while let Some(result) = results.next().await {
+                    if !matches!(result, Err(Error::NotFound { .. })) {
+                        result?;
+                    }
+                }
+                Ok(())
+            };
+            count("delete", self.within(BULK_TIMEOUT, "", deleted).await)?;
+        }
+        Ok(())
+    }
+
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        path: &str,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, StoreError> {
+        let error = match tokio::time::timeout(timeout, request).await {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(error)) => classify(path, &error),
+            Err(_) => {
+                StoreError::Unavailable(format!("no response within {} s", timeout.as_secs()))
+            }
+        };
+        Err(match error {
+            StoreError::Unavailable(why) if self.uses_instance_role => {
+                StoreError::Unavailable(format!(
+                    "{why} (AWS_ACCESS_KEY_ID is not set, so the node uses its instance's role)"
+                ))
+            }
+            error => error,
+        })
+    }
+}
+
+#[async_trait]
+impl Sink for Bucket {
+    async fn put(&self, path: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        let payload = parts.into_iter().collect();
+        self.write(path, payload, PutMode::Overwrite).await
+    }
+}
+
+fn time_for(bytes: u64) -> Duration {
+    TIMEOUT + Duration::from_secs(bytes / MIN_RATE)
+}
+
+fn count<T>(operation: &'static str, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    let outcome = match &result {
+        Ok(_) | Err(StoreError::Missing(_)) => "ok",
+        Err(_) => "error",
+    };
+    metrics::counter!(OBJECT_STORE_REQUESTS, "operation" => operation, "result" => outcome)
+        .increment(1);
+    result
+}
+
+/// The library reports most S3 errors only as text. Their bodies echo the request, and are not passed on whole.
+fn classify(path: &str, error: &Error) -> StoreError {
+    let text = error.to_string();
+    let element = |name: &str| {
+        let (_, rest) = text.split_once(&format!("<{name}>"))?;
+        Some(rest.split_once('<')?.0)
+    };
+    let code = element("Code").unwrap_or_default();
+    let said = element("Message").map(|message| format!("{code}: {message}"));
+    let has_status = |status: u16| text.contains(&format!("status code: {status}"));
+    if code == "NoSuchBucket" {
+        return StoreError::Refused("the object store's bucket does not exist".into());
+    }
+    if matches!(code, "PermanentRedirect" | "AuthorizationHeaderMalformed")
+        || has_status(301)
+        || text.contains("redirect without LOCATION")
+    {
+        return StoreError::Refused(
+            "the object store's bucket is in another region: set AWS_REGION".into(),
+        );
+    }
+    match error {
+        Error::NotFound { .. } => StoreError::Missing(path.to_owned()),
+        // The object is shorter than its manifest says.
+        _ if has_status(416)
+            || text.contains("range was invalid")
+            || text.contains("Out of range of file") =>
+        {
+            StoreError::Corrupt(path.to_owned())
+        }
+        _ if has_status(401) || has_status(403) => StoreError::Refused(format!(
+            "the object store refused the credentials ({})",
+            said.unwrap_or("access denied".into())
+        )),
+        _ => StoreError::Unavailable(said.unwrap_or_else(|| root_cause(error))),
+    }
+}
+
+fn root_cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string().chars().take(300).collect()
+}

@@ -1,0 +1,90 @@
+//! Which cluster may write to the store (PROTOCOL O7). Each restore creates the marker of the next generation.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{Bucket, StoreError, envelope, restore_points};
+
+const OWNER: &str = "owner";
+
+/// The content of a marker, which its cluster also keeps in its metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub generation: u64,
+    pub token: Uuid,
+}
+
+fn path(generation: u64) -> String {
+    format!("{OWNER}/{generation:04}")
+}
+
+async fn read(bucket: &Bucket, generation: u64) -> Result<Option<Claim>, StoreError> {
+    let path = path(generation);
+    match bucket.get(&path, None).await {
+        Err(StoreError::Missing(_)) => Ok(None),
+        bytes => envelope::unpack(&path, &bytes?).map(Some),
+    }
+}
+
+/// 0 if there is no marker.
+async fn last_generation(bucket: &Bucket) -> Result<u64, StoreError> {
+    let mut last = 0;
+    let note = |path: &str| {
+        let number = path.rsplit('/').next().and_then(|name| name.parse().ok());
+        last = last.max(number.unwrap_or(0));
+    };
+    bucket.list(OWNER, note).await?;
+    Ok(last)
+}
+
+/// Whether it belongs to a cluster, or holds a backup.
+pub async fn is_used(bucket: &Bucket) -> Result<bool, StoreError> {
+    Ok(last_generation(bucket).await? != 0 || restore_points::latest(bucket).await?.is_some())
+}
+
+/// Claims an unused store; none if it is used. Repeating it with the same `token` gives the same claim.
+pub async fn first(bucket: &Bucket, token: Uuid) -> Result<Option<Claim>, StoreError> {
+    let claim = Claim {
+        generation: 1,
+        token,
+    };
+    if !is_used(bucket).await? {
+        bucket.create(&path(1), envelope::pack(&claim)?).await?;
+    }
+    let is_own = read(bucket, 1).await? == Some(claim) && read(bucket, 2).await?.is_none();
+    Ok(is_own.then_some(claim))
+}
+
+/// Fences the cluster that has the store. Its latest restore point must be read after this.
+pub async fn take_over(bucket: &Bucket) -> Result<Claim, StoreError> {
+    let claim = Claim {
+        generation: last_generation(bucket).await? + 1,
+        token: Uuid::new_v4(),
+    };
+    let path = path(claim.generation);
+    bucket.create(&path, envelope::pack(&claim)?).await?;
+    match read(bucket, claim.generation).await? == Some(claim) {
+        true => Ok(claim),
+        false => Err(StoreError::Refused(
+            "another node is restoring from the object store at the same time".into(),
+        )),
+    }
+}
+
+impl Claim {
+    /// Fails unless the store has this marker, and no later one.
+    pub async fn confirm(&self, bucket: &Bucket) -> Result<(), StoreError> {
+        let (own, next) = (
+            read(bucket, self.generation),
+            read(bucket, self.generation + 1),
+        );
+        match futures_util::future::try_join(own, next).await? {
+            (Some(own), None) if own == *self => Ok(()),
+            (Some(own), Some(_)) if own == *self => Err(StoreError::TakenOver),
+            _ => Err(StoreError::Refused(
+                "the object store is not this cluster's: it is another one, was emptied, or is not mounted"
+                    .into(),
+            )),
+        }
+    }
+}

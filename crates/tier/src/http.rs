@@ -1,0 +1,70 @@
+//! Carries the S3 client's requests over our version of reqwest.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http_body_util::BodyExt;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use reqwest::{Body, Client, ClientBuilder, Request};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// S3 closes idle connections after 20 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Connector {
+    /// Honours `HTTPS_PROXY`.
+    proxied: Client,
+    /// For loopback and plain HTTP: a proxy must not see the credentials that a metadata service returns.
+    direct: Client,
+}
+
+impl Connector {
+    pub(crate) fn new(trust: impl Fn(ClientBuilder) -> ClientBuilder) -> Result<Self, String> {
+        let build = |builder: ClientBuilder| {
+            let builder = trust(builder)
+                .redirect(reqwest::redirect::Policy::none())
+                .connect_timeout(CONNECT_TIMEOUT)
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")));
+            builder.build().map_err(|error| error.to_string())
+        };
+        Ok(Self {
+            proxied: build(Client::builder())?,
+            direct: build(Client::builder().no_proxy())?,
+        })
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Connector {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let request = Request::try_from(request.map(Body::wrap)).map_err(failure)?;
+        let url = request.url();
+        let client = match url.scheme() == "http" || pilgrimage_tls::is_loopback(url) {
+            true => &self.direct,
+            false => &self.proxied,
+        };
+        let response = http::Response::from(client.execute(request).await.map_err(failure)?);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(failure))))
+    }
+}
+
+/// Every request of ours may be repeated.
+fn failure(error: reqwest::Error) -> HttpError {
+    let kind = match error.is_connect() {
+        true => HttpErrorKind::Connect,
+        false => HttpErrorKind::Request,
+    };
+    HttpError::new(kind, error.without_url())
+}

@@ -1,0 +1,181 @@
+//! A partition's records in the store, as one upload left them.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::manifest::{Block, Manifest, Object};
+use crate::reader::Piece;
+use crate::writer::block_cipher;
+use crate::{Dir, Reader, StoreError};
+use pilgrimage_core::record::Header;
+use pilgrimage_core::tier::{Retention, Upload};
+use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_storage::KeySource;
+
+/// Blocks that are fetched ahead of a sequential reader.
+const PREFETCH: usize = 4;
+
+#[derive(Clone, Copy)]
+pub struct RemoteLog<'a> {
+    pub reader: &'a Arc<Reader>,
+    pub dir: Dir,
+    pub upload: &'a Upload,
+    pub keys: Option<&'a dyn KeySource>,
+}
+
+impl RemoteLog<'_> {
+    pub(crate) async fn manifest(&self) -> Result<Arc<Manifest>, StoreError> {
+        match &self.upload.manifest {
+            Some(name) => self.page(name).await,
+            None => Ok(Arc::default()),
+        }
+    }
+
+    pub(crate) async fn page(&self, name: &str) -> Result<Arc<Manifest>, StoreError> {
+        self.reader.list(self.dir.path(name)).await
+    }
+
+    /// The page that lists the first object at or after `offset`, or else the manifest.
+    async fn list_at(&self, offset: Offset) -> Result<Arc<Manifest>, StoreError> {
+        let manifest = self.manifest().await?;
+        match manifest.pages_from(offset).first() {
+            Some(page) => self.page(&page.name).await,
+            None => Ok(manifest),
+        }
+    }
+
+    /// Stored batches from the one that holds `offsets.start`: about `max_bytes`, at least one, and at most a
+    /// block. Nothing is prefetched beyond `offsets.end`.
+    pub async fn read(
+        &self,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<Bytes, StoreError> {
+        let from = offsets.start;
+        let list = self.list_at(from).await?;
+        let objects = list.objects_from(from);
+        let base = objects
+            .first()
+            .map_or(self.upload.end, |object| object.base);
+        let blocks = objects.iter().flat_map(|object| self.blocks(object));
+        let mut blocks = blocks.skip_while(|(block, _)| block.end <= from);
+        let Some((block, piece)) = blocks.next().filter(|_| base <= from) else {
+            return Err(StoreError::Lost { end: base });
+        };
+        if self.is_sequential(&list, from) {
+            let mut end = block.end;
+            for (next, piece) in blocks.take(PREFETCH) {
+                if std::mem::replace(&mut end, next.end) < offsets.end {
+                    self.reader.prefetch(&piece);
+                }
+            }
+        }
+        let bytes = self.open(block, &piece, self.reader.block(&piece).await?)?;
+        batches_from(&bytes, from, max_bytes).ok_or(StoreError::Corrupt(piece.path))
+    }
+
+    fn blocks<'o>(&self, object: &'o Object) -> impl Iterator<Item = (&'o Block, Piece)> + use<'o> {
+        let (path, mut end) = (self.dir.path(&object.name), 0);
+        object.blocks.iter().map(move |block| {
+            let range = end..end + u64::from(block.len);
+            end = range.end;
+            let (path, crc) = (path.clone(), block.crc);
+            (block, Piece { path, range, crc })
+        })
+    }
+
+    /// Whether the block before the one at `from` was read recently.
+    fn is_sequential(&self, list: &Manifest, from: Offset) -> bool {
+        let started = list.objects.partition_point(|object| object.base <= from);
+        let near = &list.objects[started.saturating_sub(2)..started];
+        let blocks = near.iter().flat_map(|object| self.blocks(object));
+        let before = blocks.take_while(|(block, _)| block.end <= from).last();
+        before.is_some_and(|(_, piece)| self.reader.has(&piece))
+    }
+
+    fn open(&self, block: &Block, piece: &Piece, bytes: Bytes) -> Result<Bytes, StoreError> {
+        let Some(id) = block.key else {
+            return Ok(bytes);
+        };
+        let keys = self
+            .keys
+            .ok_or_else(|| StoreError::interrupted("there is no master key"))?;
+        let key = keys.data_key(self.dir.topic, Some(id));
+        let cipher = block_cipher(&key.map_err(StoreError::interrupted)?, &piece.path);
+        let opened = cipher.open(&bytes, &block.end.0.to_le_bytes());
+        Ok(opened
+            .or(Err(StoreError::Corrupt(piece.path.clone())))?
+            .into())
+    }
+
+    /// Where to read for the first record of `time` or later at or after `from`; none if there is no such record.
+    pub async fn seek(&self, time: Timestamp, from: Offset) -> Result<Option<Offset>, StoreError> {
+        let find = |list: &Manifest| {
+            list.objects_from(from).iter().find_map(|object| {
+                let bases =
+                    std::iter::once(object.base).chain(object.blocks.iter().map(|it| it.end));
+                let mut blocks = bases.zip(&object.blocks);
+                let found = blocks.find(|(_, block)| from < block.end && time <= block.max_time);
+                found.map(|(base, _)| base.max(from))
+            })
+        };
+        let manifest = self.manifest().await?;
+        for page in manifest.pages_from(from) {
+            if time <= page.max_time
+                && let Some(found) = find(&*self.page(&page.name).await?)
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(find(&manifest))
+    }
+
+    /// The end of the objects that `retention` drops, but at most `until`. Makes no request unless it drops one.
+    pub async fn expired(&self, retention: Retention, until: Offset) -> Result<Offset, StoreError> {
+        let mut total = self.upload.bytes;
+        let oldest = self.upload.oldest.filter(|it| retention.drops(it, total));
+        let Some(oldest) = oldest else {
+            return Ok(Offset::ZERO);
+        };
+        let mut end = oldest.end;
+        total -= oldest.bytes;
+        while end < until {
+            let list = self.list_at(end).await?;
+            let next = list.objects_from(end).first().map(Object::as_oldest);
+            match next.filter(|next| retention.drops(next, total)) {
+                Some(next) => (end, total) = (next.end, total.saturating_sub(next.bytes)),
+                None => break,
+            }
+        }
+        Ok(end.min(until))
+    }
+
+    /// The names of all its objects.
+    pub(crate) async fn names(&self) -> Result<BTreeSet<String>, StoreError> {
+        let manifest = self.manifest().await?;
+        let mut names: BTreeSet<String> = manifest.names(manifest.start).cloned().collect();
+        names.extend(self.upload.manifest.clone());
+        for page in &manifest.pages {
+            names.extend(self.page(&page.name).await?.names(manifest.start).cloned());
+        }
+        Ok(names)
+    }
+}
+
+fn batches_from(block: &Bytes, from: Offset, max_bytes: usize) -> Option<Bytes> {
+    let (mut start, mut end) = (0, 0);
+    while end < block.len() {
+        let header = Header::parse(&block[end..]).ok()?;
+        let next = Some(end + header.batch_len as usize).filter(|next| *next <= block.len())?;
+        if header.end_offset() <= from {
+            start = next;
+        } else if start < end && max_bytes < next - start {
+            break;
+        }
+        end = next;
+    }
+    (start < end).then(|| block.slice(start..end))
+}
