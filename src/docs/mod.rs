@@ -1,6 +1,9 @@
 //! The manual. Its pages link to each other by file name, so follow those links in the repository.
+//! The README lists them in the order of reading.
 // Only rustdoc reads the pages, so that editing one recompiles nothing.
 #![cfg_attr(not(doc), allow(missing_docs))]
+
+// Start
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("concepts.md"))]
 pub mod concepts {}
@@ -8,14 +11,13 @@ pub mod concepts {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("tour.md"))]
 pub mod tour {}
 
+// Guides
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("producing.md"))]
 pub mod producing {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("reading.md"))]
 pub mod reading {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("http_input.md"))]
-pub mod http_input {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("delivery.md"))]
 pub mod delivery {}
@@ -26,14 +28,11 @@ pub mod consumers {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("queues.md"))]
 pub mod queues {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("push.md"))]
-pub mod push {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("kafka.md"))]
-pub mod kafka {}
-
 #[cfg_attr(any(doc, doctest), doc = include_str!("transactions.md"))]
 pub mod transactions {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("push.md"))]
+pub mod push {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("compaction.md"))]
 pub mod compaction {}
@@ -44,26 +43,22 @@ pub mod schemas {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("topic_schemas.md"))]
 pub mod topic_schemas {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("kafka.md"))]
+pub mod kafka {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("console.md"))]
 pub mod console {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("embedding.md"))]
 pub mod embedding {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("settings.md"))]
-pub mod settings {}
+// Operations
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("deployment.md"))]
 pub mod deployment {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("operations.md"))]
-pub mod operations {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("metrics.md"))]
-pub mod metrics {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("troubleshooting.md"))]
-pub mod troubleshooting {}
+#[cfg_attr(any(doc, doctest), doc = include_str!("kubernetes.md"))]
+pub mod kubernetes {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("security.md"))]
 pub mod security {}
@@ -74,26 +69,39 @@ pub mod tls {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("encryption.md"))]
 pub mod encryption {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("operations.md"))]
+pub mod operations {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("autoscaling.md"))]
 pub mod autoscaling {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("kubernetes.md"))]
-pub mod kubernetes {}
+#[cfg_attr(any(doc, doctest), doc = include_str!("metrics.md"))]
+pub mod metrics {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("performance.md"))]
-pub mod performance {}
+#[cfg_attr(any(doc, doctest), doc = include_str!("troubleshooting.md"))]
+pub mod troubleshooting {}
+
+// Reference
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("settings.md"))]
+pub mod settings {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("http_input.md"))]
+pub mod http_input {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
+pub mod storage {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("guarantees.md"))]
 pub mod guarantees {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("verification.md"))]
-pub mod verification {}
+#[cfg_attr(any(doc, doctest), doc = include_str!("performance.md"))]
+pub mod performance {}
+
+// Internals
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("architecture.md"))]
 pub mod architecture {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
-pub mod storage {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("replication.md"))]
 pub mod replication {}
@@ -103,3 +111,6 @@ pub mod protocol {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("log_format.md"))]
 pub mod log_format {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("verification.md"))]
+pub mod verification {}

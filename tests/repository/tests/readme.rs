@@ -49,8 +49,8 @@ fn every_promise_names_tests_that_exist() {
         .iter()
         .map(|path| fs::read_to_string(path).unwrap())
         .collect();
-    let promises = read("src/docs/guarantees.md");
-    let named: Vec<&str> = quoted(&promises)
+    let promises = read("src/docs/verification.md");
+    let named: Vec<&str> = quoted(section(&promises, "## Guarantees and their tests"))
         .into_iter()
         .filter(|name| 3 < name.matches('_').count())
         .collect();
@@ -163,6 +163,28 @@ fn the_readme_is_short_and_lists_every_page() {
         .filter(|path| !readme.contains(&format!("]({path})")))
         .collect();
     assert_eq!(unlisted, Vec::<String>::new());
+}
+
+/// Words are counted as by `wc -w`, so code and the bars of tables count too.
+#[test]
+fn the_pages_for_users_fit_one_afternoon() {
+    const MAX_WORDS: usize = 28_000;
+    let internals = [
+        "architecture",
+        "log_format",
+        "protocol",
+        "replication",
+        "verification",
+    ]
+    .map(|name| format!("src/docs/{name}.md"));
+    let pages: Vec<(usize, String)> = documents()
+        .into_iter()
+        .filter(|path| path.starts_with("src/docs/") && !internals.contains(path))
+        .map(|path| (read(&path).split_whitespace().count(), path))
+        .collect();
+    let words: usize = pages.iter().map(|(words, _)| words).sum();
+    assert!(20 < pages.len(), "{pages:?}");
+    assert!(words <= MAX_WORDS, "{words} words: {pages:?}");
 }
 
 /// The public fields of a struct.
