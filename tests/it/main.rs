@@ -39,6 +39,7 @@ mod encryption;
 mod exact_input;
 mod faces;
 mod followers;
+mod guides;
 mod heartbeats;
 mod idempotence;
 mod journal;
