@@ -7,6 +7,7 @@
 mod kafka;
 mod node_config;
 mod nodes;
+mod object_store;
 mod scaler;
 mod security;
 mod units;

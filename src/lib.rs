@@ -38,29 +38,32 @@ pub mod auth {
 /// The embedded API. A program that embeds a [`Broker`] can do everything that the HTTP API can, without a listener.
 pub mod broker {
     pub use pilgrimage_broker::{
-        AccessError, Acks, Acquire, Asked, AuthError, AuthOptions, Broker, BrokerError, Brokers,
-        ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer, ConsumerError,
-        Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange,
-        DecodedRecord, Elsewhere, EncryptionError, ExtraOptions, Fatal, FetchError, Fetched,
-        Finding, FinishedMessages, FinishedOffsets, From, GroupDescription, GroupError,
+        AccessError, Acks, Acquire, Asked, AuthError, AuthOptions, Backup, Broker, BrokerError,
+        Brokers, ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer,
+        ConsumerError, Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState,
+        DamagedRange, DecodedRecord, Elsewhere, EncryptionError, ExtraOptions, Fatal, FetchError,
+        Fetched, Finding, FinishedMessages, FinishedOffsets, From, GroupDescription, GroupError,
         GroupRecord, HeldPartition, Lags, Listed, ListedGroup, ListedQueue, Load, LookupError,
-        MasterKeys, Message, MetadataReport, NodeDescription, NodeReport, OffsetReset, OidcOptions,
-        Once, OpenError, Options, Page, PartitionCounts, PartitionOffset, PartitionProgress,
-        PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
-        Process, Produce, ProduceError, Produced, QueueDescription, QueuePartition, RecordList,
-        Recovered, ReplicaMove, ResetOffsets, RouteError, SESSION, Scrub, Severity, Skipped,
-        Source, StartOptions, Status, Subscription, TopicDescription, TopicError, TopicSchemaError,
+        MasterKeys, Message, MetadataReport, NodeDescription, NodeReport, ObjectStorage,
+        ObjectStoreError, ObjectStoreOptions, ObjectStoreStatus, ObjectStoreUrl, OffsetReset,
+        OidcOptions, Once, OpenError, Options, Page, PartitionCounts, PartitionOffset,
+        PartitionProgress, PartitionStatus, PartitionStorage, Passed, PassedAnswer, PassedRequest,
+        Place, Placed, Poll, Polled, Portion, Process, Produce, ProduceError, Produced,
+        QueueDescription, QueuePartition, RecordList, Recovered, ReplicaMove, ResetOffsets,
+        RestoredBackup, RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions,
+        Status, Subscription, TopicDescription, TopicError, TopicSchemaError, TopicStorage,
         Transacted, TransactionRequest, UnknownPartition, UserBroker, Verdict, Worker,
+        restore_backup,
     };
 }
 
 /// The HTTP client. It is also a crate of its own, `pilgrimage-client`.
 pub mod client {
     pub use pilgrimage_client::{
-        Acks, Batches, Client, ClientError, ClientOptions, ClientSecurity, Consumer, ConsumerError,
-        Creation, Credentials, Follow, Idempotency, InvalidPosition, LatestValue, ListTopics,
-        NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish, RawRecord, Read,
-        ReadBatches, RegistryClientError, Start, Verdict, Worker,
+        Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
+        Consumer, ConsumerError, Creation, Credentials, Follow, Idempotency, InvalidPosition,
+        LatestValue, ListTopics, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer,
+        Publish, RawRecord, Read, ReadBatches, RegistryClientError, Start, Verdict, Worker,
     };
 }
 
@@ -200,12 +203,13 @@ pub mod telemetry {
         COMPACTION_LAST_RUN_SECONDS, COMPACTION_REMOVED_RECORDS, COMPACTION_SAVED_BYTES,
         COMPRESSION_SAVED_BYTES, CONNECTIONS, CONTROLLER, COORDINATOR_AUDITS, COORDINATORS_ASTRAY,
         CORRUPT_READS, DAMAGED_RANGES, DISK_FREE, DISK_TOTAL, DUPLICATES, FSYNC_SECONDS, FSYNCS,
-        GROUP_LAG, INVARIANT_VIOLATIONS, NODES_FENCED, OFFLINE_PARTITIONS, PEER_REFUSED,
-        QUEUE_DIED, QUEUE_MESSAGES, RECORDS_IN, RECORDS_OUT, RECOVERY_TRUNCATED_BYTES,
-        REPAIRED_RANGES, REPLICATED_BYTES, REQUEST_SECONDS, REQUESTS, RETENTION_DELETED_BYTES,
-        RETENTION_PAUSED, SCRUBBED_BYTES, SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS,
-        SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED, SUBSCRIPTION_STATE, Stats,
-        TLS_CERTIFICATE_EXPIRY, TOPIC_BYTES, TOPIC_RECORDS, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC,
-        UNDER_REPLICATED,
+        GROUP_LAG, INVARIANT_VIOLATIONS, NODES_FENCED, OBJECT_STORE_BYTES,
+        OBJECT_STORE_CACHE_BYTES, OBJECT_STORE_CORRUPT, OBJECT_STORE_REQUESTS, OFFLINE_PARTITIONS,
+        PEER_REFUSED, QUEUE_DIED, QUEUE_MESSAGES, RECORDS_IN, RECORDS_OUT,
+        RECOVERY_TRUNCATED_BYTES, REPAIRED_RANGES, REPLICATED_BYTES, REQUEST_SECONDS, REQUESTS,
+        RESTORE_POINT_AGE, RETENTION_DELETED_BYTES, RETENTION_PAUSED, SCRUBBED_BYTES,
+        SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED,
+        SUBSCRIPTION_FAILED, SUBSCRIPTION_STATE, Stats, TLS_CERTIFICATE_EXPIRY, TOPIC_BYTES,
+        TOPIC_RECORDS, TOPIC_REMOTE_BYTES, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC, UNDER_REPLICATED,
     };
 }

@@ -153,6 +153,7 @@ impl Running {
             push_allow,
             push_hosts,
             kafka,
+            object_store,
         } = config;
         let provider = scaler.provider(&base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
@@ -179,6 +180,7 @@ impl Running {
         extra.master_keys = master_keys;
         extra.push_allow = push_allow;
         extra.push_hosts = push_hosts;
+        extra.object_store = object_store;
         Self::launch(base, extra, kafka, tls, is_secured, enable_auth)
             .await
             .map(|running| running.with_autoscaler(provider))
@@ -391,13 +393,24 @@ impl Running {
     /// and close.
     ///
     /// # Errors
-    /// What did not end in time; the storage is closed all the same.
+    /// What did not end in time; the storage is closed all the same. A single node whose last upload to its object
+    /// store failed names the task `final-upload`, and
+    /// [`final_upload_error`](broker::ObjectStorage::final_upload_error) has the cause.
     pub async fn shutdown(self) -> Result<(), ServerError> {
         self.stop.cancel();
         let drained = self.tasks.shutdown(DRAIN).await;
         self.brokers.close().await;
+        let storage = self.brokers.own().object_storage();
         let rest = self.broker_tasks.shutdown(REST).await;
-        drained.and(rest).map_err(Into::into)
+        let uploaded = match storage.final_upload_error() {
+            None => Ok(()),
+            // The released `ServerError` cannot gain a variant.
+            Some(_) => Err(Unfinished {
+                late: vec!["final-upload"],
+                ..Unfinished::default()
+            }),
+        };
+        uploaded.and(drained).and(rest).map_err(Into::into)
     }
 }
 

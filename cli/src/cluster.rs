@@ -1,13 +1,14 @@
 //! The cluster: `cluster status|reassign|lead|finalize|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{ClusterDetails, ClusterLevel, Copying, Finding};
+use pilgrimage::api::v1::{ClusterDetails, ClusterLevel, Copying, Finding, ObjectStoreState};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::failure::Failure;
 use crate::moving::{self, Wait};
+use crate::object_storage;
 use crate::output::{self, Output, bytes};
 use crate::recover::{self, RecoverArgs};
 use crate::target::Target;
@@ -59,15 +60,24 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
         Action::Recover(args) => recover::run(args, output).await,
         Action::Status => {
             let client = client()?;
-            let (cluster, level) = tokio::join!(client.cluster_details(), client.cluster_level());
+            let (cluster, level, store) = tokio::join!(
+                client.cluster_details(),
+                client.cluster_level(),
+                client.object_store()
+            );
             let level = match level {
                 // A node of an older version has no such route.
                 Err(error) if error.status() == Some(404) => None,
                 level => Some(level),
             };
+            let store = match store {
+                Err(error) if error.status() == Some(404) => Ok(None),
+                store => store.map(|store| store.state),
+            };
             let status = Status {
                 cluster: cluster?,
                 levels: level.transpose()?,
+                object_store: store?,
             };
             output.one(&status, || shown(&status))
         }
@@ -146,6 +156,8 @@ struct Status {
     #[serde(flatten)]
     cluster: ClusterDetails,
     levels: Option<ClusterLevel>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_store: Option<ObjectStoreState>,
 }
 
 /// The cluster's level, and the highest that each node supports if they differ from it.
@@ -173,7 +185,10 @@ fn level_line(levels: &ClusterLevel) -> String {
     )
 }
 
-fn shown(Status { cluster, levels }: &Status) -> String {
+fn shown(status: &Status) -> String {
+    let Status {
+        cluster, levels, ..
+    } = status;
     let counts = &cluster.partitions;
     let controller = cluster.controller.as_deref().unwrap_or("none");
     let health = match cluster.findings.first() {
@@ -206,6 +221,8 @@ fn shown(Status { cluster, levels }: &Status) -> String {
             ),
         ),
     ];
+    let store = status.object_store.as_ref().map(object_storage::summary);
+    fields.extend(store.map(|summary| ("Object store", summary)));
     let listeners = cluster
         .nodes
         .iter()

@@ -4,6 +4,7 @@
 mod acls;
 mod api_keys;
 mod autoscaler;
+mod backup;
 mod bench;
 mod brokers;
 mod cluster;
@@ -26,6 +27,7 @@ mod log;
 mod login;
 mod moving;
 mod node;
+mod object_storage;
 mod output;
 mod printer;
 mod probe;
@@ -96,6 +98,8 @@ enum Command {
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
     Autoscaler(autoscaler::AutoscalerArgs),
+    Backup(backup::BackupArgs),
+    Restore(backup::RestoreArgs),
     Context(context::ContextArgs),
     Login(login::LoginArgs),
     /// Revoke the stored session and remove the login from this machine.
@@ -142,6 +146,8 @@ impl Cli {
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
             Command::Autoscaler(args) => autoscaler::run(args, &target, output).await,
+            Command::Backup(args) => backup::backup(args, &target, output).await,
+            Command::Restore(args) => backup::restore(args, output).await,
             Command::Context(args) => context::run(args, &target.tls, output),
             Command::Login(args) => login::login(args, &target, output).await,
             Command::Logout => login::logout(&target, output).await,
@@ -255,6 +261,12 @@ mod tests {
             "topic list",
             "topic create orders --partitions 3 --retention 7d --compression zstd",
             "topic alter orders --retention none --retention-bytes 10GiB",
+            "topic create orders --tiered --local-retention 0 --local-retention-bytes 1GiB",
+            "topic alter orders --tiered false --local-retention none",
+            "topic offload orders",
+            "start --object-store s3://b/p --restore --upload-interval 10s",
+            "backup monday",
+            "restore monday --storage data --master-key-file key",
             "topic describe orders",
             "topic delete orders --yes",
             "topic trim orders --partition 0 --before 5",
@@ -341,6 +353,8 @@ mod tests {
             "topic create orders --retention soon",
             "topic trim orders --partition 0",
             "topic recover orders",
+            "topic alter orders --tiered maybe",
+            "backup",
             "produce orders --acks some",
             "produce orders --key k --key-separator :",
             "--output xml node",

@@ -1,6 +1,7 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
 mod kafka;
+mod object_store;
 mod push;
 mod scaler;
 mod security;
@@ -238,6 +239,8 @@ pub(crate) struct StartArgs {
     push: push::PushArgs,
     #[command(flatten)]
     kafka: kafka::KafkaArgs,
+    #[command(flatten)]
+    object_store: object_store::ObjectStoreArgs,
 }
 
 impl StartArgs {
@@ -269,6 +272,7 @@ impl StartArgs {
         self.scaler.apply(&mut options);
         self.push.apply(&mut options);
         self.kafka.apply(&mut options);
+        self.object_store.apply(&mut options);
         options.bootstrap_expect = self.bootstrap_expect;
         options
     }
@@ -342,7 +346,7 @@ impl From<ServerError> for Failure {
             // These say themselves what to do.
             ServerError::Open(OpenError::Join { .. }) => failure,
             ServerError::Open(OpenError::Unusable { reason, .. })
-                if reason.contains("master key") =>
+                if reason.contains("master key") || reason.contains("object store") =>
             {
                 failure
             }
@@ -404,7 +408,7 @@ async fn run_node(
             return local_cluster::write_reports(&running, ids).await;
         }
         // Whether anybody reads this is not what the node lives for.
-        let _ = output::line(&greeting(config, &running, &url));
+        let _ = output::line(&greeting(node_config, &running, &url));
         std::future::pending().await
     };
     let mut spare = 0;
@@ -426,6 +430,7 @@ async fn run_node(
             server::interrupted().await;
         }
     };
+    let storage = running.broker().object_storage();
     let ended = tokio::select! {
         ended = running.shutdown() => ended,
         () = hurried => {
@@ -434,6 +439,12 @@ async fn run_node(
         }
     };
     drop(registration);
+    if let (None, Some(error)) = (&failed, storage.final_upload_error()) {
+        return Err(Failure::failed(format!(
+            "the final upload to the object store failed: {error}"
+        ))
+        .hint("keep the data directory: it has records that cannot be restored from the store"));
+    }
     Ok(failed.map_or(ended, Err)?)
 }
 
@@ -493,7 +504,7 @@ pub(crate) fn reachable(scheme: &str, address: SocketAddr) -> String {
     format!("{scheme}://{}", SocketAddr::new(ip, address.port()))
 }
 
-fn greeting(config: &Config, running: &Running, url: &str) -> String {
+fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
     let storage = absolute(running.storage());
     let mut fields = vec![
         ("  Console", format!("{url}/")),
@@ -506,13 +517,14 @@ fn greeting(config: &Config, running: &Running, url: &str) -> String {
             .kafka_address()
             .map(|at| ("  Kafka", at.to_string())),
     );
+    fields.extend(store_field(config));
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
     let catching_up = running.broker().is_refilling();
     format!(
         "{}\n{}",
-        headline(&config.id, catching_up),
+        headline(&config.base.id, catching_up),
         output::fields(&fields)
     )
 }
@@ -526,6 +538,11 @@ fn headline(id: impl std::fmt::Display, catching_up: bool) -> String {
         false => "",
     };
     format!("Broker {id} is ready.{note}")
+}
+
+/// The greeting's line about the object store, if there is one.
+pub(crate) fn store_field(config: &NodeConfig) -> Option<(&'static str, String)> {
+    Some(("  Store", config.object_store.as_ref()?.url.to_string()))
 }
 
 /// The greeting's line about a generated admin password.

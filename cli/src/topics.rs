@@ -1,9 +1,9 @@
-//! Topics: `topic create|list|describe|alter|delete|compact|trim|recover`.
+//! Topics: `topic create|list|describe|alter|delete|compact|offload|trim|recover`.
 
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{PartitionInfo, TopicDetails, TopicEncryption, TopicSummary};
+use pilgrimage::api::v1::{PartitionDetails, TopicDetails, TopicEncryption, TopicSummary};
 use pilgrimage::types::{
     Compression, Durability, Offset, Partition, TimestampType, TopicConfigPatch, TopicName,
     TopicPatch, UncleanElection, limits,
@@ -12,12 +12,13 @@ use serde::Serialize;
 
 use crate::compaction::{self, CleanupArgs};
 use crate::failure::Failure;
+use crate::object_storage::{self, TierArgs};
 use crate::output::{self, Output, bytes, millis};
 use crate::target::Target;
 use crate::topic_growth::{self, MaxPartitions};
 use crate::{input, keys, node};
 
-/// Create, list, describe, alter, delete, compact, trim and recover topics.
+/// Create, list, describe, alter, delete, compact, offload, trim and recover topics.
 #[derive(Debug, Args)]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
@@ -64,6 +65,11 @@ enum Action {
         /// The topic's name.
         name: TopicName,
     },
+    /// Upload a topic to the object store now, with all group offsets and metadata.
+    Offload {
+        /// The topic's name.
+        name: TopicName,
+    },
     /// Delete the records of a partition below an offset.
     Trim {
         /// The topic.
@@ -107,6 +113,8 @@ struct Settings {
     retention_bytes: Option<Bound>,
     #[command(flatten)]
     cleanup: CleanupArgs,
+    #[command(flatten)]
+    tier: TierArgs,
     /// Size at which a segment is sealed.
     #[arg(long, value_name = "SIZE", value_parser = input::size)]
     segment_bytes: Option<u64>,
@@ -151,9 +159,9 @@ impl FromStr for Copies {
 
 /// A bound that can be lifted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Bound(Option<u64>);
+pub(crate) struct Bound(pub(crate) Option<u64>);
 
-fn optional(
+pub(crate) fn optional(
     parse: fn(&str) -> Result<u64, String>,
 ) -> impl Fn(&str) -> Result<Bound, String> + Clone + Send + Sync + 'static {
     move |text| {
@@ -215,7 +223,9 @@ impl Settings {
                 }
             }),
         };
-        Ok((settings, cleanup).into())
+        let mut patch = TopicConfigPatch::from((settings, cleanup));
+        patch.tier = self.tier.patch();
+        Ok(patch)
     }
 }
 
@@ -223,7 +233,7 @@ impl Settings {
 struct Described<'a> {
     #[serde(flatten)]
     topic: &'a TopicDetails,
-    partition_list: &'a [PartitionInfo],
+    partition_list: &'a [PartitionDetails],
     #[serde(skip_serializing_if = "Option::is_none")]
     max_partitions: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -257,7 +267,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         }
         Action::Describe { name } => {
             let topic = client.topic_details(&name).await?;
-            let partitions = client.partitions(&name).await?.partitions;
+            let partitions = client.partition_details(&name).await?.partitions;
             let nodes = match client.nodes().await {
                 // Corrupt ranges are shown only to a caller who may describe the cluster.
                 Err(error) if error.status() == Some(403) => Vec::new(),
@@ -275,6 +285,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 },
                 || {
                     let partitions = list_partitions(&partitions)
+                        + &object_storage::describe(&topic, &partitions)
                         + &topic_growth::describe(max_partitions)
                         + &keys::describe(encryption.as_ref(), topic.topic.partitions);
                     format!("{}\n\n{partitions}{damage}", describe(&topic))
@@ -312,6 +323,10 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         Action::Compact { name } => {
             let result = client.compact_topic(&name).await?;
             output.one(&result, || compaction::report(&name, &result))
+        }
+        Action::Offload { name } => {
+            let result = client.offload_topic(&name).await?;
+            output.one(&result, || object_storage::report(&name, &result))
         }
         Action::Trim {
             name,
@@ -401,6 +416,7 @@ fn describe(details: &TopicDetails) -> String {
         ("Unclean election", unclean.into()),
     ];
     fields.extend(compaction::fields(details));
+    fields.extend(object_storage::fields(details));
     output::fields(&fields)
 }
 
@@ -437,9 +453,10 @@ fn list(topics: &[TopicSummary]) -> String {
     )
 }
 
-fn list_partitions(partitions: &[PartitionInfo]) -> String {
+fn list_partitions(partitions: &[PartitionDetails]) -> String {
+    let partitions = partitions.iter().map(|it| &it.info);
     let rows = partitions
-        .iter()
+        .clone()
         .map(|p| {
             vec![
                 p.partition.to_string(),
@@ -456,7 +473,7 @@ fn list_partitions(partitions: &[PartitionInfo]) -> String {
             ]
         })
         .collect();
-    let unclean = partitions.iter().filter(|p| !p.unclean_epochs.is_empty());
+    let unclean = partitions.filter(|p| !p.unclean_epochs.is_empty());
     let unclean = unclean.map(|p| {
         format!(
             "\n\nPartition {} may have lost records that only other replicas had: unclean election in epoch {:?}",

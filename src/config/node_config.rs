@@ -9,9 +9,11 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
-use super::{Config, ConfigError, KafkaListener, Options, kafka, scaler, security, units};
+use super::{
+    Config, ConfigError, KafkaListener, Options, kafka, object_store, scaler, security, units,
+};
 use crate::autoscale::Scaler;
-use pilgrimage_broker::AuthOptions;
+use pilgrimage_broker::{AuthOptions, ObjectStoreOptions};
 use pilgrimage_core::types::{AddressRange, HostPattern, InvalidAddressRange, Secret};
 use pilgrimage_metadata::{EncryptionError, MasterKeys};
 use pilgrimage_tls::TlsFiles;
@@ -72,6 +74,16 @@ pub struct NodeOptions {
     pub kafka_listen: Option<String>,
     /// The `HOST:PORT` that is advertised to Kafka clients. Default: derived from `kafka_listen`.
     pub kafka_advertise: Option<String>,
+    /// Where records and metadata are uploaded: `s3://BUCKET/PREFIX` or `file:///DIR`. Default: nowhere.
+    pub object_store: Option<String>,
+    /// Rebuilds the cluster from the object store, if this node would otherwise found one. Default false.
+    pub restore: Option<bool>,
+    /// The time between two restore points, from one second to one day. Default 60 seconds.
+    #[serde(default, deserialize_with = "units::duration")]
+    pub upload_interval: Option<Duration>,
+    /// Bytes of memory for records that are read from the object store. Default 128 MiB.
+    #[serde(default, deserialize_with = "units::bytes")]
+    pub object_store_cache_bytes: Option<u64>,
 }
 
 /// The keys of the file that are not those of [`Options`].
@@ -98,6 +110,10 @@ const OWN_KEYS: &[&str] = &[
     "push",
     "kafka_listen",
     "kafka_advertise",
+    "object_store",
+    "restore",
+    "upload_interval",
+    "object_store_cache_bytes",
 ];
 
 /// Why [`NodeConfig::load`] refused a configuration.
@@ -172,6 +188,12 @@ impl NodeOptions {
             push: self.push.or(below.push),
             kafka_listen: self.kafka_listen.or(below.kafka_listen),
             kafka_advertise: self.kafka_advertise.or(below.kafka_advertise),
+            object_store: self.object_store.or(below.object_store),
+            restore: self.restore.or(below.restore),
+            upload_interval: self.upload_interval.or(below.upload_interval),
+            object_store_cache_bytes: self
+                .object_store_cache_bytes
+                .or(below.object_store_cache_bytes),
             scaler: self.scaler.or(below.scaler),
             scaler_command: self.scaler_command.or(below.scaler_command),
             scaler_service_account: self.scaler_service_account.or(below.scaler_service_account),
@@ -253,6 +275,8 @@ pub struct NodeConfig {
     pub push_hosts: Option<Vec<HostPattern>>,
     /// The listener for Kafka clients, if there is one.
     pub kafka: Option<KafkaListener>,
+    /// The object store, if there is one.
+    pub object_store: Option<ObjectStoreOptions>,
 }
 
 impl NodeConfig {
@@ -283,6 +307,7 @@ impl NodeConfig {
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base, kafka.as_ref())?,
             kafka,
+            object_store: object_store::options(&options)?,
             base,
         })
     }
@@ -357,6 +382,7 @@ impl From<Config> for NodeConfig {
             push_allow: Vec::new(),
             push_hosts: None,
             kafka: None,
+            object_store: None,
         }
     }
 }

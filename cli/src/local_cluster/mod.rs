@@ -26,7 +26,7 @@ use storage::{Formed, listed};
 
 use crate::failure::Failure;
 use crate::output;
-use crate::start::{absolute, login_field, reachable, reserve};
+use crate::start::{absolute, login_field, reachable, reserve, store_field};
 
 pub(crate) use companions::{Companions, FOLDER};
 pub(crate) use link::Responses;
@@ -242,6 +242,7 @@ fn greeting(config: &Config, nodes: &[Arc<Node>]) -> String {
         // Without spaces, as `bootstrap.servers` takes them.
         fields.push(("  Kafka", kafka.join(",")));
     }
+    fields.extend(nodes.first().and_then(|node| store_field(&node.config)));
     let password_file = nodes.iter().find_map(|node| node.report().password_file);
     fields.extend(password_file.map(login_field));
     fields.push(("  Peers", peers.join(", ")));

@@ -394,6 +394,17 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
     if let Some(kafka) = &config.kafka {
         say("kafka-listen", kafka.listen.to_string().into());
     }
+    // The nodes inherit the `AWS_*` variables.
+    if let Some(store) = &config.object_store {
+        let interval = format!("{}ms", store.upload_interval.as_millis());
+        say("object-store", store.url.to_string().into());
+        say("restore", store.restore.to_string().into());
+        say("upload-interval", interval.into());
+        say(
+            "object-store-cache-bytes",
+            store.cache_bytes.to_string().into(),
+        );
+    }
     for range in &config.push_allow {
         say("push-allow", range.to_string().into());
     }
@@ -484,6 +495,10 @@ mod tests {
         proxied.allow_plaintext = Some(true);
         proxied.push_allow = Some(vec!["10.0.0.0/8".into(), "fd00::1".into()]);
         proxied.push_hosts = Some(vec!["*.example.com".into(), "10.0.0.0/8".into()]);
+        proxied.object_store = some("file:///u/v");
+        proxied.restore = Some(true);
+        proxied.upload_interval = Some(Duration::from_millis(2500));
+        proxied.object_store_cache_bytes = Some(1 << 24);
         secured.push = Some(false);
         proxied.scaler = some("command");
         proxied.scaler_command = Some("s".into());

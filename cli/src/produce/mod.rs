@@ -216,7 +216,8 @@ async fn open(
     Ok((Box::pin(file), meta.is_file().then_some(meta.len())))
 }
 
-fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
+/// A bar that counts bytes.
+pub(crate) fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
     if quiet {
         return ProgressBar::hidden();
     }

@@ -35,6 +35,10 @@ pub(super) async fn run(args: StartArgs) -> Result<(), Failure> {
     let mut config = args.load(options)?;
     // Its address may be that of a running node.
     config.kafka = None;
+    // A cluster that is about to be deleted must not claim the store, or take it from a running one.
+    if temporary.is_some() && config.object_store.take().is_some() {
+        output::warn("--test-mode does not use the object store without --storage");
+    }
     if config.base.nodes != 1 {
         return Err(Failure::usage(
             "--test-mode tests one node: leave out --nodes",

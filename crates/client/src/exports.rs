@@ -27,9 +27,9 @@ pub mod types {
         Code, Compression, Durability, FetchPosition, GroupName, HostPattern, Incarnation,
         InvalidAddressRange, InvalidHostPattern, InvalidName, InvalidSettings, LeaderEpoch, NodeId,
         Offset, Outcome, Partition, PartitionEpoch, PartitionRecord, ReadReplica, Replica,
-        RoundTrip, Secret, Shape, SystemClock, Timestamp, TimestampType, TopicConfig,
-        TopicConfigPatch, TopicId, TopicName, TopicPartition, TopicPatch, TopicSettings,
-        UncleanElection, majority_above_two, parse_size, parse_span,
+        RoundTrip, Secret, Shape, SystemClock, TierPatch, TierSettings, Timestamp, TimestampType,
+        TopicConfig, TopicConfigPatch, TopicId, TopicName, TopicPartition, TopicPatch,
+        TopicSettings, UncleanElection, majority_above_two, parse_size, parse_span,
     };
 
     /// The wall clock, which tests replace.

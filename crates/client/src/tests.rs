@@ -15,7 +15,7 @@ use pilgrimage_core::types::{Code, LeaderEpoch, Offset, Partition, Timestamp, To
 
 /// Answers each connection with the next of `answers`, closes it, and keeps the request lines, each followed
 /// by its credentials.
-async fn peer(answers: Vec<Vec<u8>>) -> (Client, Arc<Mutex<Vec<String>>>) {
+pub(crate) async fn peer(answers: Vec<Vec<u8>>) -> (Client, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -53,13 +53,13 @@ async fn peer(answers: Vec<Vec<u8>>) -> (Client, Arc<Mutex<Vec<String>>>) {
     (Client::with_options(&url, options).unwrap(), seen)
 }
 
-fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!("HTTP/1.1 {status}\r\nconnection: close\r\n{headers}\r\n").into_bytes();
     bytes.extend_from_slice(body);
     bytes
 }
 
-fn json(status: &str, body: &str) -> Vec<u8> {
+pub(crate) fn json(status: &str, body: &str) -> Vec<u8> {
     answer(
         status,
         &format!("content-length: {}\r\n", body.len()),

@@ -176,6 +176,10 @@ pub const SUBSCRIPTION_STATE: &str = "pilgrimage_subscription_state";
 pub const DISK_FREE: &str = "pilgrimage_disk_free_bytes";
 /// Size of that disk.
 pub const DISK_TOTAL: &str = "pilgrimage_disk_bytes";
+/// Age of the latest restore point in the object store.
+pub const RESTORE_POINT_AGE: &str = "pilgrimage_restore_point_age_seconds";
+/// Bytes of a topic in the object store.
+pub const TOPIC_REMOTE_BYTES: &str = "pilgrimage_topic_remote_bytes";
 /// 1 while no records are deleted by their age, because the clock cannot be believed.
 pub const RETENTION_PAUSED: &str = "pilgrimage_time_retention_paused";
 /// What was refused from other nodes, by what it was: handshakes and frames of connections,

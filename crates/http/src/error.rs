@@ -14,7 +14,8 @@ use pilgrimage_api::v1::{PROBLEM, Problem};
 use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
-    AccessError, AuthError, ClusterError, FetchError, GroupError, ProduceError, TopicError,
+    AccessError, AuthError, ClusterError, FetchError, GroupError, ObjectStoreError, ProduceError,
+    TopicError,
 };
 use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
@@ -230,6 +231,12 @@ impl From<ClusterError> for ApiError {
             ClusterError::Partly(..) => problem.with_outcome(Outcome::Unknown),
             _ => problem,
         }
+    }
+}
+
+impl From<ObjectStoreError> for ApiError {
+    fn from(error: ObjectStoreError) -> Self {
+        Self::from_cause(error.code(), &error)
     }
 }
 

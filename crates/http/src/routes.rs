@@ -12,8 +12,8 @@ use utoipa_axum::routes;
 
 use super::App;
 use super::admin::{
-    autoscaler, cluster, compaction, encryption, lag, legacy, level, node, overview, topic_schemas,
-    topics,
+    autoscaler, backup, cluster, compaction, encryption, lag, legacy, level, node, object_storage,
+    overview, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
@@ -50,6 +50,7 @@ use pilgrimage_core::auth::Operation;
         (name = "Authentication", description = "Logging in and out"),
         (name = "Users and ACLs", description = "Users, API keys and access rules; for admins. A node without authentication refuses changes with 409"),
         (name = "Encryption", description = "Encryption at rest: its state, and the rotation of keys"),
+        (name = "Object storage", description = "The object store, offloading to it, and backups"),
         (name = "Console routes", description = "The first release's routes, unchanged"),
     )
 )]
@@ -188,6 +189,12 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
             on(Admin, On::Topic),
             routes!(encryption::rotate_topic_data_key),
         )
+        .on(
+            on(Describe, On::Node),
+            routes!(object_storage::get_object_store),
+        )
+        .on(on(Alter, On::Topic), routes!(object_storage::offload_topic))
+        .on(on(Admin, On::Node), routes!(backup::get_backup))
         .on(on(Describe, On::Node), routes!(autoscaler::get_autoscaler))
         .on(on(Admin, On::Node), routes!(autoscaler::put_autoscaler))
         .on_list(

@@ -9,9 +9,13 @@ use utoipa::openapi::{OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use super::error::ProblemMembers;
-use pilgrimage_api::v1::{Ack, CompactionStatus, Produced, ProducedBatches, StreamAck};
+use pilgrimage_api::v1::{
+    Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches, StreamAck,
+};
 
-use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
+use pilgrimage_core::types::{
+    CleanupPatch, CleanupPolicy, CleanupSettings, TierPatch, TierSettings,
+};
 
 /// A body of raw bytes. `Vec<u8>` would be described as a JSON array of integers.
 pub(super) struct Binary;
@@ -89,8 +93,24 @@ pub(super) struct ValuesHeader {
     values: Option<String>,
 }
 
-/// Adds the cleanup settings to the schemas `Topic` and `TopicPatch`, and the further members to `Problem` and
-/// `ClusterNode`. Their Rust types cannot gain fields, and generated clients depend on their names.
+/// The cluster's object store. Without one, `enabled` is the only field.
+#[derive(ToSchema)]
+pub(super) struct ObjectStore {
+    /// Whether the responding node has an object store.
+    enabled: bool,
+}
+
+/// Where a topic's records are stored.
+#[derive(ToSchema)]
+struct TopicBytes {
+    /// Bytes on the leaders' disks, over all partitions.
+    local_bytes: u64,
+    /// Bytes in the object store, over all partitions.
+    remote_bytes: u64,
+}
+
+/// Adds optional fields to the schemas of released types, which cannot gain fields in Rust, and on whose names
+/// generated clients depend. `ObjectStore` gets those that it has only with a store.
 pub(super) fn add_later_fields(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
@@ -109,7 +129,12 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("ClusterNode", kafka.into()),
         ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
+        ("Topic", TierSettings::schema()),
+        ("Topic", TopicBytes::schema()),
         ("TopicPatch", CleanupPatch::schema()),
+        ("TopicPatch", TierPatch::schema()),
+        ("PartitionInfo", PartitionTiers::schema()),
+        ("ObjectStore", ObjectStoreState::schema()),
         ("Problem", ProblemMembers::schema()),
     ] {
         if let (Some(RefOr::T(Schema::Object(object))), RefOr::T(Schema::Object(more))) =

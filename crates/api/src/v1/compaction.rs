@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Topic;
+use super::{TierSettings, Topic};
 use crate::fields::{Fields, macro_rules_derive};
 pub use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
 
@@ -18,6 +18,15 @@ pub struct TopicDetails {
     /// Its cleanup settings.
     #[serde(flatten)]
     pub cleanup: CleanupSettings,
+    /// Its settings for the object store.
+    #[serde(flatten)]
+    pub tier: TierSettings,
+    /// Bytes on the leaders' disks, over all partitions.
+    #[serde(default)]
+    pub local_bytes: u64,
+    /// Bytes in the object store, over all partitions.
+    #[serde(default)]
+    pub remote_bytes: u64,
     /// What compaction has done; only in the response to `GET`, for a compacted topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compaction: Option<CompactionStatus>,

@@ -1,5 +1,7 @@
 //! Version 1 of the wire: one type per message.
 
+#[doc(hidden)]
+pub mod archive;
 mod auth;
 mod autoscaler;
 mod brokers;
@@ -14,6 +16,7 @@ mod kafka;
 mod lag;
 mod level;
 mod node;
+mod object_storage;
 mod overview;
 #[doc(hidden)]
 pub mod parse;
@@ -40,6 +43,7 @@ pub use kafka::*;
 pub use lag::*;
 pub use level::*;
 pub use node::*;
+pub use object_storage::*;
 pub use overview::*;
 pub use parse::{Addressed, record_of_line};
 pub use problem::*;

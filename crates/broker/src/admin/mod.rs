@@ -221,8 +221,10 @@ impl Broker {
                 by_leader.entry(leader).or_default().push(*key);
             }
         }
-        let (mut reports, progress) =
-            futures_util::future::join(self.reports(asked), self.progress_at(by_leader)).await;
+        let storage = self.object_storage();
+        let (reports, progress) = (self.reports(asked), self.progress_at(by_leader));
+        let (mut reports, progress, store) =
+            futures_util::future::join3(reports, progress, storage.status()).await;
         let silent = raft.leader.and_then(|controller| reports.get(&controller));
         let silent = silent.map(|report| report.silent.clone());
         let silent = silent.unwrap_or_default();
@@ -293,6 +295,10 @@ impl Broker {
         status
             .findings
             .extend(KafkaBrokers::of(self).findings(&status.nodes));
+        if let Some(store) = store {
+            let found = health::object_store::findings(&store, storage.restore_point_age());
+            status.findings.extend(found);
+        }
         status.findings.sort_by_key(|finding| finding.severity);
         status
     }

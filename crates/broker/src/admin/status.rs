@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::Broker;
-use pilgrimage_core::types::{BrokerId, Partition, Timestamp};
+use pilgrimage_core::types::{BrokerId, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::NodeStatus;
 use pilgrimage_node::partition::State;
 use pilgrimage_node::replica::DamagedRange;
@@ -124,7 +124,7 @@ impl Broker {
 
     /// The bytes and the records ever committed of this node's replicas, by topic.
     #[doc(hidden)]
-    pub fn local_topic_sizes(&self) -> Vec<(pilgrimage_core::types::TopicName, u64, u64)> {
+    pub fn local_topic_sizes(&self) -> Vec<(TopicName, u64, u64)> {
         let topics = self.node().topics();
         let sizes = topics.entries().filter_map(|(name, topic)| {
             let logs = topic.hosted().map(|replica| replica.reader());
@@ -133,6 +133,19 @@ impl Broker {
             Some((name.clone(), bytes, records))
         });
         sizes.collect()
+    }
+
+    /// The id of a topic, from this node's metadata.
+    #[doc(hidden)]
+    pub fn topic_id(&self, name: &TopicName) -> Option<TopicId> {
+        Some(self.node().view().topic(name)?.id)
+    }
+
+    /// The same for all topics.
+    #[doc(hidden)]
+    pub fn topic_ids(&self) -> Vec<(TopicName, TopicId)> {
+        let view = self.node().view();
+        view.topics().map(|it| (it.name.clone(), it.id)).collect()
     }
 
     /// Whether it takes records.

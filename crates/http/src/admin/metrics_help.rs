@@ -73,6 +73,19 @@ const HELP: &[(&str, &str)] = &[
     (KAFKA_REQUESTS, "Kafka requests, by API."),
     (KAFKA_SENT_BYTES, "Bytes of Kafka responses."),
     (NODES_FENCED, "Nodes that this controller declared dead."),
+    (
+        OBJECT_STORE_BYTES,
+        "Bytes sent to and received from the object store.",
+    ),
+    (
+        OBJECT_STORE_CACHE_BYTES,
+        "Bytes in the cache of the object store.",
+    ),
+    (OBJECT_STORE_CORRUPT, "Objects found corrupt or missing."),
+    (
+        OBJECT_STORE_REQUESTS,
+        "Requests to the object store, by operation and result.",
+    ),
     (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
     (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
     (QUEUE_DIED, "Messages that became dead letters."),
@@ -90,6 +103,10 @@ const HELP: &[(&str, &str)] = &[
     (REPLICATED_BYTES, "Batch bytes fetched from leaders."),
     (REQUESTS, "HTTP requests served."),
     (REQUEST_SECONDS, "Time to respond to an HTTP request."),
+    (
+        RESTORE_POINT_AGE,
+        "Age of the latest restore point in the object store.",
+    ),
     (RETENTION_DELETED_BYTES, "Bytes deleted by retention."),
     (RETENTION_PAUSED, "1 while a clock jump pauses retention."),
     (SCRUBBED_BYTES, "Batch bytes verified by the scrubber."),
@@ -116,6 +133,7 @@ const HELP: &[(&str, &str)] = &[
         TOPIC_RECORDS,
         "Records committed to this node's replicas of a topic.",
     ),
+    (TOPIC_REMOTE_BYTES, "Bytes of a topic in the object store."),
     (
         UNCLEAN_ELECTIONS,
         "Unclean elections, which may lose acknowledged records.",

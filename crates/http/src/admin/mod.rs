@@ -1,6 +1,7 @@
 //! The routes that describe and change topics, the node and the cluster.
 
 pub(super) mod autoscaler;
+pub(super) mod backup;
 pub(super) mod cluster;
 pub(super) mod compaction;
 pub(super) mod encryption;
@@ -9,6 +10,7 @@ pub(super) mod legacy;
 pub(super) mod level;
 mod metrics_help;
 pub(super) mod node;
+pub(super) mod object_storage;
 pub(super) mod overview;
 pub(super) mod topic_schemas;
 pub(super) mod topics;

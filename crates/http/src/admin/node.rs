@@ -148,6 +148,7 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>, caller: Caller) -> impl
     let mut compacted = app.broker.local_compaction_stats();
     compacted.retain(|(topic, _)| sees_topic(topic));
     super::compaction::put_metrics(&mut text, compacted, TOPICS);
+    super::object_storage::put_remote_bytes(&mut text, &app.broker, sees_topic, TOPICS);
     let standings = async { tokio::join!(app.broker.lags(), app.broker.queues_here()) };
     // A scrape does not wait for nodes that are away; the next one may have it all.
     let (standings, subscriptions) = tokio::join!(
@@ -198,6 +199,7 @@ fn node_metrics(app: &App) -> String {
     for (name, bytes) in disk {
         let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
     }
+    super::object_storage::put_restore_point_age(&mut text, &app.broker);
     text
 }
 

@@ -14,8 +14,9 @@ use crate::codec::settings::Settings;
 use crate::error::ApiError;
 use crate::extract::{Params, PathPartition, Topic, page_limit};
 use pilgrimage_api::v1::{
-    self, CleanupSettings, PartitionInfo, PartitionList, Problem, TopicDetails, TopicDetailsFields,
-    TopicList, TopicPatch, TopicSummary, Trimmed,
+    self, CleanupSettings, PartitionDetailsFields, PartitionDetailsList,
+    PartitionDetailsListFields, PartitionInfo, PartitionList, PartitionTiersFields, Problem,
+    TierSettings, TopicDetails, TopicDetailsFields, TopicList, TopicPatch, TopicSummary, Trimmed,
 };
 use pilgrimage_broker::{Broker, PartitionStatus, TopicDescription};
 use pilgrimage_core::auth::Resource;
@@ -32,14 +33,18 @@ fn wire(topic: TopicDescription) -> v1::Topic {
 }
 
 fn details(broker: &Broker, topic: TopicDescription) -> axum::Json<TopicDetails> {
+    let config = broker.topic_config(&topic);
     axum::Json(TopicDetails::from(TopicDetailsFields {
-        cleanup: broker.cleanup_settings(&topic),
+        cleanup: config.cleanup,
+        tier: config.tier,
+        local_bytes: topic.bytes,
+        remote_bytes: broker.object_storage().usage(topic.id).remote_bytes,
         topic: wire(topic),
         compaction: None,
     }))
 }
 
-/// A [`TopicList`] with the cleanup settings, which the released type cannot hold.
+/// A [`TopicList`] with the later fields, which the released type cannot hold.
 #[derive(Serialize)]
 pub(crate) struct Page {
     topics: Vec<Listed>,
@@ -53,6 +58,10 @@ struct Listed {
     summary: TopicSummary,
     #[serde(flatten)]
     cleanup: CleanupSettings,
+    #[serde(flatten)]
+    tier: TierSettings,
+    local_bytes: u64,
+    remote_bytes: u64,
 }
 
 /// Paging and filter parameters.
@@ -103,10 +112,15 @@ pub(crate) async fn list_topics(
         .last()
         .filter(|_| more)
         .map(|last| last.name.to_string());
+    let storage = app.broker.object_storage();
     let topics = topics
         .into_iter()
-        .map(|topic| Listed {
-            cleanup: app.broker.cleanup_settings(&topic),
+        .map(|topic| (app.broker.topic_config(&topic), topic))
+        .map(|(config, topic)| Listed {
+            cleanup: config.cleanup,
+            tier: config.tier,
+            local_bytes: topic.bytes,
+            remote_bytes: storage.usage(topic.id).remote_bytes,
             summary: TopicSummary {
                 records: topic.records,
                 bytes: topic.bytes,
@@ -216,13 +230,25 @@ pub(crate) async fn delete_topic(
 pub(crate) async fn list_partitions(
     State(app): State<Arc<App>>,
     Topic(name): Topic,
-) -> Result<axum::Json<PartitionList>, ApiError> {
+) -> Result<axum::Json<PartitionDetailsList>, ApiError> {
     let partitions = app.broker.partitions(&name).await?;
-    let partitions = partitions
-        .into_iter()
-        .map(|partition| info(&app.broker, partition))
-        .collect();
-    Ok(axum::Json(PartitionList { partitions }))
+    let id = app.broker.topic_id(&name);
+    let stored = id.map(|id| app.broker.object_storage().usage(id).partitions);
+    let stored = stored.unwrap_or_default();
+    let partitions = partitions.into_iter().map(|partition| {
+        let info = info(&app.broker, partition);
+        let stored = stored.get(info.partition as usize);
+        let tiers = PartitionTiersFields {
+            local_bytes: info.bytes,
+            remote_bytes: stored.map_or(0, |it| it.remote_bytes),
+            uploaded_to: stored.map_or(0, |it| it.uploaded_to.0),
+            local_start: stored.map_or(0, |it| it.local_start.0).max(info.log_start),
+        };
+        let tiers = tiers.into();
+        PartitionDetailsFields { info, tiers }.into()
+    });
+    let partitions = partitions.collect();
+    Ok(axum::Json(PartitionDetailsListFields { partitions }.into()))
 }
 
 fn info(broker: &Broker, partition: PartitionStatus) -> PartitionInfo {

@@ -11,6 +11,7 @@ use axum::routing::Route;
 use super::caller::{PRINCIPAL, check_anonymous};
 use super::credentials::{Presented, offers_basic};
 use super::watched;
+use crate::admin::backup;
 use crate::error::ApiError;
 use crate::router::{Access, On, known_peer};
 use pilgrimage_broker::gate::{Ending, Gate, Need, audit_rejected_credentials};
@@ -99,7 +100,8 @@ pub(crate) async fn serve(
     let need = Need {
         operation: access.operation,
         resource: (!matches!(access.resource, On::Any | On::Public)).then_some(&resource),
-        is_read_only: method.is_safe(),
+        // A backup takes every record and credential away, so it is audited like a change.
+        is_read_only: method.is_safe() && uri.path() != backup::PATH,
         skips_quota: matches!(access.resource, On::Public) || uri.path() == "/v1/logout",
     };
     let mut gate = Gate::new(&user, || action(&method, uri.path()));

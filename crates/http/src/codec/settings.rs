@@ -30,7 +30,14 @@ pub(crate) trait Patch: DeserializeOwned {
 }
 
 impl Patch for TopicConfigPatch {
-    const READ_ONLY: &[&str] = &["name", "id", "created_at", "compaction"];
+    const READ_ONLY: &[&str] = &[
+        "name",
+        "id",
+        "created_at",
+        "compaction",
+        "local_bytes",
+        "remote_bytes",
+    ];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
         let number = |text: &str, parsed: Option<u64>, example: &str| {
@@ -42,7 +49,9 @@ impl Patch for TopicConfigPatch {
         };
         let value = match value {
             // Kafka's way to say "unbounded".
-            value if value == -1 && name.starts_with("retention_") => Value::Null,
+            value if value == -1 && name.trim_start_matches("local_").starts_with("retention_") => {
+                Value::Null
+            }
             Value::String(text) if name.ends_with("_ms") => {
                 let millis = parse_span(&text).and_then(|span| span.as_millis().try_into().ok());
                 number(&text, millis, "a duration such as 7d or 1h30m")?

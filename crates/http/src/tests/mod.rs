@@ -8,6 +8,7 @@ mod damage;
 mod group_events;
 mod hostile;
 mod input;
+mod object_storage;
 mod once;
 mod openapi;
 mod produce;

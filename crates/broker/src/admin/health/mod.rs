@@ -1,6 +1,7 @@
 //! Turns the cluster's state into findings for operators. Pure.
 
 mod damage;
+pub(super) mod object_store;
 mod replicas;
 #[cfg(test)]
 mod tests;
