@@ -9,6 +9,7 @@ import { bytes, compact, count, percent, plural, span } from "./format.js";
 import { clusterLevels } from "./level.js";
 import { movesCard } from "./moves.js";
 import { metadataRole, nodeHref, stateOf } from "./nodes.js";
+import { objectStoreSection } from "./object_store.js";
 
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
 const perSecond = (n) => `${bytes(Math.round(n))}/s`;
@@ -84,6 +85,7 @@ export function cluster(root, signal) {
   const moves = movesCard();
   let known = [];
   const levels = clusterLevels(signal);
+  const store = objectStoreSection(signal);
   const agreement = agreementTable(() => known, levels);
   const body = h("div", { hidden: true },
     health.element,
@@ -91,6 +93,7 @@ export function cluster(root, signal) {
     load.element,
     h("section", { class: "section" }, h("h2", {}, "Nodes"), h("div", { class: "card flush scroll" }, nodes.element)),
     moves.element,
+    store.element,
     h("section", { class: "section" }, h("h2", {}, "Metadata and gossip"), levels.element, h("div", { class: "card flush scroll" }, agreement.element)));
   root.append(
     h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Cluster"), subtitle),
@@ -123,7 +126,7 @@ export function cluster(root, signal) {
 
   poll(signal, 2000, async () => {
     try {
-      const [found] = await Promise.all([api.cluster(signal), levels.load()]);
+      const [found] = await Promise.all([api.cluster(signal), levels.load(), store.load()]);
       paint(found);
       errors.replaceChildren();
     } catch (error) {

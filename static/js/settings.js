@@ -16,6 +16,7 @@ const CLEANUP = {
   compact: "Compact by key, no retention",
   "compact,delete": "Compact, and delete by retention",
 };
+const TIERED = { true: "Uploaded to the object store", false: "On disk only" };
 const TIMESTAMP = { create: "Create time, set by the producer", append: "Append time, set by the leader" };
 
 /** Whether a topic, or a change of settings, has a cleanup policy that compacts. */
@@ -47,6 +48,11 @@ export function settingsList(topic) {
     ] : []),
     ["Retention time", topic.retention_ms === null ? "Forever" : exactSpan(topic.retention_ms), "retention_ms"],
     ["Retention size per partition", topic.retention_bytes === null ? "Unlimited" : exactBytes(topic.retention_bytes), "retention_bytes"],
+    ["Tiered storage", TIERED[topic.tiered], "tiered"],
+    ...(topic.tiered ? [
+      ["Local retention time", topic.local_retention_ms === null ? "Unlimited" : exactSpan(topic.local_retention_ms), "local_retention_ms"],
+      ["Local retention size per partition", topic.local_retention_bytes === null ? "Unlimited" : exactBytes(topic.local_retention_bytes), "local_retention_bytes"],
+    ] : []),
     ["Compression", COMPRESSION[topic.compression] ?? topic.compression, "compression"],
     ["Durability", DURABILITY[topic.durability] ?? topic.durability, "durability"],
     ["Unclean leader election", UNCLEAN[topic.unclean_election] ?? topic.unclean_election, "unclean_election"],
@@ -72,6 +78,9 @@ const FIELDS = [
   { name: "retention_bytes", label: "Retention size per partition", hint: "Such as 10 GiB; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
   { name: "compression", label: "Compression", options: COMPRESSION },
   { name: "durability", label: "Durability", options: DURABILITY },
+  { name: "tiered", label: "Tiered storage", hint: "Uploading needs a cluster with an object store, and is the default there.", options: TIERED, read: (text) => text === "true", write: String, advanced: true },
+  { name: "local_retention_ms", label: "Local retention time", hint: "How long uploaded records stay on disk, such as 6 h; “unlimited” sets no limit.", read: orLifted(parseSpan, "unlimited"), write: (v) => (v === null ? "unlimited" : exactSpan(v)), advanced: true },
+  { name: "local_retention_bytes", label: "Local retention size per partition", hint: "Above this size, uploaded records leave the disk; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)), advanced: true },
   { name: "timestamp_type", label: "Timestamp type", options: TIMESTAMP, advanced: true },
   { name: "replication_factor", label: "Replication factor", hint: "Replicas of each partition, at most one per node.", read: readCount, write: String, mode: "numeric", advanced: true },
   { name: "min_insync_replicas", label: "Minimum in-sync replicas", hint: "With fewer, writes with acks=all are refused.", read: readCount, write: String, mode: "numeric", advanced: true },
@@ -90,7 +99,7 @@ const FIELDS = [
  */
 export function settingsForm(current, fields = FIELDS) {
   const controls = fields.map((setting) => {
-    const was = current ? (setting.options ? current[setting.name] : setting.write(current[setting.name])) : "";
+    const was = current ? (setting.write ? setting.write(current[setting.name]) : current[setting.name]) : "";
     const control = setting.options
       ? select([...(current ? [] : [["", setting.unset ?? "The node's default"]]), ...Object.entries(setting.options)], was, { name: setting.name })
       : h("input", { type: "text", name: setting.name, value: was, autocomplete: "off", spellcheck: "false", inputmode: setting.mode, placeholder: current ? undefined : setting.unset ?? "default" });
@@ -101,13 +110,14 @@ export function settingsForm(current, fields = FIELDS) {
   const more = h("details", { class: "more" }, h("summary", {}, "More settings"), h("div", { class: "fields" }, place(true)));
 
   const element = h("div", {}, h("div", { class: "fields" }, place(false)), more);
-  const cleanup = controls.find(({ setting }) => setting.name === "cleanup")?.control;
+  const [cleanup, tiered] = ["cleanup", "tiered"].map((name) => controls.find(({ setting }) => setting.name === name)?.control);
   function showRetention() {
     for (const { setting, control } of controls) {
       if (setting.name.startsWith("retention_")) control.parentElement.hidden = cleanup?.value === "compact";
+      if (setting.name.startsWith("local_retention_")) control.parentElement.hidden = tiered?.value === "false";
     }
   }
-  cleanup?.addEventListener("change", showRetention);
+  element.addEventListener("change", showRetention);
   showRetention();
 
   return {

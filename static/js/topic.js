@@ -9,6 +9,7 @@ import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setT
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
 import { isDenied } from "./monitor.js";
+import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
 import { recordPage } from "./record_page.js";
 import { isAdmin } from "./session.js";
@@ -26,7 +27,7 @@ const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
 const known = (format, field) => (partition) => (isOnline(partition) ? format(partition[field]) : "?");
 
 /** The list of partitions; `nodes()` are those of the cluster, where there are several to choose from. */
-function partitionsTab(root, topic, nodes, encryption, reload) {
+function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload) {
   const current = (row) => rows.find((p) => p.partition === row.partition) ?? row;
   const action = (label, icon, dialog) => (row) => iconButton(`${label} of ${topic}/${row.partition}`, icon, {
     onclick: () => dialog(topic, current(row), nodes(), reload),
@@ -43,7 +44,11 @@ function partitionsTab(root, topic, nodes, encryption, reload) {
     { label: "High watermark", align: "end", text: known(count, "high_watermark") },
     { label: "Log end", align: "end", text: known(count, "log_end") },
     { label: "Segments", align: "end", text: known(count, "segments") },
-    { label: "Size", align: "end", text: known(bytes, "bytes") },
+    { label: tiered ? "Local size" : "Size", align: "end", text: known(bytes, "bytes") },
+    ...(tiered ? [
+      { label: "Remote size", align: "end", text: (p) => bytes(p.remote_bytes) },
+      { label: "Uploaded to", align: "end", text: (p) => count(p.uploaded_to) },
+    ] : []),
     { label: "Saved", align: "end", text: (p) => percent(Math.max(0, p.unpacked_bytes - p.bytes), p.unpacked_bytes) },
     { label: "Encrypted", text: encryption.ofPartition },
     ...(1 < nodes().length && isAdmin() ? [{ label: "Actions", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
@@ -126,16 +131,20 @@ export async function topic(root, signal, name, tab, position = []) {
 
   // In a compacted topic, many offsets have no record, and the Compaction tab shows a second saving.
   const labels = compacts(found) ? { Records: "Offsets", Saved: "Saved by compression" } : {};
-  const figures = Object.fromEntries(["Records", "Rate", "Size", "Saved", "Partitions", "Encryption", "Created"].map((id) => [id, figure(labels[id] ?? id)]));
+  if (found.tiered) labels.Size = "Local size";
+  const figures = Object.fromEntries(["Records", "Rate", "Size", ...(found.tiered ? ["Remote size"] : []), "Saved", "Partitions", "Encryption", "Created"].map((id) => [id, figure(labels[id] ?? id)]));
   figures.Created.set(time(Date.parse(found.created_at)).slice(0, 16));
   const errors = h("div", {});
   const panel = h("div", {});
   const visible = () => sum(partitions, (p) => p.high_watermark - p.log_start);
+  const offload = offloadButton(name, refresh);
   head.append(h("div", { class: "row" },
+    found.tiered && offload.control,
     button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
   body.replaceChildren(
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),
     errors,
+    offload.errors,
     h("nav", { class: "tabs", "aria-label": `Topic ${name}` }, TABS.filter(([id]) => id !== "compaction" || compacts(found)).map(([id, label]) =>
       h("a", { href: topicHref(name, id), "aria-current": id === tab ? "page" : undefined }, label))),
     panel);
@@ -144,7 +153,7 @@ export async function topic(root, signal, name, tab, position = []) {
   if (position.length !== 0) recordPage(panel, signal, name, position);
   else if (tab === "messages") messages(panel, signal, found, () => partitions);
   else if (tab === "consumers") consumersTab(panel, signal, name);
-  else if (tab === "partitions") updateTab = partitionsTab(panel, name, () => nodes, encryption, refresh);
+  else if (tab === "partitions") updateTab = partitionsTab(panel, found, () => nodes, encryption, refresh);
   else if (tab === "schema") schemaTab(panel, signal, name);
   else if (tab === "compaction") compactionTab(panel, signal, found);
   else if (tab === "settings") {
@@ -168,6 +177,7 @@ export async function topic(root, signal, name, tab, position = []) {
     const unknown = offline.length === 0 ? "" : " + ?";
     figures.Records.set(count(visible()) + unknown);
     figures.Size.set(bytes(stored) + unknown);
+    figures["Remote size"]?.set(bytes(sum(partitions, (p) => p.remote_bytes)));
     figures.Saved.set(percent(Math.max(0, appended - stored), appended));
     figures.Partitions.set(count(partitions.length));
     figures.Encryption.set(encryption.summary());

@@ -84,7 +84,7 @@ export function topics(root, signal) {
     { label: "Replication", align: "end", text: (row) => count(row.replication_factor) },
     { label: "Records", align: "end", text: (row) => (row.unknown_partitions === 0 ? `${compacts(row) && 0 < row.records ? "≤ " : ""}${count(row.records)}` : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
     { label: "Rate", align: "end", text: (row) => (rateOf(row) === null ? "–" : `${compact(rateOf(row))}/s`) },
-    { label: "Size", align: "end", text: (row) => bytes(row.bytes) },
+    { label: "Size", align: "end", text: (row) => (row.remote_bytes ? `${bytes(row.bytes)} local, ${bytes(row.remote_bytes)} remote` : bytes(row.bytes)) },
     { label: "Retention", text: retention },
   ], (row) => row.id);
   const card = h("div", { class: "card flush scroll" }, list.element);

@@ -29,6 +29,7 @@ mod console_compaction;
 mod console_data;
 mod console_groups;
 mod console_kafka;
+mod console_object_store;
 mod console_schemas;
 mod console_subscriptions;
 mod consumers;
