@@ -33,6 +33,22 @@ masterKey:
   # Key `master.key`, from `pilgrimage keys generate`.
   existingSecret: ""
 
+objectStore:
+  # `s3://BUCKET/PREFIX`. Empty: records are only on the volumes. `settings.upload_interval` sets the loss window.
+  url: ""
+  region: ""
+  # The URL of an S3-compatible server. Empty: AWS.
+  endpoint: ""
+  # Allows an `http://` endpoint.
+  allowHttp: false
+  # Keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Empty: the role of the service account or the machine.
+  existingSecret: ""
+  # Rebuilds the cluster from the bucket if the volumes are empty. An encrypted cluster needs its master key.
+  restore: false
+serviceAccount:
+  # Of the nodes' service account, such as `eks.amazonaws.com/role-arn` for the object store.
+  annotations: {}
+
 # CA certificates (PEM) that nodes trust for the OIDC provider and push endpoints, besides the public ones.
 # Name a ConfigMap or a Secret.
 extraCa:

@@ -60,6 +60,9 @@ async fn the_chart_names_a_misspelt_value_at_any_level() {
         ("networkPolicy.enabeld=true", "enabeld"),
         ("networkPolicy.httpFrom[0].ipBlock.cdir=a", "cdir"),
         ("extraCa.configMap=a", "configMap"),
+        ("objectStore.bucket=a", "bucket"),
+        ("objectStore.url=file:///a", "url"),
+        ("objectStore.restore=true", "objectStore.url"),
         ("roller.enabeld=true", "enabeld"),
         ("resources.limit.cpu=1", "limit"),
         ("resources.limits.memroy=1Gi", "memroy"),
@@ -79,6 +82,41 @@ async fn the_chart_names_a_misspelt_value_at_any_level() {
         assert_ne!(refused.code, Some(0), "{value}");
         assert!(refused.err.contains(name), "{value}: {}", refused.err);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs Kubernetes from conda-forge"]
+async fn the_object_store_gets_its_credentials_from_a_secret_or_the_service_account() {
+    let plane = ControlPlane::start().await;
+    let pod =
+        |values: &str| render(&plane, values, "StatefulSet")["spec"]["template"]["spec"].take();
+    let with_keys = pod(
+        "objectStore.url=s3://b/p,objectStore.restore=true,objectStore.existingSecret=keys,\
+         objectStore.endpoint=http://127.0.0.1:1,objectStore.allowHttp=true,objectStore.region=r",
+    );
+    let env = &with_keys["containers"][0]["env"];
+    for (name, value) in [
+        ("PILGRIMAGE_OBJECT_STORE", "s3://b/p"),
+        ("PILGRIMAGE_RESTORE", "true"),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_REGION", "r"),
+    ] {
+        assert_eq!(named(env, name)["value"], value);
+    }
+    for key in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+        let source = &named(env, key)["valueFrom"]["secretKeyRef"];
+        assert_eq!(source, &json!({"name": "keys", "key": key}));
+    }
+    assert_eq!(with_keys["terminationGracePeriodSeconds"], 300);
+
+    let with_role = "objectStore.url=s3://b,serviceAccount.annotations.role=r,roller.enabled=false";
+    let account = render(&plane, with_role, "ServiceAccount");
+    assert_eq!(account["metadata"]["annotations"]["role"], "r");
+    assert!(!pod(with_role).to_string().contains("AWS_"));
+    // `helm upgrade --reuse-values` from an older chart has neither.
+    let without = pod("objectStore=null,serviceAccount=null");
+    assert!(!without.to_string().contains("OBJECT_STORE"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

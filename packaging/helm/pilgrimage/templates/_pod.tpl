@@ -44,8 +44,15 @@
 {{- $_ := set $secrets "master" .Values.masterKey.existingSecret }}
 {{- $_ = set $settings "master_key_file" "/etc/pilgrimage/master/master.key" }}
 {{- end }}
+{{- $store := .Values.objectStore | default dict }}
+{{- if $store.url }}
+{{- $_ := set $settings "object_store" $store.url }}
+{{- $_ = set $settings "restore" ($store.restore | default false) }}
+{{- else if or $store.region $store.endpoint $store.allowHttp $store.existingSecret $store.restore }}
+{{- fail "the values of objectStore need objectStore.url, or nothing would be uploaded" }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
-{{- if or (hasKey $settings $key) (has $key (list "bootstrap" "bootstrap_expect" "nodes")) }}
+{{- if or (hasKey $settings $key) (has $key (list "bootstrap" "bootstrap_expect" "nodes" "object_store" "restore")) }}
 {{- fail (printf "settings.%s cannot be set: the chart manages it" $key) }}
 {{- end }}
 {{- /* toJson writes large numbers without an exponent; Kubernetes reads $$ as $. */}}
@@ -68,7 +75,8 @@ spec:
   # They would add variables that begin with PILGRIMAGE_.
   enableServiceLinks: false
   # A node drains requests for up to ten seconds, hands over its leaderships and closes its logs.
-  terminationGracePeriodSeconds: 60
+  {{- /* With an object store, the last node of a cluster also uploads what is left. */}}
+  terminationGracePeriodSeconds: {{ if $store.url }}300{{ else }}60{{ end }}
   {{- include "pilgrimage.podSpec" . | nindent 2 }}
   affinity:
     {{- with .Values.affinity }}
@@ -107,6 +115,17 @@ spec:
         # Either variable replaces the image's CAs, so the second adds them again.
         - { name: SSL_CERT_FILE, value: /etc/pilgrimage/ca/ca.crt }
         - { name: SSL_CERT_DIR, value: /etc/ssl/certs }
+        {{- end }}
+        {{- range $variable, $value := dict "AWS_REGION" $store.region "AWS_ENDPOINT_URL" $store.endpoint "AWS_ALLOW_HTTP" $store.allowHttp }}
+        {{- if $value }}
+        - { name: {{ $variable }}, value: {{ quote $value }} }
+        {{- end }}
+        {{- end }}
+        {{- if $store.existingSecret }}
+        {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+        - name: {{ . }}
+          valueFrom: { secretKeyRef: { name: {{ quote $store.existingSecret }}, key: {{ . }} } }
+        {{- end }}
         {{- end }}
         {{- range $key, $value := $settings }}
         - { name: PILGRIMAGE_{{ upper $key }}, value: {{ quote $value }} }

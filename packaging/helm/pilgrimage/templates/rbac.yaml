@@ -3,6 +3,9 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "pilgrimage.metadata" (list . "") | nindent 2 }}
+  {{- with (.Values.serviceAccount | default dict).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 {{- if .Values.autoscaler.createRole }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
