@@ -180,6 +180,9 @@ class TopicPatch(TypedDict, total=False):
     unclean_election: Literal["manual", "balanced", "aggressive"]
     retention_ms: int | str | None
     retention_bytes: int | str | None
+    tiered: bool
+    local_retention_ms: int | str | None
+    local_retention_bytes: int | str | None
     segment_ms: int | str
     segment_bytes: int | str
     max_record_bytes: int | str
@@ -205,6 +208,11 @@ class Topic(TypedDict):
     unclean_election: NotRequired[Literal["manual", "balanced", "aggressive"]]
     retention_ms: NotRequired[int | None]
     retention_bytes: NotRequired[int | None]
+    tiered: NotRequired[bool]
+    local_retention_ms: NotRequired[int | None]
+    local_retention_bytes: NotRequired[int | None]
+    local_bytes: NotRequired[int]
+    remote_bytes: NotRequired[int]
     segment_ms: int
     segment_bytes: int
     max_record_bytes: int
