@@ -219,6 +219,7 @@ fn every_setting_is_documented_and_no_other() {
         "crates/core/src/types/cleanup.rs",
         "CleanupSettings",
     ));
+    topic.extend(fields("crates/core/src/types/tier.rs", "TierSettings"));
     assert_eq!(documented_settings("## Topic settings"), topic);
 }
 
