@@ -55,6 +55,7 @@ mod lost_files;
 mod lost_volumes;
 mod moves;
 mod nodes;
+mod object_store;
 mod operations;
 mod passing_conditions;
 mod problems;

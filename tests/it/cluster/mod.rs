@@ -42,6 +42,7 @@ use crate::crash::read_all;
 use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
 use nodes::Cluster;
+pub(crate) use nodes::reserve_subnet;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_through_one_node_is_read_through_every_other_at_once() {

@@ -386,7 +386,7 @@ pub(super) fn loopback(dir: &Path) -> Vec<Seat> {
 
 /// Reserves a /24 of loopback until this process ends, by binding a socket in it. Tests run in
 /// parallel processes, so only the kernel can arbitrate.
-fn reserve_subnet() -> String {
+pub(crate) fn reserve_subnet() -> String {
     const SUBNETS: u32 = 1 << 14;
     // Starting at the process id avoids nodes that an interrupted run left behind.
     let numbers = (0..SUBNETS).map(|n| (std::process::id() + n) % SUBNETS);

@@ -103,10 +103,10 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The text of every file below `dir`, to be searched.
-struct Stolen(Vec<(PathBuf, String)>);
+pub(crate) struct Stolen(Vec<(PathBuf, String)>);
 
 impl Stolen {
-    fn from(dir: &Path) -> Self {
+    pub(crate) fn from(dir: &Path) -> Self {
         let text = |(path, bytes): (_, Vec<u8>)| {
             let text = String::from_utf8_lossy(&bytes);
             (path, text.trim_end_matches('\0').to_owned())
@@ -118,7 +118,7 @@ impl Stolen {
     }
 
     /// The files that hold `secret` as it is, or in base64 at any alignment.
-    fn holding(&self, secret: &str) -> Vec<&Path> {
+    pub(crate) fn holding(&self, secret: &str) -> Vec<&Path> {
         let whole_groups =
             |skip: usize| &secret.as_bytes()[skip..][..(secret.len() - skip) / 3 * 3];
         let encoded = [0, 1, 2].map(|skip| STANDARD_NO_PAD.encode(whole_groups(skip)));

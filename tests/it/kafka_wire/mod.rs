@@ -1,7 +1,7 @@
 //! The Kafka listener, spoken to frame by frame: what real clients cannot be made to send, or do not show.
 
 mod admin;
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod fetch;
 mod input;
@@ -68,7 +68,7 @@ impl Server {
 }
 
 /// The advertised address of the node that `http` calls.
-async fn kafka_address(http: &Caller) -> String {
+pub(crate) async fn kafka_address(http: &Caller) -> String {
     let cluster = http.get("/v1/cluster").await.success().json();
     let mut nodes = cluster["nodes"].as_array().unwrap().iter();
     let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
