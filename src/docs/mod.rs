@@ -72,6 +72,9 @@ pub mod encryption {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("operations.md"))]
 pub mod operations {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("object_storage.md"))]
+pub mod object_storage {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("autoscaling.md"))]
 pub mod autoscaling {}
 
