@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::api::{OBJECT, VALUE_BYTES, assert_records, list, number, read_path};
+use super::api::{OBJECT, VALUE_BYTES, assert_records, list, read_path};
 use super::site::{Member, Site};
 use super::{eventually, require};
 
@@ -25,14 +25,15 @@ async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_makes_no_requ
 
     for node in &nodes[1..] {
         let name = node.name;
-        let replicas = node.get(&format!("/v1/nodes/{name}/partitions")).await;
-        let replicas = list(&replicas["partitions"]);
-        let replica = replicas.iter().find(|one| one["topic"] == "orders");
-        let replica = replica.unwrap_or_else(|| panic!("{name} has only {replicas:?}"));
-        assert!(
-            number(&replica["bytes"]) < 20 * VALUE_BYTES,
-            "{name} has {replica}"
-        );
+        eventually("a replica with only the tail", async || {
+            let replicas = node.get(&format!("/v1/nodes/{name}/partitions")).await;
+            let replicas = list(&replicas["partitions"]);
+            let replica = replicas.iter().find(|one| one["topic"] == "orders");
+            let bytes = replica.and_then(|replica| replica["bytes"].as_u64());
+            let is_tail = bytes.is_some_and(|bytes| bytes < 20 * VALUE_BYTES);
+            require(is_tail, format!("{name} has {replica:?}"))
+        })
+        .await;
         let series = r#"object_store_transferred_bytes_total{direction="down"}"#;
         let downloaded = node.metric(series).await.unwrap_or(0.0) as u64;
         assert!(

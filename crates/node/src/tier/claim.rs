@@ -126,6 +126,16 @@ impl Tiering {
 
     /// Makes the store the cluster's. Waits for offline nodes too: without the store they could not start again.
     pub(super) async fn claim(&self) -> Result<(), StoreError> {
+        let claimed = self.try_claim().await;
+        if let Err(error @ StoreError::Interrupted(_)) = &claimed
+            && LEVEL <= self.node.store().catalog().level()
+        {
+            self.record(None, Some(error.clone())).await;
+        }
+        claimed
+    }
+
+    async fn try_claim(&self) -> Result<(), StoreError> {
         let node = &self.node;
         let claim = claim::first(self.bucket()?, node.store().identity().cluster_id).await?;
         let claim = claim.ok_or_else(|| StoreError::Refused(IS_USED.into()))?;

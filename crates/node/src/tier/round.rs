@@ -14,7 +14,7 @@ use crate::node::CatalogError;
 use crate::node::rpc::PartitionKey;
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{NodeId, Timestamp, TopicId};
-use pilgrimage_metadata::tier::{LEVEL, STATUS, entry};
+use pilgrimage_metadata::tier::{STATUS, entry};
 use pilgrimage_metadata::{Catalog, View};
 use pilgrimage_tier::StoreError;
 
@@ -74,16 +74,16 @@ impl Tiering {
         loop {
             let began = Instant::now();
             if due <= began && self.node.store().is_leader() {
-                let done = match self.node.store().catalog().has_object_store() {
+                let is_claimed = self.node.store().catalog().has_object_store();
+                let done = match is_claimed {
                     true => self.round(Scope::Periodic).await,
-                    false => self.claim_in_background().await,
+                    false => self.claim().await,
                 };
-                due = began
-                    + if done.is_ok() {
-                        interval
-                    } else {
-                        interval.min(RETRY_INTERVAL)
-                    };
+                due = match (&done, is_claimed) {
+                    (Ok(()), true) => began + interval,
+                    (Ok(()), false) => began,
+                    (Err(_), _) => began + interval.min(RETRY_INTERVAL),
+                };
                 match (done.err(), last_error.take()) {
                     (None, Some(_)) => tracing::info!("uploads to the object store work again"),
                     (Some(error), before) => {
@@ -103,16 +103,6 @@ impl Tiering {
             })
             .await;
         }
-    }
-
-    async fn claim_in_background(self: &Arc<Self>) -> Result<(), StoreError> {
-        if let Err(error) = self.claim().await {
-            if LEVEL <= self.node.store().catalog().level() {
-                self.record(None, Some(error.clone())).await;
-            }
-            return Err(error);
-        }
-        self.round(Scope::Periodic).await
     }
 
     /// Runs a round from this node. Rounds of different nodes may overlap.
@@ -284,7 +274,7 @@ impl Tiering {
         request.partitions.iter().map(fail).collect()
     }
 
-    async fn record(&self, restorable_at: Option<Timestamp>, error: Option<StoreError>) {
+    pub(super) async fn record(&self, restorable_at: Option<Timestamp>, error: Option<StoreError>) {
         let interval_ms = self
             .options
             .as_ref()

@@ -26,6 +26,8 @@ type Sequences = BTreeMap<Dir, (u64, u64)>;
 #[derive(Default)]
 struct Progress {
     surveyed: Option<(Instant, Sequences)>,
+    /// The last survey was so quick that one may follow each deletion of a topic.
+    is_small: bool,
     swept: Sequences,
     /// Topics that may have objects.
     topics: BTreeSet<TopicId>,
@@ -59,17 +61,18 @@ impl Tiering {
         let survey_interval = interval.saturating_mul(INTERVALS_PER_SURVEY);
         let mut progress = Progress::default();
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let watching = self.note_topics(&mut progress.topics);
+            let _ = tokio::time::timeout(POLL_INTERVAL, watching).await;
             let view = self.node.view();
             if !(self.node.store().is_leader() && view.catalog.has_object_store()) {
                 progress = Progress::default();
                 continue;
             }
             let now = sequences(&view);
-            progress.topics.extend(view.topics().map(|topic| topic.id));
             let surveyed = progress.surveyed.as_ref();
             let surveys =
                 surveyed.is_none_or(|(at, then)| survey_interval <= at.elapsed() && *then != now);
+            let surveys = surveys || (progress.is_small && !progress.again.is_empty());
             let is_due = surveys
                 || !progress.again.is_empty()
                 || progress
@@ -80,6 +83,21 @@ impl Tiering {
             if is_due && let Err(error) = self.sweep(&mut progress, surveys).await {
                 tracing::warn!(%error, "cannot sweep the object store");
                 tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Never returns. A topic may be created, uploaded and deleted between two sweeps.
+    async fn note_topics(&self, topics: &mut BTreeSet<TopicId>) {
+        let (mut views, mut seen) = (self.node.store().view(), Arc::new(View::default()));
+        loop {
+            let view = views.borrow_and_update().clone();
+            if !view.same_topics(&seen) {
+                topics.extend(view.topics().map(|topic| topic.id));
+            }
+            seen = view;
+            if views.changed().await.is_err() {
+                std::future::pending().await
             }
         }
     }
@@ -95,7 +113,9 @@ impl Tiering {
         let now = sequences(&saved);
         let mut untidy = progress.dropped(&now);
         if surveys {
+            let began = Instant::now();
             let found = sweep::survey(bucket, generation, &upload_of).await?;
+            progress.is_small = began.elapsed() < POLL_INTERVAL;
             progress
                 .topics
                 .extend(found.iter().map(|(dir, _)| dir.topic));
