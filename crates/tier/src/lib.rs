@@ -19,6 +19,8 @@ pub mod restore_points;
 mod s3;
 pub mod seed;
 pub mod sweep;
+#[cfg(test)]
+mod tests;
 pub mod upload;
 mod writer;
 

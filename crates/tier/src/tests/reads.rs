@@ -1,0 +1,121 @@
+//! Reading, seeking and retention in one upload.
+
+use futures_util::future::BoxFuture;
+use object_store::memory::InMemory;
+
+use super::*;
+use crate::Sink;
+use pilgrimage_core::record::cipher::{DataKey, KeyError};
+use pilgrimage_core::tier::Retention;
+use pilgrimage_storage::KeySource;
+
+/// Eleven objects of one record each: four pages of two, and three in the manifest.
+async fn uploaded(keys: Option<&dyn KeySource>) -> (Arc<Reader>, Upload, Records) {
+    let (mut log, mut records, none) = (new_log(), Records::new(), Upload::default());
+    for _ in 0..11 {
+        append(&mut log, &mut records, LeaderEpoch(1), &["a secret".into()]);
+    }
+    let reader = new_reader(&Bucket::new(Arc::new(InMemory::new())));
+    let to = RemoteLog {
+        keys,
+        ..remote(&reader, 1, &none)
+    };
+    let shape = Shape {
+        object_bytes: 1,
+        object_ms: 1000,
+        page_objects: 2,
+    };
+    let source = LogSource::new(&log, &records);
+    let job = Job {
+        mode: Mode::All,
+        ..source.job(to, Offset::ZERO, shape)
+    };
+    let upload = job.run(None).await.unwrap();
+    let manifest = remote(&reader, 1, &upload).manifest().await.unwrap();
+    assert_eq!((manifest.pages.len(), manifest.objects.len()), (4, 3));
+    (reader, upload, records)
+}
+
+async fn last_object(log: RemoteLog<'_>) -> (String, Bytes) {
+    let path = log.dir.path(&log.manifest().await.unwrap().objects[2].name);
+    let bytes = log.reader.bucket().get(&path, None).await.unwrap();
+    (path, bytes)
+}
+
+#[tokio::test]
+async fn a_flipped_byte_and_a_truncated_object_are_corrupt() {
+    let (reader, upload, _) = uploaded(None).await;
+    let log = remote(&reader, 1, &upload);
+    let (path, whole) = last_object(log).await;
+    let mut flipped = whole.to_vec();
+    flipped[whole.len() / 2] ^= 1;
+    for damaged in [flipped.into(), whole.slice(..whole.len() - 1)] {
+        reader.bucket().put(&path, vec![damaged]).await.unwrap();
+        let read = read_from(log, Offset::ZERO).await;
+        assert_eq!(read, Err(StoreError::Corrupt(path.clone())));
+    }
+}
+
+#[tokio::test]
+async fn a_seek_by_time_crosses_pages() {
+    let (reader, upload, _) = uploaded(None).await;
+    let log = remote(&reader, 1, &upload);
+    for (wanted, from) in (0..12).flat_map(|wanted| (0..12).map(move |from| (wanted, from))) {
+        let expected = Some(Offset(wanted.max(from))).filter(|it| *it < upload.end);
+        assert_eq!(log.seek(time_of(wanted), Offset(from)).await, Ok(expected));
+    }
+}
+
+#[tokio::test]
+async fn retention_crosses_pages() {
+    let (reader, upload, _) = uploaded(None).await;
+    let log = remote(&reader, 1, &upload);
+    for dropped in 0..=11 {
+        let by_age = Retention {
+            appended_before: Some(time_of(dropped)),
+            bytes: None,
+        };
+        let by_size = Retention {
+            appended_before: None,
+            bytes: Some(upload.bytes / 11 * (11 - dropped)),
+        };
+        for (retention, until) in [(by_age, 11), (by_size, 11), (by_age, 5)] {
+            let expired = log.expired(retention, Offset(until)).await;
+            assert_eq!(expired, Ok(Offset(dropped.min(until))), "{retention:?}");
+        }
+    }
+}
+
+struct OneKey;
+
+impl KeySource for OneKey {
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
+    fn data_key(&self, _: TopicId, _: Option<u32>) -> Result<DataKey, KeyError> {
+        let secret = [7; 32].into();
+        Ok(DataKey { id: 1, secret })
+    }
+
+    fn pending_key(&self, _: TopicId) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn plaintext_batches_are_sealed_when_keys_are_enabled() {
+    for keys in [None, Some(&OneKey as &dyn KeySource)] {
+        let (reader, upload, records) = uploaded(keys).await;
+        let keyless = remote(&reader, 1, &upload);
+        let (_, stored) = last_object(keyless).await;
+        let is_plain = keys.is_none();
+        assert_eq!(stored.windows(6).any(|it| it == b"secret"), is_plain);
+        assert_eq!(upload.plaintext_end.0, if is_plain { 11 } else { 0 });
+        assert_eq!(read_from(keyless, Offset::ZERO).await.is_ok(), is_plain);
+        assert_eq!(
+            read_from(RemoteLog { keys, ..keyless }, Offset::ZERO).await,
+            Ok(records)
+        );
+    }
+}
