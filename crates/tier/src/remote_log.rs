@@ -77,6 +77,14 @@ impl RemoteLog<'_> {
         batches_from(&bytes, from, max_bytes).ok_or(StoreError::Corrupt(piece.path))
     }
 
+    /// Where the block ends that holds `offset`.
+    pub(crate) async fn block_end(&self, offset: Offset) -> Result<Offset, StoreError> {
+        let list = self.list_at(offset).await?;
+        let blocks = list.objects_from(offset).iter().flat_map(|it| &it.blocks);
+        let end = blocks.map(|block| block.end).find(|end| offset < *end);
+        Ok(end.unwrap_or(self.upload.end))
+    }
+
     fn blocks<'o>(&self, object: &'o Object) -> impl Iterator<Item = (&'o Block, Piece)> + use<'o> {
         let (path, mut end) = (self.dir.path(&object.name), 0);
         object.blocks.iter().map(move |block| {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use crate::{RemoteLog, StoreError};
 use pilgrimage_core::record::{Header, split_batches};
-use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
+use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 use pilgrimage_storage::{Gap, Horizon, PartitionLog, ReplicaBatches, ReplicateError};
 
 /// Transaction parts within so many offsets of the end stay hidden until their coordinator confirms them.
@@ -15,9 +16,15 @@ pub struct Step(Change);
 
 enum Change {
     Reset(Offset, Bytes, Horizon),
-    Append { batches: Bytes, is_settled: bool },
-    Skip(Offset),
-    Finish { start: Offset },
+    Append {
+        batches: Bytes,
+        is_settled: bool,
+    },
+    /// With the epoch of the record before that offset, if it is known.
+    Skip(Offset, Option<LeaderEpoch>),
+    Finish {
+        start: Offset,
+    },
 }
 
 pub struct Seeding<'a> {
@@ -56,10 +63,7 @@ impl<'a> Seeding<'a> {
                         is_settled,
                     }
                 }
-                Err(StoreError::Lost { end }) => {
-                    self.at = Some(end);
-                    Change::Skip(end)
-                }
+                Err(StoreError::Lost { end }) => self.skip(end),
                 Err(error) => return Err(error),
             },
             Some(_) if self.is_finished => return Ok(None),
@@ -69,6 +73,37 @@ impl<'a> Seeding<'a> {
             }
         };
         Ok(Some(Step(change)))
+    }
+
+    /// As [`next`](Self::next), but a corrupt or missing object does not end the seeding. A log that need not be
+    /// whole starts after the upload, so that its readers meet the object in the store. Any other gets a gap.
+    pub async fn next_or_skip(&mut self) -> Result<Option<Step>, StoreError> {
+        match self.next().await {
+            Err(error) if error.bad_object().is_some() => {
+                metrics::counter!(OBJECT_STORE_CORRUPT).increment(1);
+                tracing::error!(%error, "a replica is restored without this object's records");
+            }
+            step => return step,
+        }
+        let end = self.log.upload.end;
+        let change = match self.at {
+            Some(at) if self.is_whole => match self.log.block_end(at).await {
+                Err(error) if error.bad_object().is_none() => return Err(error),
+                found => self.skip(found.unwrap_or(end)),
+            },
+            _ => {
+                let base = if self.is_whole { self.start } else { end };
+                self.at = Some(base);
+                Change::Reset(base, Bytes::new(), Horizon::default())
+            }
+        };
+        Ok(Some(Step(change)))
+    }
+
+    fn skip(&mut self, end: Offset) -> Change {
+        self.at = Some(end);
+        let upload = self.log.upload;
+        Change::Skip(end, (end == upload.end).then_some(upload.last_epoch))
     }
 
     async fn reset(&mut self) -> Result<Change, StoreError> {
@@ -132,8 +167,8 @@ impl Step {
                 append(log, batches, now)?;
                 log.reader().close_parts(|_| is_settled);
             }
-            Change::Skip(end) => {
-                let epoch = log.last_epoch().unwrap_or_default();
+            Change::Skip(end, epoch) => {
+                let epoch = epoch.or(log.last_epoch()).unwrap_or_default();
                 log.pass_gap(Gap { end, epoch }, &[])?;
             }
             Change::Finish { start } => {

@@ -50,7 +50,7 @@ pub async fn partition(log: RemoteLog<'_>, generation: u64) -> Result<(), StoreE
     delete_where(log.reader.bucket(), &log.dir.to_string(), is_garbage).await
 }
 
-/// For a topic that is neither in the restore point nor in the current metadata.
+/// For a topic that existed before the restore point, which lacks it.
 pub async fn topic(bucket: &Bucket, generation: u64, topic: TopicId) -> Result<(), StoreError> {
     let is_garbage = |_: &str, stamp: Stamp| stamp.generation <= generation;
     delete_where(bucket, &format!("{TOPICS}/{topic}"), is_garbage).await

@@ -130,16 +130,21 @@ export type Topic = {
   created_at: string;
   durability: Durability;
   id: string;
+  local_bytes?: number;
+  local_retention_bytes?: number | null;
+  local_retention_ms?: number | null;
   max_record_bytes: number;
   min_compaction_lag_ms?: number;
   min_insync_replicas: number;
   name: string;
   partitions: number;
+  remote_bytes?: number;
   replication_factor: number;
   retention_bytes?: number | null;
   retention_ms?: number | null;
   segment_bytes: number;
   segment_ms: number;
+  tiered?: boolean;
   timestamp_type: TimestampType;
   tombstone_retention_ms?: number;
   unclean_election?: UncleanElection;
@@ -155,6 +160,8 @@ export type TopicPatch = {
   cleanup?: CleanupPolicy | null;
   compression?: Compression | null;
   durability?: Durability | null;
+  local_retention_bytes?: number | null;
+  local_retention_ms?: number | null;
   max_record_bytes?: number | null;
   min_compaction_lag_ms?: number | null;
   min_insync_replicas?: number | null;
@@ -164,6 +171,7 @@ export type TopicPatch = {
   retention_ms?: number | null;
   segment_bytes?: number | null;
   segment_ms?: number | null;
+  tiered?: boolean | null;
   timestamp_type?: TimestampType | null;
   tombstone_retention_ms?: number | null;
   unclean_election?: UncleanElection | null;

@@ -101,3 +101,20 @@ async fn trims_retention_and_topic_deletion_remove_their_objects_and_orphans() {
         "offset_trimmed",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_lives_between_two_sweeps_leaves_no_objects() {
+    let mut site = Site::with_directory();
+    site.upload_interval = "1h";
+    let node = site.start("one", "").await;
+    // The first sweep lists the whole store, and would find them anyway.
+    for _ in 0..2 {
+        let id = node.create_cold("brief", 1).await;
+        node.delete("/v1/topics/brief").await;
+        eventually("its objects to go", async || {
+            let left = site.objects(&format!("topics/{id}/"));
+            require(left.is_empty(), format!("{left:?}"))
+        })
+        .await;
+    }
+}

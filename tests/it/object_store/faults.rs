@@ -1,5 +1,6 @@
 //! A store that is down, hangs, or returns wrong bytes.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -186,4 +187,52 @@ async fn a_corrupt_or_missing_object_is_reported_and_never_served() {
     std::fs::write(&missing, removed).unwrap();
     let all = node.consume("billing", "orders", 3 * OBJECT).await;
     assert_records("the group after the repair", &all, 0..3 * OBJECT);
+}
+
+/// Changes a byte of each data object of a topic.
+fn corrupt(directory: &Path, topic_id: &str) {
+    let objects = std::fs::read_dir(directory.join(format!("topics/{topic_id}/0"))).unwrap();
+    for path in objects.map(|object| object.unwrap().path()) {
+        if path.extension().is_some_and(|kind| kind == "data") {
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[130] ^= 1;
+            std::fs::write(path, bytes).unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_object_fails_the_restore_of_a_backup_cleanly_but_not_that_of_a_bucket() {
+    let site = Site::with_directory();
+    let node = site.start("one", "").await;
+    let bad = node.create_cold("bad", 10).await;
+    node.create_cold("good", OBJECT).await;
+    let state = node.create("state", json!({"cleanup": "compact"})).await;
+    let keyed = json!({"records": [{"key": "k", "value": "v"}]});
+    node.post("/v1/topics/state/records", keyed.clone()).await;
+    node.offload("state").await;
+    site.run_at(&node, "backup backup").await.ok();
+    node.destroy();
+
+    corrupt(&site.path("backup"), &bad);
+    let ran = site.run("restore backup --storage copy");
+    assert!(
+        ran.code == Some(1) && ran.err.contains("corrupt"),
+        "{}",
+        ran.err
+    );
+    assert_eq!(std::fs::read_dir(site.path("copy")).unwrap().count(), 0);
+
+    corrupt(&site.bucket(), &bad);
+    corrupt(&site.bucket(), &state);
+    let node = site.start("new", "--restore").await;
+    assert_records("good", &node.read("good").await, 0..OBJECT);
+    node.append("bad", 10..11).await;
+    let appended = node.post("/v1/topics/state/records", keyed).await;
+    assert_eq!(appended["records"][0]["offset"], 1);
+    for topic in ["bad", "state"] {
+        let reply = node.caller.get(&read_path(topic, 0)).await;
+        let code = reply.json()["code"].to_string();
+        assert!(code.contains("corrupt"), "{topic}: {:.400}", reply.body);
+    }
 }

@@ -149,3 +149,16 @@ async fn a_cluster_whose_bucket_was_taken_over_stops_writing_to_it() {
     let stray = newer.refused("/v1/topics/stray").await;
     assert_problem("a topic of the old cluster", &stray, 404, "topic_not_found");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_a_cluster_runs_a_round_when_it_stops() {
+    let mut site = Site::with_directory();
+    site.upload_interval = "1h";
+    let mut nodes = site.cluster(2, "").await;
+    nodes[0].create("orders", json!({})).await;
+    nodes[0].append("orders", 0..5).await;
+    assert!(nodes[1].process.terminate().success());
+    nodes.into_iter().for_each(Member::destroy);
+    let node = site.start("new", "--restore").await;
+    assert_records("orders", &node.read("orders").await, 0..5);
+}

@@ -81,7 +81,7 @@ async fn seed(
         pointer.start,
         is_whole,
     );
-    while let Some(step) = seeding.next().await? {
+    while let Some(step) = seeding.next_or_skip().await? {
         let (roles, now) = (handle.roles(), clock.now());
         // The role changes only between two jobs of the log.
         let applied = handle.refill(move |log| {

@@ -45,6 +45,8 @@ const UPLOADS: usize = 16;
 const LARGE_OBJECTS: usize = 4;
 /// Backups that one node streams at once.
 const BACKUPS: usize = 2;
+/// How long a node that is one of several delays its shutdown for a round.
+const LEAVING_ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long another node may take for a request that moves no records.
 const PEER_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -119,14 +121,19 @@ impl Tiering {
         }
     }
 
-    /// A node that is alone uploads everything before it stops, so that its disk can go.
+    /// A node that is alone uploads everything before it stops, so that its disk can go. One of several tries for a
+    /// moment, in case the whole cluster is stopping.
     pub async fn close(self: &Arc<Self>) {
         let view = self.node.view();
-        if self.started.get().is_some()
-            && view.catalog.has_object_store()
-            && view.nodes().len() == 1
-            && let Err(error) = self.round(Scope::Everything).await
-        {
+        if self.started.get().is_none() || !view.catalog.has_object_store() {
+            return;
+        }
+        if 1 < view.nodes().len() {
+            if self.node.has_majority() {
+                let _ =
+                    tokio::time::timeout(LEAVING_ROUND_TIMEOUT, self.round(Scope::Periodic)).await;
+            }
+        } else if let Err(error) = self.round(Scope::Everything).await {
             tracing::error!(%error, "the final upload failed: keep this node's storage");
             let _ = self.final_error.set(error);
         }

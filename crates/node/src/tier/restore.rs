@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -78,7 +78,7 @@ impl Logs<'_> {
             watch::channel(view.clone()).1,
         );
         let reader = Reader::new(self.bucket.clone(), CACHE_BYTES, Tasks::new());
-        let done = AtomicU64::new(0);
+        let (done, failure) = (AtomicU64::new(0), &OnceLock::<StoreError>::new());
         let mut all = Vec::new();
         for topic in view.topics() {
             let is_tiered = self.keeps_store && view.catalog.stored_tier_of(topic.id).tiered;
@@ -103,7 +103,7 @@ impl Logs<'_> {
                 );
                 let (reader, keys, done) = (&reader, Some(&keys as &dyn KeySource), &done);
                 all.push(async move {
-                    if pointer.end().0 == 0 {
+                    if pointer.end().0 == 0 || failure.get().is_some() {
                         return Ok(());
                     }
                     let log = RemoteLog {
@@ -117,10 +117,16 @@ impl Logs<'_> {
                 });
             }
         }
-        stream::iter(all)
-            .buffer_unordered(CONCURRENT_LOGS)
-            .try_collect::<()>()
-            .await?;
+        // After a failure no further log begins, but those that have begun end before anybody cleans up.
+        let mut results = stream::iter(all).buffer_unordered(CONCURRENT_LOGS);
+        while let Some(result) = results.next().await {
+            if let Err(error) = result {
+                let _ = failure.set(error);
+            }
+        }
+        if let Some(error) = failure.get() {
+            return Err(error.clone());
+        }
         Ok(done.load(Ordering::Relaxed))
     }
 
@@ -141,7 +147,11 @@ impl Logs<'_> {
                 .map_err(|error| failed(&error))
         })
         .await?;
-        while let Some(step) = seeding.next().await? {
+        // A bucket may be all that is left of a cluster. Of backups there are others.
+        while let Some(step) = match self.keeps_store {
+            true => seeding.next_or_skip().await?,
+            false => seeding.next().await?,
+        } {
             let bytes = step.bytes();
             log = off_thread(move || {
                 step.apply(&mut log, SystemClock.now())

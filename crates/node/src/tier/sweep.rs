@@ -110,6 +110,11 @@ impl Tiering {
             .parsed::<Claim>(CLAIM)
             .map_or(0, |claim| claim.generation);
         let upload_of = |dir: Dir| saved.catalog.pointer(dir.topic, dir.partition).upload;
+        // Not those that the survey finds: they may be newer than this restore point, and in a later one.
+        let known = progress.topics.iter().copied();
+        let deleted: BTreeSet<TopicId> = known
+            .filter(|id| saved.topic_by_id(*id).is_none())
+            .collect();
         let now = sequences(&saved);
         let mut untidy = progress.dropped(&now);
         if surveys {
@@ -123,18 +128,7 @@ impl Tiering {
                 .into_iter()
                 .filter_map(|(dir, is_untidy)| is_untidy.then_some(dir))
                 .collect();
-            // A topic that the restore point lacks may be newer than it.
-            self.node
-                .store()
-                .read_barrier()
-                .await
-                .map_err(StoreError::interrupted)?;
         }
-        let current = self.node.view();
-        let is_deleted =
-            |id: &TopicId| saved.topic_by_id(*id).is_none() && current.topic_by_id(*id).is_none();
-        let deleted: BTreeSet<TopicId> =
-            progress.topics.iter().copied().filter(is_deleted).collect();
         for topic in &deleted | &progress.again {
             sweep::topic(bucket, generation, topic).await?;
         }

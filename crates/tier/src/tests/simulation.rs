@@ -42,6 +42,8 @@ struct Cluster {
     surveyed: RefCell<BTreeSet<TopicId>>,
 }
 
+type Verified = (u64, Offset, Offset, Option<String>);
+
 struct World {
     rng: RefCell<Rng>,
     shape: Shape,
@@ -53,7 +55,7 @@ struct World {
     /// A restore point holds an index into this.
     saved: RefCell<Vec<State>>,
     /// What was read back, and how much had been destroyed by then.
-    verified: RefCell<BTreeSet<(u64, Offset, Offset, Option<String>)>>,
+    verified: RefCell<BTreeSet<Verified>>,
     is_quiet: Cell<bool>,
     seen: RefCell<BTreeSet<&'static str>>,
 }
