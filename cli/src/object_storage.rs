@@ -48,7 +48,7 @@ pub(crate) fn fields(topic: &TopicDetails) -> Vec<(&'static str, String)> {
             "Local retention",
             limits.unwrap_or_else(|| "same as retention".into()),
         ),
-        ("Local bytes", bytes(topic.local_bytes)),
+        ("Local bytes", bytes(topic.local_bytes.unwrap_or(0))),
         ("Remote bytes", bytes(topic.remote_bytes)),
     ]
 }

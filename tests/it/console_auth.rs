@@ -237,7 +237,12 @@ async fn a_user_with_one_acl_sees_what_it_allows_until_the_session_ends() {
         .await;
     assert_eq!(
         denied,
-        json!(["/v1/cluster", "/v1/cluster/level", "/v1/node"])
+        json!([
+            "/v1/cluster",
+            "/v1/cluster/level",
+            "/v1/node",
+            "/v1/object-store"
+        ])
     );
 
     browser.click("nav a", Some("Topics")).await;

@@ -103,7 +103,7 @@ pub(super) struct ObjectStore {
 /// Where a topic's records are stored.
 #[derive(ToSchema)]
 struct TopicBytes {
-    /// Bytes on the leaders' disks, over all partitions.
+    /// Bytes on the leaders' disks, over all partitions. The description of one untiered topic lacks it.
     local_bytes: u64,
     /// Bytes in the object store, over all partitions.
     remote_bytes: u64,

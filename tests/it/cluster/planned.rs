@@ -1,6 +1,6 @@
 //! Planned changes fail no request, even of producers that never retry.
 
-use pilgrimage::types::{BrokerId, Partition, TopicName};
+use pilgrimage::types::{BrokerId, Code, Partition, TopicName};
 
 use super::PARTITIONS;
 use super::network::others;
@@ -27,10 +27,17 @@ async fn moving_leaders_fails_no_request() {
         let next: BrokerId = NAMES[next].parse().unwrap();
         producers.progress().await;
         let client = &cluster.clients()[round / 3 % NODES];
-        client
-            .elect(&topic, Partition(partition), &next, false)
-            .await
-            .unwrap();
+        // The controller may be changing the same partition.
+        wait_until("the leader to move", || async {
+            match client
+                .elect(&topic, Partition(partition), &next, false)
+                .await
+            {
+                Err(error) if error.code() == Some(Code::Conflict) => false,
+                moved => moved.map(|_| true).unwrap(),
+            }
+        })
+        .await;
     }
     producers.finish(&mut sent).await;
     assert_eq!(sent.failures, [""; 0]);

@@ -154,7 +154,7 @@ async fn a_cluster_whose_bucket_was_taken_over_stops_writing_to_it() {
 async fn a_node_of_a_cluster_runs_a_round_when_it_stops() {
     let mut site = Site::with_directory();
     site.upload_interval = "1h";
-    let mut nodes = site.cluster(2, "").await;
+    let mut nodes = site.cluster(3, "").await;
     nodes[0].create("orders", json!({})).await;
     nodes[0].append("orders", 0..5).await;
     assert!(nodes[1].process.terminate().success());

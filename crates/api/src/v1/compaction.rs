@@ -21,9 +21,9 @@ pub struct TopicDetails {
     /// Its settings for the object store.
     #[serde(flatten)]
     pub tier: TierSettings,
-    /// Bytes on the leaders' disks, over all partitions.
-    #[serde(default)]
-    pub local_bytes: u64,
+    /// Bytes on the leaders' disks, over all partitions; only for a tiered topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_bytes: Option<u64>,
     /// Bytes in the object store, over all partitions.
     #[serde(default)]
     pub remote_bytes: u64,

@@ -37,7 +37,8 @@ fn details(broker: &Broker, topic: TopicDescription) -> axum::Json<TopicDetails>
     axum::Json(TopicDetails::from(TopicDetailsFields {
         cleanup: config.cleanup,
         tier: config.tier,
-        local_bytes: topic.bytes,
+        // Programs compare descriptions, which did not change with writes before there were tiers.
+        local_bytes: config.tier.tiered.then_some(topic.bytes),
         remote_bytes: broker.object_storage().usage(topic.id).remote_bytes,
         topic: wire(topic),
         compaction: None,

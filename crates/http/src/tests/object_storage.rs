@@ -20,7 +20,8 @@ async fn without_a_store_everything_is_local_and_tiering_is_refused() {
     let listed = &node.get("/v1/topics").await.json()["topics"][0];
     let partition = &node.get("/v1/topics/t/partitions").await.json()["partitions"][0];
     assert_ne!(partition["bytes"], 0);
-    for it in [&topic, listed, partition] {
+    assert_eq!(topic.get("local_bytes"), None);
+    for it in [listed, partition] {
         let bytes = (&it["local_bytes"], &it["remote_bytes"]);
         assert_eq!(bytes, (&partition["bytes"], &json!(0)), "{it}");
     }
