@@ -15,12 +15,12 @@ use pilgrimage_tier::seed::Seeding;
 
 impl Replicas {
     /// Whether the replica has the last record that was uploaded. If not, it is seeded in the background, and
-    /// this waits `patience` for that. The partition has no leader in `epoch`.
+    /// this waits up to `timeout` for that. The partition has no leader in `epoch`.
     pub(super) async fn is_seeded(
         &self,
         handle: &PartitionHandle,
         epoch: LeaderEpoch,
-        patience: Duration,
+        timeout: Duration,
     ) -> bool {
         let (view, dir) = (self.node.view(), handle.dir());
         let store = self
@@ -57,7 +57,7 @@ impl Replicas {
                 None => {}
             }
         });
-        matches!(tokio::time::timeout(patience, seeded).await, Ok(Ok(())))
+        matches!(tokio::time::timeout(timeout, seeded).await, Ok(Ok(())))
     }
 }
 

@@ -111,7 +111,7 @@ impl Tiering {
         self.options.as_ref()
     }
 
-    /// Starts the tasks, once the node is at work.
+    /// Starts the tasks, once the node is active.
     pub fn start(self: &Arc<Self>) {
         let _ = self.started.set(());
         self.spawn("tier-upkeep", self.clone().run_upkeep());

@@ -104,7 +104,7 @@ impl Tiering {
             .map_err(StoreError::interrupted)?;
         let mut metadata = store.export().await.map_err(StoreError::interrupted)?;
         metadata.put((STATUS.into(), None));
-        // Whoever can read a restore point could otherwise forge sessions.
+        // Otherwise, read access to a restore point would be enough to forge sessions.
         metadata.put((SIGNING_KEY.into(), None));
         Ok(RestorePoint { taken_at, metadata })
     }
