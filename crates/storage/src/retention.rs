@@ -69,19 +69,21 @@ impl PartitionLog {
             self.roll_if_room()?;
         }
         let limits = (self.options.retention_ms, self.options.retention_bytes);
-        let deleted = self.delete_before(self.expired(limits, now, keep)?)?;
+        let start = self.expired(limits, now, keep)?;
+        let deleted = self.delete_before(start.unwrap_or(self.log_start()))?;
         self.note_idle();
         Ok(deleted)
     }
 
     /// Where the log would start without the sealed segments that are beyond these limits of age and size.
+    /// None if there are no such segments.
     #[doc(hidden)]
     pub fn expired(
         &self,
         (max_ms, max_bytes): (Option<u64>, Option<u64>),
         now: Timestamp,
         keep: Offset,
-    ) -> Result<Offset, StorageError> {
+    ) -> Result<Option<Offset>, StorageError> {
         let segments = self.shared.segments.load_full();
         let keep = keep.min(self.shared.high_watermark());
         let mut bytes: u64 = segments.iter().map(|segment| segment.len()).sum();
@@ -104,7 +106,7 @@ impl PartitionLog {
             bytes -= oldest.len();
             start = start.max(next.base);
         }
-        Ok(start)
+        Ok((self.log_start() < start).then_some(start))
     }
 
     /// When the first of these segments, which is sealed, was last appended to. Its records' own times count only

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::json;
 
-use super::api::{OBJECT, assert_problem, assert_records, read_path};
+use super::api::{OBJECT, assert_problem, assert_records, read_path, records};
 use super::site::Site;
 use super::{eventually, require, within};
 
@@ -116,5 +116,40 @@ async fn a_topic_that_lives_between_two_sweeps_leaves_no_objects() {
             require(left.is_empty(), format!("{left:?}"))
         })
         .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn eviction_during_a_retention_check_deletes_no_record() {
+    const PARTITIONS: u64 = 4;
+    const OFFLOADS: u64 = 25;
+    let site = Site::with_directory();
+    let node = site.start("one", "").await;
+    let settings = json!({"partitions": PARTITIONS, "local_retention_bytes": 0});
+    node.create("orders", settings).await;
+    node.create("other", json!({})).await;
+    let evictions = async {
+        for offset in 0..OFFLOADS {
+            for partition in 0..PARTITIONS {
+                let path = format!("/v1/topics/orders/records?partition={partition}");
+                node.post(&path, records(offset..offset + 1)).await;
+            }
+            node.offload("orders").await;
+        }
+    };
+    // Any trim starts a retention check of all topics.
+    let checks = async {
+        loop {
+            node.delete("/v1/topics/other/partitions/0/records?before=0")
+                .await;
+        }
+    };
+    tokio::select! {
+        () = evictions => {}
+        () = checks => {}
+    }
+    for partition in 0..PARTITIONS {
+        let (read, _) = node.read_from("orders", partition, "earliest").await;
+        assert_records("a reader", &read, 0..OFFLOADS);
     }
 }

@@ -96,14 +96,14 @@ impl Tiering {
         let keep = self.replicas.needed_from(PartitionKey::of(handle));
         let (expired, evicted) = self.expired_on_disk(led, &pointer, now, keep).await?;
         let mut start = pointer.start;
-        if log_start < expired {
+        if let Some(expired) = expired {
             start = start.max(expired);
         } else if start < log_start.min(keep) {
             let cold = self.expired_in_store(led, &pointer, now, log_start.min(keep), since);
             start = start.max(cold.await.unwrap_or_default());
         }
         let mut local_start = log_start;
-        let evicted = evicted.max(pointer.local_start);
+        let evicted = evicted.unwrap_or_default().max(pointer.local_start);
         if log_start.max(start) < evicted && self.confirm(since).await.is_ok() {
             local_start = evicted;
         }
@@ -137,16 +137,17 @@ impl Tiering {
         Ok(())
     }
 
-    /// Where the log on disk would start by the limits of the whole log, and by the local ones.
+    /// Where the log on disk would start by the limits of the whole log, and by the local ones. None where they
+    /// remove nothing: the log's own start may be the result of a concurrent eviction, which deletes no record.
     async fn expired_on_disk(
         &self,
         led: &Led,
         pointer: &Pointer,
         now: Option<Timestamp>,
         keep: Offset,
-    ) -> Result<(Offset, Offset), StoreError> {
+    ) -> Result<(Option<Offset>, Option<Offset>), StoreError> {
         if led.handle.reader().stats().segments < 2 {
-            return Ok((Offset::ZERO, Offset::ZERO));
+            return Ok((None, None));
         }
         let (settings, uploaded) = (&led.topic.entry.settings, pointer.upload.end);
         let tier = self.node.store().catalog().tier_of(led.topic.entry.id);
