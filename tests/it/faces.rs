@@ -189,10 +189,9 @@ async fn a_long_page_arrives_whole_also_when_it_is_packed() {
 }
 
 #[tokio::test]
-async fn publish_responds_and_counts_alike_with_and_without_the_router() {
+async fn publish_decodes_its_topic_and_counts_under_its_route() {
     let shell = Shell::start(&["--partitions", "1"]).await;
     let mut seen = Vec::new();
-    // A percent-encoded name never takes the shortcut.
     for topic in ["t", "%74"] {
         let url = format!("{}/v1/topics/{topic}/publish", shell.node.url());
         let request = crate::support::http().post(url).body("x");
@@ -202,6 +201,10 @@ async fn publish_responds_and_counts_alike_with_and_without_the_router() {
         seen.push((response.status(), headers));
     }
     assert_eq!(seen[0], seen[1]);
+    for (topic, status) in [("", 400), ("%FF", 400), ("a%2Fb", 400), ("a/b", 404)] {
+        let path = format!("/v1/topics/{topic}/publish");
+        assert_eq!(post(&shell, &path, &[], "x").await.0, status, "{path}");
+    }
     let counted = r#"{route="/v1/topics/{topic}/publish",method="POST",status="200"} 2"#;
     assert!(get(&shell, "/metrics").await.contains(counted));
 }

@@ -64,7 +64,7 @@ pub(super) async fn path_param(
 ) -> Result<Option<String>, ApiError> {
     let params = RawPathParams::from_request_parts(parts, &())
         .await
-        .map_err(|_| ApiError::invalid("the path is not percent-encoded UTF-8"))?;
+        .map_err(|_| path_is_not_utf8())?;
     Ok(params
         .iter()
         .find(|(name, _)| *name == wanted)
@@ -72,18 +72,19 @@ pub(super) async fn path_param(
 }
 
 /// The topic of the path, also if a later parameter is not UTF-8, as a record key may be.
-pub(super) async fn path_topic(parts: &mut Parts) -> Result<String, ApiError> {
-    let error = match path_param(parts, "topic").await {
-        Ok(name) => return Ok(name.unwrap_or_default()),
-        Err(error) => error,
-    };
-    let rest = parts.uri.path().strip_prefix("/v1/topics/");
-    let name = rest.and_then(|rest| {
-        percent_decode_str(rest.split('/').next()?)
-            .decode_utf8()
-            .ok()
-    });
-    name.map(String::from).ok_or(error)
+pub(super) fn path_topic(parts: &Parts) -> Result<TopicName, ApiError> {
+    let rest = parts
+        .uri
+        .path()
+        .strip_prefix("/v1/topics/")
+        .unwrap_or_default();
+    let name = percent_decode_str(rest.split('/').next().unwrap_or_default());
+    let name = name.decode_utf8().map_err(|_| path_is_not_utf8())?;
+    Ok(name.as_ref().try_into()?)
+}
+
+fn path_is_not_utf8() -> ApiError {
+    ApiError::invalid("the path is not percent-encoded UTF-8")
 }
 
 async fn number_param<T: std::str::FromStr>(parts: &mut Parts, name: &str) -> Result<T, ApiError> {

@@ -2,7 +2,7 @@
 //!
 //! A request passes [`serve`] (connections), `conn::middleware` (browser guard, panics, headers) and
 //! `router` (access rule and metrics of each route). Its handler parses it, calls the broker and builds
-//! the response. Most requests to `/publish` take `produce::shortcut` instead of the router.
+//! the response.
 //!
 //! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -42,6 +42,7 @@ use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
 
 pub use self::assets::Console;
 pub use self::produce::forward::serve_passed;
+pub use self::router::Router;
 pub use self::routes::document;
 pub use self::routes::router;
 
@@ -72,8 +73,6 @@ pub struct App {
     stop: CancellationToken,
     console: Console,
     prometheus: Option<PrometheusHandle>,
-    /// Counts the requests that bypass the router.
-    publish_meter: router::Meter,
     /// Requests answered so far.
     requests: AtomicU64,
 }
@@ -112,7 +111,6 @@ impl App {
             stop,
             console,
             prometheus,
-            publish_meter: router::Meter::new(produce::shortcut::ROUTE.to_owned()),
             requests: AtomicU64::new(0),
         })
     }

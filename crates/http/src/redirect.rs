@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 
@@ -58,32 +58,49 @@ impl FromRequestParts<Arc<App>> for Direct {
     type Rejection = Elsewhere;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Elsewhere> {
-        let Some(wanted) = parts.headers.get(HEADER_REDIRECT) else {
+        if !wants_leader(&parts.headers)? {
             return Ok(Self);
-        };
-        if wanted != "leader" {
-            let why = "the header Pilgrimage-Redirect accepts only the value \"leader\"";
-            return Err(Elsewhere::Invalid(ApiError::new(Code::InvalidRequest, why)));
         }
         let partition = match path_param(parts, "partition").await {
             Ok(Some(_)) => {
                 let named = PathPartition::from_request_parts(parts, app).await;
                 Some(named.map_err(Elsewhere::Invalid)?.0)
             }
-            Ok(None) => {
-                let query = Query::<InQuery>::try_from_uri(&parts.uri).ok();
-                query.and_then(|query| query.0.partition).map(Partition)
-            }
+            Ok(None) => in_query(&parts.uri),
             Err(error) => return Err(Elsewhere::Invalid(error)),
         };
-        let topic = parts.extensions.get::<TopicName>();
-        let Some((url, epoch)) = topic
-            .zip(partition)
-            .and_then(|(topic, partition)| app.broker.leader_elsewhere(topic, partition))
-        else {
+        match parts.extensions.get() {
+            Some(topic) => Self::unless_led_elsewhere(app, topic, partition, &parts.uri),
+            None => Ok(Self),
+        }
+    }
+}
+
+impl Direct {
+    /// As the extractor, for a route without a partition in its path.
+    pub(super) fn of(
+        app: &App,
+        topic: &TopicName,
+        request: &Request<Body>,
+    ) -> Result<Self, Elsewhere> {
+        let uri = request.uri();
+        match wants_leader(request.headers())? {
+            true => Self::unless_led_elsewhere(app, topic, in_query(uri), uri),
+            false => Ok(Self),
+        }
+    }
+
+    fn unless_led_elsewhere(
+        app: &App,
+        topic: &TopicName,
+        partition: Option<Partition>,
+        uri: &Uri,
+    ) -> Result<Self, Elsewhere> {
+        let leader = partition.and_then(|partition| app.broker.leader_elsewhere(topic, partition));
+        let Some((url, epoch)) = leader else {
             return Ok(Self);
         };
-        let place = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let place = uri.path_and_query().map_or("/", |path| path.as_str());
         let location = format!("{}{place}", url.trim_end_matches('/'));
         match HeaderValue::try_from(location) {
             Ok(location) => Err(Elsewhere::There(location, epoch)),
@@ -91,4 +108,19 @@ impl FromRequestParts<Arc<App>> for Direct {
             Err(_) => Ok(Self),
         }
     }
+}
+
+fn wants_leader(headers: &HeaderMap) -> Result<bool, Elsewhere> {
+    match headers.get(const { HeaderName::from_static(HEADER_REDIRECT) }) {
+        Some(wanted) if wanted != "leader" => {
+            let why = "the header Pilgrimage-Redirect accepts only the value \"leader\"";
+            Err(Elsewhere::Invalid(ApiError::new(Code::InvalidRequest, why)))
+        }
+        wanted => Ok(wanted.is_some()),
+    }
+}
+
+fn in_query(uri: &Uri) -> Option<Partition> {
+    let Query(InQuery { partition }) = Query::try_from_uri(uri).ok()?;
+    partition.map(Partition)
 }

@@ -7,12 +7,12 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Extensions, Request, Response, StatusCode, header};
+use axum::http::{Extensions, Method, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::Route;
+use futures_util::FutureExt;
 use metrics::{Counter, Histogram};
 use tower::{Layer, Service};
 use tower_http::compression::{CompressionLayer, Predicate};
@@ -26,10 +26,11 @@ use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, group_name, path_param, path_topic};
 use super::produce::forward::Judged;
-use pilgrimage_broker::Broker;
+use super::produce::publish;
+use pilgrimage_broker::{Broker, UserBroker};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry;
-use pilgrimage_core::types::{Code, TopicName};
+use pilgrimage_core::types::Code;
 
 /// What a route does, and to what.
 #[derive(Debug, Clone, Copy)]
@@ -128,7 +129,7 @@ impl ApiRouter {
     }
 
     /// The router and its document. What no route takes goes to `fallback`.
-    pub(super) fn finish(self) -> (Router<Arc<App>>, OpenApi) {
+    pub(super) fn finish(self) -> (axum::Router<Arc<App>>, OpenApi) {
         let (router, mut document) = self.routes.split_for_parts();
         // OpenAPI has no notation for a parameter that takes the rest of the path.
         let paths = std::mem::take(&mut document.paths.paths).into_iter();
@@ -140,6 +141,56 @@ impl ApiRouter {
             .fallback(super::assets::fallback);
         (router, document)
     }
+}
+
+/// Passes each request through the gate of its route to the handler.
+///
+/// `POST …/publish` is matched here and not by axum, whose dispatch costs a tenth of a small write. It is among the
+/// `routes` too, for the document and for the response to other methods.
+#[derive(Clone)]
+pub struct Router {
+    routes: axum::Router,
+    publish: Arc<(Arc<App>, GateInner)>,
+}
+
+impl Router {
+    pub(super) fn of(app: Arc<App>, routes: axum::Router<Arc<App>>, publish: Access) -> Self {
+        let gate = GateInner {
+            broker: Some(app.broker.clone()),
+            access: publish,
+            takes_query: true,
+            meter: Meter::new("/v1/topics/{topic}/publish".into()),
+        };
+        Self {
+            routes: routes.with_state(app.clone()),
+            publish: Arc::new((app, gate)),
+        }
+    }
+
+    /// Serves a request of `peer`, or without one a request that another node has checked and forwarded.
+    pub(super) fn serve(
+        &self,
+        peer: Option<Arc<Peer>>,
+        mut request: Request<Body>,
+    ) -> impl Future<Output = Response<Body>> + Send {
+        if !is_publish(&request) {
+            if let Some(peer) = peer {
+                request.extensions_mut().insert(peer);
+            }
+            let response = self.routes.clone().call(request);
+            return response.map(|Ok(response)| response).right_future();
+        }
+        let (app, gate) = &*self.publish;
+        // Boxed, because every connection keeps the memory of its caller's future.
+        let handler = |request, resource, _| Box::pin(publish::serve(app, resource, request));
+        Box::pin(gate.serve(peer, request, handler)).left_future()
+    }
+}
+
+fn is_publish(request: &Request<Body>) -> bool {
+    let rest = request.uri().path().strip_prefix("/v1/topics/");
+    let rest = rest.and_then(|rest| rest.split_once('/'));
+    request.method() == Method::POST && rest.is_some_and(|(_, route)| route == "publish")
 }
 
 /// Whether an answer is worth compressing.
@@ -212,49 +263,69 @@ impl Service<Request<Body>> for Gated {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (gate, route) = (self.gate.clone(), self.route.clone());
-        Box::pin(async move {
-            let began = Instant::now();
-            let method = request.method().clone();
-            let response = gate.serve(request, route).await;
-            gate.meter.count(method.as_str(), response.status(), began);
-            Ok(response)
-        })
+        let (gate, mut route) = (self.gate.clone(), self.route.clone());
+        let peer = request.extensions().get().cloned();
+        let handler = move |mut request: Request<Body>, resource, user: Option<_>| {
+            let extensions = request.extensions_mut();
+            match resource {
+                Resource::Topic(name) => drop(extensions.insert(name)),
+                Resource::Group(name) => drop(extensions.insert(name)),
+                _ => {}
+            }
+            if let Some(user) = user {
+                extensions.insert(user);
+            }
+            route.call(request).map(|Ok(response)| response)
+        };
+        Box::pin(async move { Ok(gate.serve(peer, request, handler).await) })
     }
 }
 
 impl GateInner {
-    /// Lets the request through if its sender may do what the route does.
-    async fn serve(&self, request: Request<Body>, mut route: Route) -> Response<Body> {
+    /// Calls `handler` if the sender may do what the route does, and counts the response. The handler gets the
+    /// resource that was checked, and looks at no other.
+    async fn serve<F: Future<Output = Response<Body>>>(
+        &self,
+        peer: Option<Arc<Peer>>,
+        request: Request<Body>,
+        handler: impl FnOnce(Request<Body>, Resource, Option<Arc<UserBroker>>) -> F,
+    ) -> Response<Body> {
+        let (began, method) = (Instant::now(), request.method().clone());
         let (mut parts, body) = request.into_parts();
-        // The node that forwarded it has checked it.
-        let is_forwarded = parts.extensions.get::<Judged>().is_some();
-        let secured = self.broker.as_ref().filter(|broker| broker.requires_auth());
-        let mut caller = None;
-        if let Some(broker) = secured.filter(|_| !is_forwarded) {
-            match Box::pin(gate::authenticate(broker, self.access, &parts)).await {
-                Ok(user) => caller = user,
-                Err(refusal) => return refusal,
+        let response = 'response: {
+            // The node that forwarded it has checked it.
+            if peer.is_none() && parts.extensions.get::<Judged>().is_none() {
+                break 'response unknown_sender().into_response();
             }
-        }
-        let resource = match self.resource(&mut parts).await {
-            Ok(resource) => resource,
-            Err(error) => return error.into_response(),
+            let secured = self.broker.as_ref().filter(|broker| broker.requires_auth());
+            let mut caller = None;
+            if let (Some(broker), Some(peer)) = (secured, &peer) {
+                match Box::pin(gate::authenticate(broker, self.access, peer, &parts)).await {
+                    Ok(user) => caller = user,
+                    Err(refusal) => break 'response refusal,
+                }
+            }
+            let resource = match self.resource(&mut parts).await {
+                Ok(resource) => resource,
+                Err(error) => break 'response error.into_response(),
+            };
+            if let Some(user) = caller {
+                let request = Request::from_parts(parts, body);
+                let served = gate::serve(user, (self.access, resource), request, handler);
+                break 'response Box::pin(served).await;
+            }
+            if let Some(peer) = &peer
+                && let Err(error) = gate::admit_anonymous(peer, &mut parts, self.access, &resource)
+            {
+                break 'response error.into_response();
+            }
+            handler(Request::from_parts(parts, body), resource, None).await
         };
-        if let Some(user) = caller {
-            let request = Request::from_parts(parts, body);
-            return Box::pin(gate::serve(user, (self.access, resource), request, route)).await;
-        }
-        if !is_forwarded
-            && let Err(error) = gate::admit_anonymous(&mut parts, self.access, &resource)
-        {
-            return error.into_response();
-        }
-        let Ok(response) = route.call(Request::from_parts(parts, body)).await;
+        self.meter.count(method.as_str(), response.status(), began);
         response
     }
 
-    /// What the request is about. The name that is checked is handed to the handler, which looks at no other.
+    /// What the request is about.
     async fn resource(&self, parts: &mut Parts) -> Result<Resource, ApiError> {
         if !self.takes_query
             && let Some(query) = parts.uri.query().filter(|query| !query.is_empty())
@@ -269,16 +340,10 @@ impl GateInner {
         Ok(match self.access.resource {
             On::Public => Resource::Public,
             On::Node | On::Any => Resource::Cluster,
-            On::Topic => {
-                let name = TopicName::try_from(path_topic(parts).await?)?;
-                parts.extensions.insert(name.clone());
-                Resource::Topic(name)
-            }
+            On::Topic => Resource::Topic(path_topic(parts)?),
             On::Group => {
                 let name = path_param(parts, "group").await?.unwrap_or_default();
-                let name = group_name(name)?;
-                parts.extensions.insert(name.clone());
-                Resource::Group(name)
+                Resource::Group(group_name(name)?)
             }
         })
     }
@@ -286,16 +351,18 @@ impl GateInner {
 
 /// Who asks. That every request has a sender is this program's own doing.
 pub(super) fn known_peer(extensions: &Extensions) -> Result<&Arc<Peer>, ApiError> {
-    extensions
-        .get::<Arc<Peer>>()
-        .ok_or_else(|| ApiError::new(Code::Internal, "the sender is unknown"))
+    extensions.get().ok_or_else(unknown_sender)
+}
+
+fn unknown_sender() -> ApiError {
+    ApiError::new(Code::Internal, "the sender is unknown")
 }
 
 /// Statuses whose counters are kept at hand.
 const COMMON: [u16; 6] = [200, 201, 202, 204, 404, 429];
 
 /// Counts the answers of one route.
-pub(super) struct Meter {
+struct Meter {
     route: String,
     /// By index of [`COMMON`]; made at the first answer of that status.
     common: [OnceLock<Counter>; COMMON.len()],
@@ -303,7 +370,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new(route: String) -> Self {
+    fn new(route: String) -> Self {
         Self {
             route,
             common: Default::default(),
@@ -311,7 +378,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn count(&self, method: &str, status: StatusCode, began: Instant) {
+    fn count(&self, method: &str, status: StatusCode, began: Instant) {
         let counter = || {
             metrics::counter!(
                 telemetry::REQUESTS,

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, LazyLock};
 
-use axum::Router;
 use bytes::Bytes;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{
@@ -21,7 +20,7 @@ use super::consume::{group_sse, groups, offsets, queues, transactions};
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
-use super::router::{Access, ApiRouter, On};
+use super::router::{Access, ApiRouter, On, Router};
 use super::subscriptions;
 use pilgrimage_broker::Broker;
 use pilgrimage_core::auth::Operation;
@@ -63,6 +62,8 @@ const fn on(operation: Operation, resource: On) -> Access {
     }
 }
 
+const PUBLISH: Access = on(Operation::Write, On::Topic);
+
 fn routes(broker: Option<Broker>) -> ApiRouter {
     use Operation::{Admin, Alter, Create, Delete, Describe, Read, Write};
     registry::add_routes(ApiRouter::new(Document::openapi(), broker))
@@ -86,8 +87,7 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
             on(Alter, On::Topic),
             routes!(topic_schemas::delete_topic_schema),
         )
-        // `produce::shortcut` repeats this rule.
-        .on(on(Write, On::Topic), routes!(publish::publish))
+        .on(PUBLISH, routes!(publish::publish))
         .on(on(Write, On::Topic), routes!(produce::records::produce))
         .on(on(Write, On::Any), routes!(idempotency::new_producer))
         .on(on(Write, On::Any), routes!(transactions::transact))
@@ -237,7 +237,8 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
 
 /// The whole router.
 pub fn router(app: Arc<App>) -> Router {
-    routes(Some(app.broker.clone())).finish().0.with_state(app)
+    let (routes, _) = routes(Some(app.broker.clone())).finish();
+    Router::of(app, routes, PUBLISH)
 }
 
 /// The OpenAPI document of the HTTP interface.

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::service::service_fn;
@@ -21,11 +20,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::App;
 use super::conn::middleware::{self, Peer};
 use super::conn::timeouts::{Activity, Patience, PatientIo};
 use super::conn::tls;
 use super::error::ApiError;
+use super::{App, Router};
 use pilgrimage_broker::connections::{Connections, Slot, accept};
 use pilgrimage_core::auth::Principal;
 use pilgrimage_core::tasks::boxed;
@@ -335,7 +334,7 @@ async fn serve_connection<IO>(
         let answering = activity.begin();
         let (app, router, peer) = (app.clone(), router.clone(), peer.clone());
         async move {
-            Ok::<_, Infallible>(middleware::answer(&app, router, peer, request, answering).await)
+            Ok::<_, Infallible>(middleware::answer(&app, &router, peer, request, answering).await)
         }
     });
     let builder = builder(patience);

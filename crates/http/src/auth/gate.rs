@@ -6,14 +6,14 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
-use axum::routing::Route;
 
 use super::caller::{PRINCIPAL, check_anonymous};
 use super::credentials::{Presented, offers_basic};
 use super::watched;
 use crate::admin::backup;
+use crate::conn::middleware::Peer;
 use crate::error::ApiError;
-use crate::router::{Access, On, known_peer};
+use crate::router::{Access, On};
 use pilgrimage_broker::gate::{Ending, Gate, Need, audit_rejected_credentials};
 use pilgrimage_broker::{Broker, UserBroker};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
@@ -24,21 +24,22 @@ pub(crate) struct AuditDetail(pub(crate) String);
 
 /// Checks a request to a node without authentication.
 pub(crate) fn admit_anonymous(
+    peer: &Peer,
     parts: &mut Parts,
     access: Access,
     resource: &Resource,
 ) -> Result<(), ApiError> {
     parts.headers.remove(PRINCIPAL);
-    check_anonymous(known_peer(&parts.extensions)?, access.operation, resource)
+    check_anonymous(peer, access.operation, resource)
 }
 
 /// Authenticates a request, or else gives its response. On a public route the caller may stay unknown.
 pub(crate) async fn authenticate(
     broker: &Broker,
     access: Access,
+    peer: &Peer,
     parts: &Parts,
 ) -> Result<Option<UserBroker>, Response<Body>> {
-    let peer = known_peer(&parts.extensions).map_err(IntoResponse::into_response)?;
     let is_public = matches!(access.resource, On::Public);
     // Of the public routes only this one says more to a known caller.
     if is_public && parts.uri.path() != "/readyz" {
@@ -88,11 +89,11 @@ fn action(method: &Method, path: &str) -> String {
 }
 
 /// Authorizes an authenticated request, serves it within the caller's quota and rights, and audits it.
-pub(crate) async fn serve(
+pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     mut user: UserBroker,
     (access, resource): (Access, Resource),
     request: Request<Body>,
-    route: Route,
+    handler: impl FnOnce(Request<Body>, Resource, Option<Arc<UserBroker>>) -> F,
 ) -> Response<Body> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     user.remember_grants();
@@ -106,7 +107,10 @@ pub(crate) async fn serve(
     };
     let mut gate = Gate::new(&user, || action(&method, uri.path()));
     let response = match gate.admit(need).await {
-        Ok(()) => run(&user, access, request, route).await,
+        Ok(()) => {
+            let handler = |request| handler(request, resource, Some(user.clone()));
+            run(&user, access, request, handler).await
+        }
         Err(error) => ApiError::from(error).into_response(),
     };
     let ending = match response.status() {
@@ -122,19 +126,17 @@ pub(crate) async fn serve(
     response
 }
 
-async fn run(
+async fn run<F: Future<Output = Response<Body>>>(
     user: &Arc<UserBroker>,
     access: Access,
-
     mut request: Request<Body>,
-    route: Route,
+    handler: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
-    request.extensions_mut().insert(user.clone());
     if access.operation == Operation::Write {
         let Ok(name) = HeaderValue::from_bytes(user.name().as_bytes()) else {
             return ApiError::invalid("the caller's name has control characters").into_response();
         };
         request.headers_mut().insert(PRINCIPAL, name);
     }
-    watched::call(user, access.operation, request, route).await
+    watched::call(user, access.operation, request, handler).await
 }

@@ -1,7 +1,6 @@
 //! Watches a request while it runs: it counts against the byte quota, and ends when its caller's credentials or
 //! rights do.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -11,11 +10,9 @@ use axum::BoxError;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
-use axum::routing::Route;
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
-use tower::Service;
 
 use crate::error::ApiError;
 use pilgrimage_broker::UserBroker;
@@ -25,21 +22,21 @@ use pilgrimage_core::types::Outcome;
 /// How often a request is checked again while no data flows. Data is checked piece by piece.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Calls the route. A request body is checked piece by piece, so opening a request early gains nothing.
-pub(super) async fn call(
+/// Calls the handler. A request body is checked piece by piece, so opening a request early gains nothing.
+pub(super) async fn call<F: Future<Output = Response<Body>>>(
     user: &Arc<UserBroker>,
     operation: Operation,
     request: Request<Body>,
-    mut route: Route,
+    handler: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
     let request = request.map(|body| match body.is_end_stream() {
         true => body,
         // Not paced: the node would take that for a slow client.
         false => Watched::wrap(body, user, false),
     });
-    let Ok(response) = match operation {
-        Operation::Read => Ok(Box::pin(while_allowed(user, route.call(request))).await),
-        _ => route.call(request).await,
+    let response = match operation {
+        Operation::Read => Box::pin(while_allowed(user, handler(request))).await,
+        _ => handler(request).await,
     };
     response.map(|body| match body.size_hint().exact() {
         Some(bytes) => {
@@ -53,7 +50,7 @@ pub(super) async fn call(
 /// The response to a read, which may wait long for records.
 async fn while_allowed(
     user: &UserBroker,
-    response: impl Future<Output = Result<Response<Body>, Infallible>>,
+    response: impl Future<Output = Response<Body>>,
 ) -> Response<Body> {
     let revoked = async {
         loop {
@@ -65,7 +62,7 @@ async fn while_allowed(
     };
     let checked = tokio::select! {
         biased;
-        Ok(response) = response => match response.status().is_success() {
+        response = response => match response.status().is_success() {
             true => recheck(user).map(|()| response),
             false => Ok(response),
         },

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Method, Request, Response, StatusCode, Version};
@@ -16,7 +15,6 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use hyper::body::{Frame, Incoming, SizeHint};
-use tower::Service;
 
 use super::response_budget::Untaken;
 use super::tcp_acks::Ends;
@@ -24,8 +22,7 @@ use super::timeouts::Answering;
 use crate::codec::body::{Pace, PacedBody};
 use crate::error::ApiError;
 use crate::extract::records_type;
-use crate::produce::shortcut::Shortcut;
-use crate::{App, assets, registry};
+use crate::{App, Router, assets, registry};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
 use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
 use pilgrimage_core::auth::{Policy, Principal};
@@ -76,7 +73,7 @@ const SMALL_BODY_BYTES: u64 = 16 * 1024;
 /// Answers one request. Never fails and never panics.
 pub(crate) async fn answer(
     app: &Arc<App>,
-    mut router: Router,
+    router: &Router,
     peer: Arc<Peer>,
     request: Request<Incoming>,
     answering: Answering,
@@ -97,20 +94,12 @@ pub(crate) async fn answer(
         Ok(()) if origin.is_some() && is_preflight(&request) => preflight(&request),
         Ok(()) => {
             let mut request = with_paced_body(request);
-            let handled = match Shortcut::of(app, &peer, &request) {
-                // Boxed, because every connection keeps the memory of this function's future.
-                Some(shortcut) => Box::pin(shortcut.serve(app, request)).map(Ok).left_future(),
-                None => {
-                    request.extensions_mut().insert(peer);
-                    if is_registry {
-                        registry::protocol::normalize_path(&mut request);
-                    }
-                    router.call(request).right_future()
-                }
-            };
+            if is_registry {
+                registry::protocol::normalize_path(&mut request);
+            }
+            let handled = router.serve(Some(peer), request);
             match AssertUnwindSafe(handled).catch_unwind().await {
-                Ok(Ok(response)) => response,
-                Ok(Err(never)) => match never {},
+                Ok(response) => response,
                 Err(_) => {
                     tracing::error!(traceparent = ?trace, "a request handler panicked");
                     ApiError::new(Code::Internal, "internal error; see the node's log")

@@ -5,7 +5,6 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
@@ -17,11 +16,10 @@ use hyper::body::Frame;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tower::Service;
 
-use crate::App;
 use crate::codec::body::{announced_length, is_longer, read_error};
 use crate::error::ApiError;
+use crate::{App, Router};
 use pilgrimage_broker::{Once, Passed, PassedAnswer, PassedRequest};
 use pilgrimage_cluster::BodyError;
 use pilgrimage_core::tasks::boxed;
@@ -220,17 +218,14 @@ pub async fn serve_passed(
     running.shutdown().await;
 }
 
-async fn answer(mut router: Router, passed: Passed) {
+async fn answer(router: Router, passed: Passed) {
     let request = Request::post(passed.request.target).body(Body::new(passed.body));
     let response = match request {
         Ok(mut request) => {
             *request.headers_mut() = read(passed.request.headers);
             let chosen = passed.request.chosen;
             request.extensions_mut().insert(Judged { chosen });
-            match router.call(request).await {
-                Ok(response) => response,
-                Err(never) => match never {},
-            }
+            router.serve(None, request).await
         }
         Err(error) => ApiError::invalid(error.to_string()).into_response(),
     };

@@ -7,4 +7,3 @@ pub(super) mod idempotency;
 pub(super) mod ndjson;
 pub(super) mod publish;
 pub(super) mod records;
-pub(super) mod shortcut;

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -27,6 +27,7 @@ use pilgrimage_api::v1::{
     Ack, Addressed, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_DURABILITY, Position, Problem, Published,
 };
 use pilgrimage_broker::{Acks, Placed, Produce, Produced};
+use pilgrimage_core::auth::Resource;
 use pilgrimage_core::record::{Format, Record, check_millis};
 use pilgrimage_core::types::{
     Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date,
@@ -230,6 +231,23 @@ pub(crate) async fn publish(
     }
     put_replayed(&mut response, produced.replayed);
     Ok(response)
+}
+
+/// Calls [`publish`] with its arguments, once the gate has admitted the request to `resource`.
+pub(crate) async fn serve(app: &Arc<App>, resource: Resource, request: Request<Body>) -> Response {
+    let Resource::Topic(topic) = resource else {
+        return ApiError::new(Code::Internal, "the route has no topic").into_response();
+    };
+    let direct = match Direct::of(app, &topic, &request) {
+        Ok(direct) => direct,
+        Err(elsewhere) => return elsewhere.into_response(),
+    };
+    let params = match query::parse(request.uri()) {
+        Ok(params) => Params(params),
+        Err(error) => return error.into_response(),
+    };
+    let published = publish(State(app.clone()), direct, Topic(topic), params, request);
+    published.await.into_response()
 }
 
 /// The record's key: from the query, or from the header of a CloudEvent.
