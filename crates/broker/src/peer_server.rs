@@ -25,7 +25,7 @@ use super::subscriptions::DescribeActivity;
 use super::topics::{Describe, Trim};
 use super::transactions::requests::{Decide, Finish, Judge};
 use super::transactions::two_phase;
-use super::write::peer::{NO_ROOM, room_for};
+use super::write::peer::{NO_ROOM, room_for, serve_stream};
 use super::write::{forward, streamed_leader};
 use super::{Broker, WeakBroker, queues};
 use pilgrimage_cluster::{Body, Handler, collect, full};
@@ -35,7 +35,9 @@ use pilgrimage_metadata::level::Levels;
 use pilgrimage_node::controller::Heartbeat;
 use pilgrimage_node::membership::level::GetLevels;
 use pilgrimage_node::membership::{Join, Latest};
-use pilgrimage_node::node::rpc::{Append, Appends, Ask, Ping, RAFT, on, plain, refuse};
+use pilgrimage_node::node::rpc::{
+    APPEND_STREAM, Append, Appends, Ask, Ping, RAFT, on, plain, refuse,
+};
 use pilgrimage_node::node::{CatchUp, Handover, KnowsCatalog, ListMasterKeys};
 use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
@@ -68,6 +70,7 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
     let incoming = request.into_body();
     match path.as_str() {
         REPLICATE => return Ok(Response::new(replicas.serve_follower(incoming))),
+        APPEND_STREAM => return Ok(Response::new(serve_stream(broker, incoming))),
         forward::PATH => return forward::take(broker, incoming).await,
         streamed_leader::PATH => {
             return Ok(Response::new(streamed_leader::serve(broker, incoming)));

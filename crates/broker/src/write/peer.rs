@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hyper::body::Incoming;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::Broker;
+use crate::{Broker, WeakBroker};
+use pilgrimage_cluster::Body;
 use pilgrimage_core::types::{Acks, limits};
-use pilgrimage_node::node::rpc::{Append, Appends, Ask, bare};
+use pilgrimage_node::node::rpc::{Append, Appends, Ask, bare, body, serve_append_stream};
 use pilgrimage_node::partition::{AppendError, AppendRequest};
 
 /// How long a node that is turned away for want of room waits until it hears of it and asks again.
@@ -24,6 +26,37 @@ pub(crate) fn room_for(
     let length = length.unwrap_or(limits::BATCH_BYTES as u64);
     let length = length.min(limits::INFLIGHT_PRODUCE_BYTES as u64) as u32;
     room.clone().try_acquire_many_owned(length).ok()
+}
+
+/// Serves another node's stream of small appends, whose responses go out in the body.
+pub(crate) fn serve_stream(broker: &Broker, incoming: Incoming) -> Body {
+    let (frames, outgoing) = mpsc::channel(2);
+    let (tasks, broker) = (broker.node().tasks(), broker.downgrade());
+    let stop = tasks.stopping().cancelled_owned();
+    tasks.spawn("forwarded-appends", async move {
+        let append = |ask, batches| append_if_room(&broker, ask, batches);
+        if let Err(error) = serve_append_stream(incoming, frames, stop, append).await {
+            tracing::debug!(%error, "a stream of forwarded appends broke");
+        }
+    });
+    body(outgoing)
+}
+
+/// None if the broker is gone or its memory budget is exhausted.
+async fn append_if_room(
+    broker: &WeakBroker,
+    ask: Append,
+    batches: Bytes,
+) -> Option<<Append as Ask>::Answer> {
+    let broker = broker.upgrade()?;
+    let (passing, length) = (&broker.parts.passing, batches.len() as u32);
+    let _serving = passing.serve();
+    let Ok(_room) = passing.records.try_acquire_many(length) else {
+        drop(batches);
+        tokio::time::sleep(NO_ROOM).await;
+        return None;
+    };
+    Some(broker.serve_append(ask, batches).await.0)
 }
 
 impl Broker {

@@ -1,4 +1,4 @@
-//! Combines small appends to one remote partition into one request.
+//! Combines small appends to one remote partition into one request, below cluster level 3.
 //!
 //! Forwarding costs mostly per request, not per byte. While requests for a partition are in flight,
 //! further appends collect and go with the next one. That adds little latency: an append with

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::Ask;
 use super::append_batcher::Gathered;
+use super::append_stream::AppendStreams;
 use pilgrimage_cluster::{Peer, PeerError, Peers, body_of, decode};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{NodeId, Outcome};
@@ -51,11 +52,12 @@ pub struct Peering {
     /// Where nodes were last heard to be; they may have moved since they registered.
     pub(crate) heard: Arc<ArcSwap<BTreeMap<NodeId, String>>>,
     pub(super) gathered: Arc<Gathered>,
+    pub(super) streams: Arc<AppendStreams>,
     pub(crate) tasks: Tasks,
 }
 
 /// How long an answer may take: longer than a leader waits for its followers.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Peering {
     pub fn new(peers: Peers, view: watch::Receiver<Arc<View>>, tasks: Tasks) -> Self {
@@ -64,6 +66,7 @@ impl Peering {
             view,
             heard: Arc::default(),
             gathered: Arc::default(),
+            streams: Arc::default(),
             tasks,
         }
     }

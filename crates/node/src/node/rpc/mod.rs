@@ -4,12 +4,15 @@
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod append_batcher;
+mod append_stream;
 mod client;
 mod frames;
 mod ping;
 mod raft;
 mod server;
 
+pub use append_stream::APPEND_STREAM;
+pub use append_stream::serve_append_stream;
 pub use client::AskError;
 pub use client::Peering;
 pub use client::ask_at;
@@ -98,7 +101,7 @@ pub struct NotLeader {
 }
 
 /// Append the batches that follow; `lengths` are theirs.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Append {
     pub key: PartitionKey,
     pub acks: Acks,
@@ -112,13 +115,17 @@ impl Ask for Append {
     const REPEATABLE: bool = false;
     type Answer = Result<Result<Vec<Appended>, AppendError>, NotLeader>;
 
-    fn at(
+    async fn at(
         &self,
         peering: &Peering,
         node: NodeId,
         bytes: &[Bytes],
-    ) -> impl Future<Output = Result<(Self::Answer, Bytes), AskError>> + Send {
-        peering.append(node, self, bytes)
+    ) -> Result<(Self::Answer, Bytes), AskError> {
+        match peering.suits_stream(bytes) {
+            true => peering.append_on_stream(node, self, bytes).await.map(bare),
+            // Boxed, so that the future of a small append is small.
+            false => Box::pin(peering.append(node, self, bytes)).await,
+        }
     }
 }
 
