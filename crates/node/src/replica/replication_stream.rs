@@ -3,14 +3,14 @@
 //!
 //! Fetch requests go one way and responses the other. Each partition has at most one request
 //! outstanding, which bounds what a stream buffers. The leader responds only when it has something new,
-//! so an idle partition costs nothing.
+//! so an idle partition costs nothing. The messages of all partitions that are ready together leave as one frame.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
@@ -18,16 +18,18 @@ use tokio::time::Instant;
 
 use super::Replicas;
 use crate::node::Space;
-use crate::node::rpc::{Messages, PartitionKey, body, frame};
+use crate::node::rpc::{Messages, PartitionKey, body, frame, put_message};
 use crate::partition::{PartitionHandle, Ready, Request, Upstream};
-use pilgrimage_cluster::{Body, Lane};
+use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
 use pilgrimage_core::types::NodeId;
 use pilgrimage_storage::{Gap, Horizon, ReadError, ReplicaBatches};
 
 /// Bytes of records in one answer.
 const ANSWER_BYTES: usize = 1024 * 1024;
-/// Messages of a stream that may wait to be sent.
+/// Bytes from which a frame takes no further message.
+const FRAME_BYTES: usize = 64 * 1024;
+/// Frames of a stream that may wait to be sent.
 const WAITING: usize = 4;
 /// How long the beginning of a stream may take.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -127,47 +129,18 @@ async fn stream(
         Ok(response) if response.status().is_success() => Messages::new(response.into_body()),
         _ => return partitions.has_changed().is_err(),
     };
-    let (requests, mut asked) = mpsc::unbounded_channel::<Request>();
+    let (requests, asked) = mpsc::unbounded_channel::<Request>();
     let way = Upstream {
         leader: node,
         requests,
     };
     let mut joined: BTreeMap<PartitionKey, PartitionHandle> = BTreeMap::new();
-    let disk = space.clone();
-    let sending = async move {
-        // D3: the last room on the disk is for what the cluster itself must remember. A copy that asks for
-        // nothing falls out of the in-sync set.
-        let mut held = VecDeque::<Request>::new();
-        let mut looks = tokio::time::interval(ROOM);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            let request = tokio::select! {
-                Some(request) = asked.recv() => request,
-                _ = looks.tick(), if !held.is_empty() => {
-                    // One goes all the same: what the leader has deleted is deleted here, too.
-                    let due = if disk.is_used_up() { 1 } else { held.len() };
-                    for request in held.drain(..due) {
-                        if !put(&outgoing, request).await {
-                            return;
-                        }
-                    }
-                    continue;
-                }
-                else => return,
-            };
-            if request.wants && is_kept_out(&disk, &request.from) {
-                held.retain(|other| !other.from.is_same(&request.from));
-                held.push_back(request);
-            } else if !put(&outgoing, request).await {
-                return;
-            }
-        }
-    };
+    let sending = send_requests(asked, outgoing, &space);
     tokio::pin!(sending);
     partitions.mark_changed();
     let ended = loop {
         tokio::select! {
-            () = &mut sending => break false,
+            _ = &mut sending => break false,
             changed = partitions.changed() => {
                 if changed.is_err() {
                     break true;
@@ -228,17 +201,56 @@ fn is_kept_out(disk: &Space, partition: &PartitionHandle) -> bool {
     disk.is_used_up() && !partition.name().topic.is_internal()
 }
 
-/// Sends a request on its way; false if the stream is over.
-async fn put(outgoing: &mpsc::Sender<Bytes>, request: Request) -> bool {
+/// Sends the requests of all partitions until the stream ends.
+async fn send_requests(
+    mut asked: mpsc::UnboundedReceiver<Request>,
+    outgoing: mpsc::Sender<Bytes>,
+    disk: &Space,
+) -> Result<(), WireError> {
+    // D3: the last room on the disk is for what the cluster itself must remember. A copy that asks for
+    // nothing falls out of the in-sync set.
+    let mut held = VecDeque::<Request>::new();
+    let mut looks = tokio::time::interval(ROOM);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        let mut out = BytesMut::new();
+        tokio::select! {
+            Some(first) = asked.recv() => {
+                // Partitions that shared the flush join the frame.
+                tokio::task::yield_now().await;
+                let mut next = Some(first);
+                while let Some(request) = next {
+                    if request.wants && is_kept_out(disk, &request.from) {
+                        held.retain(|other| !other.from.is_same(&request.from));
+                        held.push_back(request);
+                    } else {
+                        put(&mut out, &request, request.wants)?;
+                    }
+                    next = (out.len() < FRAME_BYTES).then(|| asked.try_recv().ok()).flatten();
+                }
+            }
+            _ = looks.tick(), if !held.is_empty() => {
+                // One goes all the same: what the leader has deleted is deleted here, too.
+                let due = if disk.is_used_up() { 1 } else { held.len() };
+                for request in held.drain(..due) {
+                    put(&mut out, &request, true)?;
+                }
+            }
+            else => return Ok(()),
+        }
+        if !out.is_empty() && outgoing.send(out.freeze()).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+fn put(out: &mut BytesMut, request: &Request, wants: bool) -> Result<(), WireError> {
     let message = FetchRequest {
         key: PartitionKey::of(&request.from),
         fetch: request.fetch,
-        wants: request.wants,
+        wants,
     };
-    match frame(&message, &[]) {
-        Ok(message) => outgoing.send(message).await.is_ok(),
-        Err(_) => false,
-    }
+    put_message(out, &message, &[])
 }
 
 async fn hear(
@@ -290,22 +302,47 @@ async fn tell(
     let stop = replicas.node.tasks().stopping();
     let mut turns = Turns::default();
     loop {
-        let next = tokio::select! {
+        let mut next = tokio::select! {
             () = stop.cancelled() => return,
             () = outgoing.closed() => return,
             next = turns.next(&mut ready, |ready| ready.in_sync) => next,
         };
-        let Some(Ready {
+        let Some(in_sync) = next.as_ref().map(|first| first.in_sync) else {
+            return;
+        };
+        if in_sync {
+            // Partitions that share the flush join the frame.
+            tokio::task::yield_now().await;
+        }
+        let mut out = BytesMut::new();
+        while let Some(answer) = next.take() {
+            if replicas.put_answer(&mut out, answer).await.is_err() {
+                return;
+            }
+            if in_sync && out.len() < FRAME_BYTES {
+                next = turns.next_in_sync(&mut ready, |ready| ready.in_sync);
+            }
+        }
+        if outgoing.send(out.freeze()).await.is_err() {
+            return;
+        }
+        if !in_sync {
+            turns.answered(replicas.live.is_recent());
+        }
+    }
+}
+
+impl Replicas {
+    /// Reads the batches of an answer, and adds both to `out`.
+    async fn put_answer(&self, out: &mut BytesMut, ready: Ready) -> Result<(), WireError> {
+        let Ready {
             from,
             fetch,
             answer,
             in_sync,
-        }) = next
-        else {
-            return;
-        };
+        } = ready;
         let horizon = from.reader().horizon();
-        let (answer, batches) = replicas.read_for(&from, &fetch, answer).await;
+        let (answer, batches) = self.read_for(&from, &fetch, answer).await;
         let horizon = horizon.during(from.reader().horizon());
         // Read while another took the lead, the batches may be another reign's.
         let role = from.role();
@@ -322,26 +359,19 @@ async fn tell(
             gap: batches.gap,
             horizon: (fetch.fetch_offset < horizon.reach).then_some(horizon),
         };
-        let has_records = !batches.batches.is_empty();
-        let message = match batches.producers.is_empty() {
-            true => frame(&response, &batches.batches),
-            false => frame(&response, &[batches.producers, batches.batches].concat()),
-        };
-        let Ok(message) = message else {
-            return;
-        };
-        if outgoing.send(message).await.is_err() {
-            return;
+        if in_sync && !batches.batches.is_empty() {
+            self.live.note();
         }
-        match in_sync {
-            true if has_records => replicas.live.note(),
-            false => turns.answered(replicas.live.is_recent()),
-            _ => {}
+        match batches.producers.is_empty() {
+            true => put_message(out, &response, &batches.batches),
+            false => put_message(
+                out,
+                &response,
+                &[batches.producers, batches.batches].concat(),
+            ),
         }
     }
-}
 
-impl Replicas {
     /// What goes to a follower with its answer; another answer if that cannot be read.
     async fn read_for(
         &self,
@@ -435,21 +465,37 @@ impl<T> Turns<T> {
                 biased;
                 next = ready.recv() => match next? {
                     next if in_sync(&next) => return Some(next),
-                    next => {
-                        // It has worked on the last answer until now. The disks and the wire are left to
-                        // others for as long, but not so long that nobody ever catches up.
-                        if self.yields && self.behind.is_empty() {
-                            let now = Instant::now();
-                            self.rests_until = now + (now - self.answered).min(REST);
-                        }
-                        self.behind.push_back((Instant::now(), next));
-                    }
+                    next => self.defer(next),
                 },
                 () = tokio::time::sleep_until(self.rests_until), if !self.behind.is_empty() => {
                     return self.behind.pop_front().map(|(_, next)| next);
                 }
             }
         }
+    }
+
+    /// The next follower in sync, if one is waiting.
+    fn next_in_sync(
+        &mut self,
+        ready: &mut mpsc::UnboundedReceiver<T>,
+        in_sync: impl Fn(&T) -> bool,
+    ) -> Option<T> {
+        loop {
+            match ready.try_recv().ok()? {
+                next if in_sync(&next) => return Some(next),
+                next => self.defer(next),
+            }
+        }
+    }
+
+    fn defer(&mut self, next: T) {
+        // It has worked on the last answer until now. The disks and the wire are left to
+        // others for as long, but not so long that nobody ever catches up.
+        if self.yields && self.behind.is_empty() {
+            let now = Instant::now();
+            self.rests_until = now + (now - self.answered).min(REST);
+        }
+        self.behind.push_back((Instant::now(), next));
     }
 
     /// Somebody who catches up has its answer; `yields` says whether producers are at work.
@@ -514,5 +560,19 @@ mod tests {
         }
         let names: Vec<_> = order.iter().map(|(name, _)| *name).collect();
         assert_eq!(names, ["in sync", "far", "behind"]);
+    }
+
+    #[tokio::test]
+    async fn f6_only_followers_in_sync_share_a_frame_and_the_others_keep_their_turn() {
+        let (asked, mut ready) = mpsc::unbounded_channel();
+        for follower in [("behind", false), ("in sync", true), ("far", false)] {
+            asked.send(follower).unwrap();
+        }
+        let mut turns = Turns::default();
+        let frame = std::iter::from_fn(|| turns.next_in_sync(&mut ready, |it| it.1));
+        assert_eq!(frame.collect::<Vec<_>>(), [("in sync", true)]);
+        for name in ["behind", "far"] {
+            assert_eq!(turns.next(&mut ready, |it| it.1).await, Some((name, false)));
+        }
     }
 }

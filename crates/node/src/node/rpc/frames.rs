@@ -31,15 +31,27 @@ pub enum StreamError {
 
 /// One message, with its length in front.
 pub fn frame<C: Serialize>(control: &C, bytes: &[u8]) -> Result<Bytes, WireError> {
-    let mut framed = BytesMut::with_capacity(512 + bytes.len());
-    framed.put_u32(0);
-    encode_to(&mut framed, control)?;
-    append(&mut framed, bytes);
-    let length = (framed.len() - size_of::<u32>()) as u32;
-    if let Some(front) = framed.first_chunk_mut() {
+    let mut framed = BytesMut::new();
+    put_message(&mut framed, control, bytes)?;
+    Ok(framed.freeze())
+}
+
+/// Adds a message to those in `out`, which is of no use after an error.
+pub(crate) fn put_message<C: Serialize>(
+    out: &mut BytesMut,
+    control: &C,
+    bytes: &[u8],
+) -> Result<(), WireError> {
+    let start = out.len();
+    out.reserve(512 + bytes.len());
+    out.put_u32(0);
+    encode_to(out, control)?;
+    append(out, bytes);
+    let length = (out.len() - start - size_of::<u32>()) as u32;
+    if let Some(front) = out.get_mut(start..).and_then(<[u8]>::first_chunk_mut) {
         *front = length.to_be_bytes();
     }
-    Ok(framed.freeze())
+    Ok(())
 }
 
 /// A body of what is sent into the channel; it ends with the last sender.
@@ -121,5 +133,27 @@ where
         }
         self.buffered.advance(4);
         Ok(Some(self.buffered.split_to(length).freeze()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_cluster::full;
+
+    #[tokio::test]
+    async fn messages_that_are_sent_together_are_the_same_bytes_as_one_by_one() {
+        let messages = [(1_u32, "a"), (22, ""), (333, "bcd")];
+        let mut together = BytesMut::new();
+        for (control, bytes) in messages {
+            put_message(&mut together, &control, bytes.as_bytes()).unwrap();
+        }
+        let apart = messages.map(|(control, bytes)| frame(&control, bytes.as_bytes()).unwrap());
+        assert_eq!(together, apart.concat());
+        let mut received = Messages::new(full(together));
+        for (control, bytes) in messages {
+            let next = received.next().await.unwrap();
+            assert_eq!(next, Some((control, Bytes::from(bytes))));
+        }
     }
 }

@@ -20,6 +20,7 @@ pub use frames::Messages;
 pub use frames::behind;
 pub use frames::body;
 pub use frames::frame;
+pub(crate) use frames::put_message;
 pub use ping::Ping;
 pub use raft::RAFT;
 pub(super) use raft::Wires;
