@@ -88,10 +88,13 @@ impl Follow {
 
     /// Asks for what comes next, unless a question is open.
     pub(super) fn ask(&mut self, own: &PartitionHandle, epochs: &EpochCache, ways: &Upstreams) {
-        let open = self.asked.is_some() || self.heard.is_some();
-        if !open && !self.moving && self.retry_at.is_none() {
+        if self.may_ask() {
             self.asked = self.send(own, epochs, ways, true);
         }
+    }
+
+    pub(super) fn may_ask(&self) -> bool {
+        self.asked.is_none() && self.heard.is_none() && !self.moving && self.retry_at.is_none()
     }
 
     /// Tells the leader what has become durable (F4).

@@ -220,11 +220,12 @@ async fn send_requests(
                 tokio::task::yield_now().await;
                 let mut next = Some(first);
                 while let Some(request) = next {
-                    if request.wants && is_kept_out(disk, &request.from) {
+                    let is_held = request.wants && is_kept_out(disk, &request.from);
+                    // F4: the position goes out in any case, because a commit may wait for it.
+                    put(&mut out, &request, request.wants && !is_held)?;
+                    if is_held {
                         held.retain(|other| !other.from.is_same(&request.from));
                         held.push_back(request);
-                    } else {
-                        put(&mut out, &request, request.wants)?;
                     }
                     next = (out.len() < FRAME_BYTES).then(|| asked.try_recv().ok()).flatten();
                 }

@@ -26,7 +26,7 @@ impl Pace {
     /// When what waits is to be written; none for at once.
     ///
     /// Appends with `acks=all` cannot commit before the previous group, so they collect while it `is_replicating`.
-    /// Every group costs a flush on each replica and three messages for each follower, however small it is.
+    /// Every group costs a flush on each replica and two messages for each follower, however small it is.
     fn due(&self, is_replicating: bool) -> Option<Instant> {
         let at_once = self.urgent || (self.needs_commit && !is_replicating);
         let begun = self.begun.filter(|_| !at_once)?;

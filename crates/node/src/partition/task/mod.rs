@@ -419,7 +419,10 @@ impl Task {
                     match (&copied, &own) {
                         (Ok(()), Some(own)) => {
                             follow.copied();
-                            follow.tell_durable(own, &self.epochs, &self.upstreams)
+                            // Otherwise the next fetch follows at once, with the durable end.
+                            if !follow.may_ask() || self.resign_at.is_some() {
+                                follow.tell_durable(own, &self.epochs, &self.upstreams);
+                            }
                         }
                         _ => follow.retry(),
                     }

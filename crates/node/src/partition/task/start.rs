@@ -2,6 +2,10 @@
 
 use super::*;
 
+/// F4: from this size, a follower fetches the next batches while it flushes. Below it, a report of its own after
+/// the flush costs more than the overlap gains.
+const PIPELINED_BYTES: usize = 32 * 1024;
+
 impl Task {
     pub(super) fn start(&mut self, job: Job, log: PartitionLog) {
         let replicated = match &self.role {
@@ -10,7 +14,11 @@ impl Task {
             Role::None => false,
         };
         // A partition with one copy has nobody to tell before the sync.
-        let told = replicated && matches!(job, Job::Commit(_) | Job::Copy { .. });
+        let told = match &job {
+            Job::Commit(_) => replicated,
+            Job::Copy { batches, .. } => replicated && PIPELINED_BYTES <= batches.batches.len(),
+            _ => false,
+        };
         let (tell, written) = match told {
             true => {
                 let (tell, written) = oneshot::channel();
