@@ -110,6 +110,10 @@ impl Lead {
         for parked in behind {
             self.tell(own, parked);
         }
+        // The records carry the high watermark, so a busy partition needs no message for it.
+        if self.parked.is_empty() {
+            self.tell_at = None;
+        }
     }
 
     /// Whether the high watermark has moved beyond what the follower knows, or records were deleted here

@@ -1,7 +1,42 @@
-//! What a follower tells of its disk.
+//! What a leader and a follower report to each other.
 
 use super::*;
 use pilgrimage_core::types::Timestamp;
+
+#[tokio::test]
+async fn records_take_the_place_of_a_message_about_the_high_watermark() {
+    let (handle, _proposals) = spawned(&SimDisk::default(), options());
+    let hosted = Hosted {
+        tasks: Tasks::new(),
+        clock: Arc::new(SystemClock),
+        stats: Arc::default(),
+        progress: watch::Sender::new(0),
+        led: watch::Sender::new(0),
+        proposals: mpsc::channel(1).0,
+        writers: Arc::new(Semaphore::new(1)),
+        compressors: Arc::new(Semaphore::new(1)),
+    };
+    let view = assignment(&[OWN, OTHER], OWN, Durability::Fsync).view;
+    let (epoch, position) = (view.record.leader_epoch, LogPosition::default());
+    let core = Leader::new(OWN, Incarnation(1), view, position, Timing::default(), 0);
+    let (mut lead, mut epochs) = (Lead::new(core), EpochCache::default());
+    epochs.assign(epoch, Offset(0));
+    lead.appended(Offset(1), Some(&handle));
+    lead.synced(Offset(1));
+    let (session, mut answers) = mpsc::unbounded_channel();
+    let fetch = question(epoch, Some(epoch), 1);
+    lead.fetched(fetch, true, session, &handle, &epochs, 0);
+    assert_eq!(lead.settle(Some(&handle), &hosted), Some(Offset(1)));
+    assert!(lead.wake_at().is_some());
+
+    lead.appended(Offset(2), Some(&handle));
+    let told = FetchAnswer::Ok {
+        high_watermark: Offset(1),
+        log_start: Offset(0),
+    };
+    assert_eq!(answers.try_recv().unwrap().answer, told);
+    assert_eq!(lead.wake_at(), None);
+}
 
 #[tokio::test]
 async fn f4_a_leader_learns_what_a_follower_has_synced_in_the_background() {
