@@ -47,7 +47,18 @@ impl PartitionLog {
     /// Each variant says whether anything may have been kept.
     pub fn append(
         &mut self,
-        batches: Vec<BytesMut>,
+        mut batches: Vec<BytesMut>,
+        epoch: LeaderEpoch,
+        now: Timestamp,
+    ) -> Result<Vec<Header>, AppendError> {
+        self.append_in_place(&mut batches, epoch, now)
+    }
+
+    /// As [`append`](Self::append), and leaves the batches with the caller as they are stored.
+    #[doc(hidden)]
+    pub fn append_in_place(
+        &mut self,
+        batches: &mut [BytesMut],
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<Vec<Header>, AppendError> {
@@ -124,7 +135,7 @@ impl PartitionLog {
 
     fn append_all(
         &mut self,
-        mut batches: Vec<BytesMut>,
+        batches: &mut [BytesMut],
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<Vec<Header>, Failure> {

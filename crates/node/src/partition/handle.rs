@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::encrypt::Unmasked;
+use super::recent::Recent;
 use super::{AppendError, ColdStore, MaintainError};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf};
@@ -225,6 +226,7 @@ pub(super) struct Shared {
     pub(super) reader: LogReader,
     pub(super) state: watch::Receiver<State>,
     pub(super) hot: AtomicU64,
+    pub(super) recent: Recent,
     /// The number of pauses in force.
     pub(super) pauses: AtomicU32,
     pub(super) keeps: AtomicU32,
@@ -379,6 +381,9 @@ impl PartitionHandle {
     }
 
     async fn read_local(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        if let Some(batches) = self.shared.recent.read(self.reader(), from, max_bytes) {
+            return Ok(batches);
+        }
         // What was written moments ago is in the page cache: a thread hop would cost more than the read.
         if max_bytes <= INLINE_READ && self.shared.hot.load(Ordering::Relaxed) <= from.0 {
             return self.shared.reader.read(from, max_bytes);
@@ -400,6 +405,11 @@ impl PartitionHandle {
         begins: bool,
     ) -> Result<ReplicaBatches, ReadError> {
         let begins = begins && from != Offset::ZERO;
+        let recent = &self.shared.recent;
+        if !begins && let Some(batches) = recent.read_replica(self.reader(), from, max_bytes) {
+            let rest = ReplicaBatches::default();
+            return Ok(ReplicaBatches { batches, ..rest });
+        }
         if !begins && self.shared.hot.load(Ordering::Relaxed) <= from.0 {
             return self.shared.reader.read_replica(from, max_bytes);
         }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::encrypt::{self, Unmasked};
-use super::handle::{AppendRequest, Appended, Message, Reply};
+use super::handle::{AppendRequest, Appended, Message, Reply, Shared};
 use super::once::{self, Plan, Planned};
 use super::sought::OVERTAKEN;
 use super::{AppendError, MaintainError, SequenceError, chain};
@@ -105,6 +105,8 @@ pub(super) struct Surroundings {
     /// Whether this copy leads.
     pub(super) leads: bool,
     pub(super) stats: Arc<Stats>,
+    /// Where a small append is kept, if followers or readers wait for it.
+    pub(super) keeps_in: Option<Arc<Shared>>,
     /// Told as soon as the batches are written, before they are synced.
     pub(super) written: Option<oneshot::Sender<Grown>>,
 }
@@ -464,14 +466,18 @@ impl Commit {
 
 fn append(
     log: &mut PartitionLog,
-    batches: Vec<bytes::BytesMut>,
+    mut batches: Vec<BytesMut>,
     epoch: LeaderEpoch,
     around: &mut Surroundings,
 ) -> Result<Vec<Header>, AppendError> {
     let name = around.name.clone();
     let partition = || name.clone();
+    let bytes = batches.iter().map(BytesMut::len).sum();
+    // Such an append continues its segment.
+    let keeps_in = around.keeps_in.take();
+    let keeps_in = keeps_in.filter(|_| log.suits_journal(bytes, around.now));
     let headers = log
-        .append(batches, epoch, around.now)
+        .append_in_place(&mut batches, epoch, around.now)
         .map_err(|error| match error {
             storage::AppendError::Failed(_) => AppendError::Sync {
                 partition: partition(),
@@ -489,6 +495,9 @@ fn append(
                 reason: chain(&error),
             },
         })?;
+    if let Some(shared) = keeps_in {
+        shared.recent.keep(&headers, &batches);
+    }
     if let Some(written) = around.written.take() {
         // The task may be gone; the records are in the log all the same.
         let _ = written.send(Grown {

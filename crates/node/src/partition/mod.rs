@@ -21,6 +21,7 @@ mod keep;
 mod lead;
 mod once;
 mod pause;
+mod recent;
 mod sought;
 mod task;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 mod durable;
 mod journal;
 mod once;
+mod recent;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -152,6 +152,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/metadata/src/raft/snapshot.rs", 1),
     // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
     ("crates/node/src/node/rpc/append_batcher.rs", 1),
+    // A leader's last append: its writer replaces it while followers and readers take it.
+    ("crates/node/src/partition/recent.rs", 1),
     // What heartbeats have shown: their task writes it, and requests read it.
     ("crates/node/src/node/contact.rs", 2),
     // The last check of the object store's owner: concurrent uploads wait for one check and share it.

@@ -88,6 +88,7 @@ pub(crate) fn spawn_with(
         reader: log.reader(),
         state: state_seen,
         hot: AtomicU64::new(log.log_end().0),
+        recent: Default::default(),
         pauses: Default::default(),
         keeps: Default::default(),
         transfer: Arc::new(Semaphore::new(1)),
@@ -521,6 +522,9 @@ impl Task {
         }
         self.tell_caught_up();
         if moved {
+            if !self.has_waiting_readers() {
+                self.shared.recent.clear_below(reached);
+            }
             self.announce();
         }
     }

@@ -27,12 +27,18 @@ impl Task {
             false => (None, None),
         };
         self.written = written;
+        let is_awaited =
+            matches!(job, Job::Commit(_)) && (replicated || self.has_waiting_readers());
+        if !is_awaited {
+            self.shared.recent.clear();
+        }
         let around = Surroundings {
             name: self.shared.name.clone(),
             durability: self.durability,
             now: self.hosted.clock.now(),
             leads: matches!(self.role, Role::Lead(_)),
             stats: self.hosted.stats.clone(),
+            keeps_in: is_awaited.then(|| self.shared.clone()),
             written: tell,
         };
         let (group, writers) = (self.group_commit.clone(), self.hosted.writers.clone());
@@ -42,5 +48,10 @@ impl Task {
             futures_util::future::OptionFuture::from(key.flatten()).await;
             work.run(group, writers).await
         }));
+    }
+
+    /// Whether readers on any node wait for the topic.
+    pub(super) fn has_waiting_readers(&self) -> bool {
+        0 < self.hosted.progress.receiver_count() + self.hosted.led.receiver_count()
     }
 }

@@ -42,6 +42,7 @@ impl Task {
     pub(super) async fn end(mut self, log: PartitionLog, end: End) {
         // Who still waits for followers is told that nobody knows.
         self.depose();
+        self.shared.recent.clear();
         let (ended, reply) = match end {
             End::Close(reply) => (
                 tokio::task::spawn_blocking(move || log.close()).await,
