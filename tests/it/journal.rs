@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use pilgrimage::broker::MasterKeys;
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
-use pilgrimage::types::TopicName;
+use pilgrimage::types::{Partition, TopicName};
+use serde_json::json;
 use uuid::Uuid;
 
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, http, wait_until};
 
 const TOPICS: [&str; 3] = ["one", "two", "three"];
 
@@ -108,4 +109,38 @@ async fn an_idle_node_has_no_journal_file() {
         journal_files(node.storage()).is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_many_busy_partitions_are_read_at_once_and_survive_kills() {
+    const PARTITIONS: usize = 32;
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, arguments) = (dir.path().join("data"), ["--partitions", "32"]);
+    let topic: TopicName = "busy".parse().unwrap();
+    let mut values = Vec::new();
+    let assert_stored = async |node: &Node, values: &[String]| {
+        for partition in (0..PARTITIONS as u32).map(Partition) {
+            let (client, all) = (node.client(), Read::default());
+            let page = client.read(&topic, Some(partition), &all).await;
+            let records = page.unwrap().records.into_iter();
+            let read = records.map(|it| serde_json::from_str::<String>(it.value.unwrap().get()));
+            assert_eq!(read.map(Result::unwrap).collect::<Vec<_>>(), values);
+        }
+    };
+    for _ in 0..3 {
+        let mut node = Node::start_in(&storage, &arguments).await;
+        let url = format!("{}/v1/topics/busy/records", node.url());
+        // The partitions of one request share a flush, so that later appends are deferred.
+        for _ in 0..10 {
+            let value = values.len().to_string();
+            let record = |partition| json!({"partition": partition, "value": value});
+            let records: Vec<_> = (0..PARTITIONS).map(record).collect();
+            let sent = http().post(&url).json(&json!({"records": records})).send();
+            assert_eq!(sent.await.unwrap().status(), 200);
+            values.push(value);
+        }
+        assert_stored(&node, &values).await;
+        node.kill();
+    }
+    assert_stored(&Node::start_in(&storage, &arguments).await, &values).await;
 }

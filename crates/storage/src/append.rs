@@ -106,7 +106,7 @@ impl PartitionLog {
         self.now = now;
         // Where no more files can be opened, nothing has happened yet that would be taken back.
         if let Some(active) = self.active.as_mut().filter(|active| active.file.is_none()) {
-            let file = active.segment.open(&self.shared.place);
+            let file = active.segment.open_bare(&self.shared.place);
             active.file = Some(file.map_err(AppendError::NotWritten)?);
         }
         self.touched = true;
@@ -235,9 +235,14 @@ impl PartitionLog {
         };
         reserve(file.as_ref(), &mut active, self.options.segment_bytes);
         self.stage_write(slices);
-        file.write_all_at(slices, position)
-            .attempt("write", &active.segment.path)
-            .map_err(Failure::Refused)?;
+        if !self.defer_write(&active.segment, slices, position) {
+            let deferred = active.segment.deferred();
+            deferred
+                .map_or(Ok(()), |deferred| deferred.write_out())
+                .and_then(|()| file.write_all_at(slices, position))
+                .attempt("write", &active.segment.path)
+                .map_err(Failure::Refused)?;
+        }
         active.file = Some(file);
         active.point_count += active.points.entries.len();
         active.segment.extend(
@@ -406,6 +411,9 @@ impl PartitionLog {
                 Some(file) => file.clone(),
                 None => active.segment.open(place)?,
             };
+            if let Some(deferred) = active.segment.deferred() {
+                deferred.truncate(active.len);
+            }
             file.set_len(active.len).attempt("cut", path)?;
             self.fsync(path, || file.sync_all())?;
             active.allocated = active.len;

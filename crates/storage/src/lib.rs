@@ -13,6 +13,7 @@
 mod append;
 mod checkpoint;
 mod compaction;
+mod deferred;
 mod disk;
 mod encryption;
 mod epochs;

@@ -1,14 +1,18 @@
 //! A segment: one file of a log, its header, and what is known of it in memory.
 
-use std::path::{Path, PathBuf};
+mod place;
+
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use uuid::Uuid;
 
-use super::disk::{Disk, DiskFile, OpenMode, read_readable};
+pub(super) use self::place::Place;
+use super::deferred::Deferred;
+use super::disk::{DiskFile, OpenMode, read_readable};
 use super::error::{Attempt, StorageError};
-use super::files::{FileCache, FileId};
+use super::files::FileId;
 use super::index::{self, Entry};
 use super::walk::{self, Expect, Walk};
 use pilgrimage_core::record::{Header, flags};
@@ -179,6 +183,7 @@ pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
 pub(super) struct Growing {
     pub(super) entries: RwLock<Vec<Entry>>,
     pub(super) max_timestamp: AtomicI64,
+    deferred: Arc<Deferred>,
 }
 
 #[derive(Debug)]
@@ -194,6 +199,7 @@ impl Points {
         Self::Growing(Growing {
             entries: RwLock::new(entries),
             max_timestamp: AtomicI64::new(max_timestamp.0),
+            deferred: Arc::default(),
         })
     }
 }
@@ -315,7 +321,24 @@ impl Segment {
             .is_some_and(|header| header.to_bytes() == found))
     }
 
+    /// None for a sealed segment.
+    pub(super) fn deferred(&self) -> Option<&Arc<Deferred>> {
+        match &self.points {
+            Points::Growing(growing) => Some(&growing.deferred),
+            Points::Sealed { .. } => None,
+        }
+    }
+
+    /// The file with the bytes that are [deferred](Deferred).
     pub(super) fn open(&self, place: &Place) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let file = self.open_bare(place)?;
+        Ok(match self.deferred() {
+            Some(deferred) => deferred.over(file),
+            None => file,
+        })
+    }
+
+    pub(super) fn open_bare(&self, place: &Place) -> Result<Arc<dyn DiskFile>, StorageError> {
         let mode = if self.is_sealed() {
             OpenMode::Read
         } else {
@@ -548,35 +571,5 @@ impl Points4k {
             position = at + u64::from(batch.batch_len);
         }
         Ok((points, indexed))
-    }
-}
-
-/// Where a log lives: what its writer and readers share and never changes.
-pub(super) struct Place {
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) files: Arc<FileCache>,
-    pub(super) dir: PathBuf,
-    pub(super) topic_id: TopicId,
-    pub(super) partition: Partition,
-}
-
-impl Place {
-    pub(super) fn segment_path(&self, base: Offset) -> PathBuf {
-        self.dir.join(file_name(base))
-    }
-
-    pub(super) fn sync_dir(&self) -> Result<(), StorageError> {
-        self.disk
-            .sync_dir(&self.dir)
-            .attempt("fsync the directory", &self.dir)
-    }
-
-    /// Removes a derived or obsolete file; that it is already gone, or stays, does no harm.
-    pub(super) fn remove_quietly(&self, path: &Path) {
-        if let Err(error) = self.disk.remove(path)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file");
-        }
     }
 }

@@ -27,6 +27,10 @@ const DISCARD_POLL: Duration = Duration::from_millis(100);
 /// Most bytes and appends that share a flush.
 const GROUP_BYTES: usize = 1024 * 1024;
 const GROUP_APPENDS: usize = 512;
+/// After a group of so many logs, writes to segments are deferred for so long. With fewer, they are cheap beside
+/// the flush.
+const DEFERRING_LOGS: usize = 8;
+const DEFERRING_TIME: Duration = Duration::from_secs(1);
 
 /// A handle to the thread. It ends with the last handle.
 #[derive(Clone)]
@@ -61,6 +65,7 @@ impl GroupCommit {
             stats,
             files: Some(files),
             state: State::Running,
+            defers_until: Instant::now(),
             retire_at: None,
             discarding: None,
         };
@@ -219,6 +224,7 @@ struct Writer {
     stats: Arc<Stats>,
     files: Option<Arc<FileCache>>,
     state: State,
+    defers_until: Instant,
     retire_at: Option<Instant>,
     /// The thread that flushes the segments of the previous file. It returns whether the file is gone.
     discarding: Option<JoinHandle<bool>>,
@@ -247,6 +253,7 @@ impl Writer {
     fn serve(&mut self, requests: impl Iterator<Item = Request>) {
         let journaling = self.state == State::Running && !self.journal.is_full();
         let (mut group, mut bytes, mut close) = (Vec::new(), 0, None);
+        let defers = Instant::now() < self.defers_until;
         for request in requests.take(GROUP_APPENDS) {
             let (mut work, reply) = match request {
                 Request::Append(work, reply) => (work, reply),
@@ -256,7 +263,7 @@ impl Writer {
                 }
             };
             if journaling {
-                work.log.stage();
+                work.log.stage(defers);
             }
             // A panic takes only its own partition offline.
             if let Ok(appended) = catch_unwind(AssertUnwindSafe(move || work.append())) {
@@ -282,6 +289,9 @@ impl Writer {
 
     fn commit(&mut self, logs: &mut [&mut PartitionLog], bytes: usize) {
         let (began, flushes) = (Instant::now(), bytes != 0);
+        if DEFERRING_LOGS <= logs.len() {
+            self.defers_until = began + DEFERRING_TIME;
+        }
         let begun = &self.stats.fsyncs_begun;
         begun.fetch_add(u64::from(flushes), Ordering::Relaxed);
         if let Err(error) = self.journal.commit(logs) {

@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
 use super::entry::{self, Target};
+use crate::deferred::Deferred;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Attempt, StorageError};
 use crate::log::{PartitionLog, remove_if_there};
-use crate::segment::FIRST;
+use crate::segment::{FIRST, Segment};
 use pilgrimage_core::types::Timestamp;
 
 /// The extension of a marker file.
@@ -41,17 +42,19 @@ struct Lease {
     ended: AtomicBool,
     failed: AtomicBool,
     flushing: Mutex<()>,
+    deferred: Arc<Deferred>,
 }
 
 impl Lease {
     /// The kernel reports a lost write to one flush only. Flushes take turns and remember a failure, so that neither
-    /// thread takes its own success for proof.
+    /// thread takes its own success for proof. Deferred appends are written first.
     fn flush(&self, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let _turn = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         if self.failed.load(Ordering::Acquire) {
             return Err(io::Error::other("an earlier flush of the file has failed"));
         }
-        flush().inspect_err(|_| self.failed.store(true, Ordering::Release))
+        let flushed = self.deferred.write_out().and_then(|()| flush());
+        flushed.inspect_err(|_| self.failed.store(true, Ordering::Release))
     }
 }
 
@@ -79,6 +82,8 @@ pub(crate) struct Joined {
     listed_in: u64,
     /// The batches of the running append, if it is to be journaled.
     staged: Option<Vec<u8>>,
+    /// Whether the staged append may reach its segment later.
+    defers: bool,
 }
 
 impl PartitionLog {
@@ -132,19 +137,39 @@ impl PartitionLog {
                 ended: AtomicBool::new(false),
                 failed: AtomicBool::new(false),
                 flushing: Mutex::new(()),
+                deferred: active.segment.deferred().cloned().unwrap_or_default(),
             }),
             listed_in: 0,
             staged: None,
+            defers: false,
         }));
         Ok(())
     }
 
-    /// Keeps a copy of the next append for [`Journal::commit`](super::Journal::commit), which must follow.
+    /// Keeps a copy of the next append for [`Journal::commit`](super::Journal::commit), which must follow. With
+    /// `defers`, the append may stay in memory until its segment is flushed.
     #[doc(hidden)]
-    pub fn stage(&mut self) {
+    pub fn stage(&mut self, defers: bool) {
         if let Some(joined) = &mut self.joined {
-            joined.staged = Some(Vec::new());
+            (joined.staged, joined.defers) = (Some(Vec::new()), defers);
         }
+    }
+
+    /// Defers a write of the staged append, if it may. Returns whether it has.
+    pub(crate) fn defer_write(
+        &self,
+        segment: &Segment,
+        batches: &[IoSlice<'_>],
+        position: u64,
+    ) -> bool {
+        let (Some(joined), Some(deferred)) = (&self.joined, segment.deferred()) else {
+            return false;
+        };
+        joined.defers
+            && joined.staged.is_some()
+            // Only then does every flush of the segment write it out.
+            && Arc::ptr_eq(deferred, &joined.lease.deferred)
+            && deferred.push(batches, position, || segment.open_bare(self.place()).ok())
     }
 
     /// Copies batches that are about to be written, if they are to be journaled.

@@ -1,6 +1,6 @@
 //! The node's write-ahead journal: one flush makes small appends to many logs durable.
 //!
-//! An append is written to its segment without a flush, and copied to the journal with its position. A log's durable
+//! An append is written to its segment without a flush, or deferred, and copied to the journal with its position. A log's durable
 //! records are therefore in flushed parts of its segments or in the journal, and [`replay`] puts the latter back
 //! before any log is opened. A journal file is deleted once the segments that it covers are flushed. [`lease`] keeps
 //! old entries away from a segment that has changed since. Layout: `docs/log_format.md`, "Journal".

@@ -106,6 +106,8 @@ struct Run {
     rng: Rng,
     /// Appends that the journal made durable.
     journaled: usize,
+    /// Whether journaled appends reach their segments later.
+    defers: bool,
 }
 
 impl Run {
@@ -115,6 +117,7 @@ impl Run {
             expected: Default::default(),
             rng: Rng(1),
             journaled: 0,
+            defers: false,
         }
     }
 
@@ -161,7 +164,7 @@ impl Run {
             let log = &mut self.node.logs[index];
             // The estimate is too low on purpose: some appends start a segment after all.
             if log.suits_journal(1, NOW) && log.join_journal(self.node.replayed.run()).is_ok() {
-                log.stage();
+                log.stage(self.defers);
             }
             appended.extend(self.append(index).then_some(index));
         }
@@ -270,9 +273,11 @@ const WORKLOADS: [&[Step]; 4] = [
 
 /// Runs each workload with a fault at every point in turn, and checks the logs after each kind of crash.
 fn explore(seeds: u64, faults: impl Fn(u64) -> Option<Faults>) {
-    for (workload, steps) in WORKLOADS.iter().enumerate() {
+    let workloads = WORKLOADS.iter().enumerate();
+    for ((workload, steps), defers) in workloads.flat_map(|it| [(it, false), (it, true)]) {
         let disk = SimDisk::default();
         let mut run = Run::start(&disk);
+        run.defers = defers;
         assert!(run.steps(steps), "workload {workload}");
         assert!(
             10 <= run.journaled,
@@ -282,10 +287,11 @@ fn explore(seeds: u64, faults: impl Fn(u64) -> Option<Faults>) {
         for (at, faults) in (0..=disk.changes()).map_while(|at| Some((at, faults(at)?))) {
             let disk = SimDisk::default();
             let mut run = Run::start(&disk);
+            run.defers = defers;
             disk.set_faults(faults);
             run.steps(steps);
             for crash in (0..seeds).flat_map(|seed| crashes(at * seeds + seed)) {
-                let case = format!("workload {workload}, fault {at}, {crash:?}");
+                let case = format!("workload {workload}, defers {defers}, fault {at}, {crash:?}");
                 run.check(disk.crash(crash), &case);
             }
         }
@@ -366,6 +372,48 @@ fn a_group_costs_one_write_for_each_log_and_one_write_and_flush_in_all() {
     let before = disk.changes();
     assert!(run.steps(&[Group]));
     assert_eq!(disk.changes() - before, LOGS as u64 + 2);
+}
+
+/// As [`journaled_run`], with two more records in each log that only the journal and the memory hold.
+fn deferred_run() -> (SimDisk, Run) {
+    let (disk, mut run) = journaled_run();
+    run.defers = true;
+    let before = disk.changes();
+    assert!(run.steps(&[Group; 2]));
+    assert_eq!(disk.changes() - before, 2 * 2, "only the journal changes");
+    (disk, run)
+}
+
+fn assert_readable(run: &Run) {
+    for (log, expected) in run.node.logs.iter().zip(&run.expected) {
+        let read = read_all(&log.reader()).into_iter().map(|it| it.1);
+        assert!(read.eq(expected.records.clone()));
+    }
+}
+
+#[test]
+fn deferred_appends_are_read_from_memory_and_written_together() {
+    let (disk, mut run) = deferred_run();
+    assert_readable(&run);
+    run.check(disk.crash(Crash::KeepAll), "killed");
+    let before = disk.changes();
+    assert!(run.steps(&[Discard]));
+    // A write and a flush for each log, and the removal of the journal's file.
+    assert_eq!(disk.changes() - before, 2 * LOGS as u64 + 1);
+    assert_readable(&run);
+    run.check(disk.crash(Crash::DropAll), "discarded");
+}
+
+#[test]
+fn deferred_appends_that_cannot_be_written_stay_readable_and_keep_the_journal() {
+    let (disk, mut run) = deferred_run();
+    disk.set_faults(Faults {
+        short_write_after: Some((0, 100)),
+        ..Faults::default()
+    });
+    assert!(!run.steps(&[Discard]));
+    assert_readable(&run);
+    run.check(disk.crash(Crash::DropAll), "not written");
 }
 
 #[test]

@@ -170,6 +170,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/broker/src/auth/user_broker.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("crates/storage/src/segment.rs", 2),
+    // The deferred end of a segment: the writer adds to it while readers look and the background flush writes it.
+    ("crates/storage/src/deferred.rs", 1),
     // The compaction state: a run stores it beside the writer, which changes it when old records change.
     ("crates/storage/src/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
