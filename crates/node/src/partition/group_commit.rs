@@ -4,14 +4,17 @@
 //! Whatever may take long stays on the partition's own blocking thread: large appends, new segments, and the flush
 //! of a log that the journal could not take.
 
+mod lone;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, oneshot};
 
+use self::lone::SharedWriter;
 use super::job::{self, Done, Job, Outcome, Surroundings, Waiting};
 use super::{AppendError, chain, once};
 use pilgrimage_core::record;
@@ -38,6 +41,8 @@ pub(crate) struct GroupCommit {
     /// Bounded by the number of partitions: each has one job at a time.
     requests: mpsc::Sender<Request>,
     replayed: Arc<Replayed>,
+    /// The thread owns it.
+    writer: Weak<SharedWriter>,
 }
 
 enum Request {
@@ -70,11 +75,39 @@ impl GroupCommit {
             discarding: None,
         };
         let thread = thread::Builder::new().name("journal".into());
-        if let Err(error) = thread.spawn(move || writer.run(&received)) {
+        let shared = Arc::new(SharedWriter::new(writer));
+        let writer = Arc::downgrade(&shared);
+        if let Err(error) = thread.spawn(move || shared.run(&received)) {
             tracing::warn!(%error, "cannot start the journal; every log is flushed separately");
         }
         let replayed = Arc::new(replayed);
-        Self { requests, replayed }
+        Self {
+            requests,
+            replayed,
+            writer,
+        }
+    }
+
+    /// Has the journal take an append, whose outcome goes to `reply`. Gives the work back if the thread is gone.
+    async fn append(
+        &self,
+        work: Box<Work>,
+        reply: oneshot::Sender<Box<Unflushed>>,
+    ) -> Option<Box<Work>> {
+        let writer = work.is_single().then(|| self.writer.upgrade()).flatten();
+        let mut request = Request::Append(work, reply);
+        if let Some(writer) = writer {
+            request = writer.serve_if_lone(request).await?;
+        }
+        match self.requests.send(request) {
+            Err(mpsc::SendError(Request::Append(work, _))) => Some(work),
+            _ => None,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn as_lone_writer<T>(&self, flush: impl FnOnce() -> T) -> Option<T> {
+        self.writer.upgrade()?.as_lone_writer(flush)
     }
 
     pub(crate) fn replayed(&self) -> &Replayed {
@@ -99,9 +132,9 @@ impl Work {
         match group.filter(|_| self.suits_journal()) {
             Some(group) if self.log.has_joined_journal() => {
                 let (reply, done) = oneshot::channel();
-                match group.requests.send(Request::Append(self, reply)) {
-                    Err(mpsc::SendError(Request::Append(work, _))) => self = work,
-                    _ => return done.await.ok()?.finish(writers).await,
+                match group.append(self, reply).await {
+                    Some(work) => self = work,
+                    None => return done.await.ok()?.finish(writers).await,
                 }
             }
             Some(group) => join = Some(group.replayed.run()),
@@ -231,24 +264,6 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, requests: &mpsc::Receiver<Request>) {
-        loop {
-            let first = match self.retire_at {
-                Some(at) => requests.recv_timeout(at.saturating_duration_since(Instant::now())),
-                None => requests.recv().map_err(Into::into),
-            };
-            match first {
-                Ok(first) => self.serve(std::iter::once(first).chain(requests.try_iter())),
-                Err(mpsc::RecvTimeoutError::Timeout) => {}
-                Err(mpsc::RecvTimeoutError::Disconnected) => break,
-            }
-            if self.journal.is_full() || self.retire_at.is_some_and(|at| at <= Instant::now()) {
-                self.retire();
-            }
-        }
-        self.close();
-    }
-
     /// Runs the appends that wait, or arrive meanwhile, and commits them as one group.
     fn serve(&mut self, requests: impl Iterator<Item = Request>) {
         let journaling = self.state == State::Running && !self.journal.is_full();

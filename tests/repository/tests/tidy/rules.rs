@@ -158,6 +158,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/node/contact.rs", 2),
     // The last check of the object store's owner: concurrent uploads wait for one check and share it.
     ("crates/node/src/tier/claim.rs", 1),
+    // The journal's writer: its thread and a lone writer on a worker take turns.
+    ("crates/node/src/partition/group_commit/lone.rs", 1),
     // The claims of restored nodes: peers add theirs while this node decides.
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who waits for messages of a queue: each request looks up the line that it stands in.

@@ -153,3 +153,55 @@ async fn a_follower_reports_records_as_durable_once_they_are_in_the_journal() {
         assert_eq!(ends_after_power_loss(&disk, 0), (end.min(2), end));
     }
 }
+
+/// Appends until the writer counts as lone, and returns where the log then ends.
+async fn become_lone(handle: &PartitionHandle, group: &GroupCommit) -> u64 {
+    let appending = async {
+        while group.as_lone_writer(|| ()).is_none() {
+            append(handle, "b").await.unwrap();
+        }
+    };
+    soon(appending).await;
+    handle.reader().log_end().0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_writer_is_acknowledged_only_after_a_flush() {
+    let disk = SimDisk::default();
+    let group = group_commit(&disk);
+    let handle = leader(&disk, &group, 0).await;
+    let end = become_lone(&handle, &group).await;
+    append(&handle, "c").await.unwrap();
+    assert_eq!(ends_after_power_loss(&disk, 0).1, end + 1);
+
+    let end = become_lone(&handle, &group).await;
+    disk.set_faults(Faults {
+        halt_after: Some(1),
+        ..Faults::default()
+    });
+    assert!(append(&handle, "d").await.unwrap_err().is_uncertain());
+    assert_eq!(handle.reader().high_watermark(), Offset(end));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timers_go_on_while_the_flush_of_a_lone_writer_stalls() {
+    let pause = |ms| tokio::time::timeout(Duration::from_millis(ms), std::future::pending::<()>());
+    let disk = SimDisk::default();
+    let group = group_commit(&disk);
+    let handle = leader(&disk, &group, 0).await;
+    loop {
+        become_lone(&handle, &group).await;
+        let (group, (release, released)) = (group.clone(), std::sync::mpsc::channel());
+        let stalled = tokio::spawn(async move {
+            // Resumes on the worker that polls the timers.
+            let _ = pause(5).await;
+            group.as_lone_writer(|| released.recv_timeout(Duration::from_secs(10)))
+        });
+        let _ = pause(100).await;
+        let _ = release.send(());
+        // The journal's thread may have had the turn at that moment.
+        if let Some(released) = stalled.await.unwrap() {
+            return assert_eq!(released, Ok(()));
+        }
+    }
+}
