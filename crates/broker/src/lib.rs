@@ -8,7 +8,6 @@ mod admin;
 mod auth;
 mod brokers;
 pub mod budget;
-mod classic_groups;
 mod compaction;
 pub mod connections;
 mod coordinator_host;
@@ -19,6 +18,7 @@ mod enforcement;
 mod error;
 mod groups;
 mod history;
+mod kafka_groups;
 mod lifecycle;
 mod object_storage;
 mod peer_server;
@@ -46,8 +46,6 @@ pub use admin::{
 pub use auth::AuditEvent;
 pub use auth::{AccessError, AuthOptions, UserBroker, gate};
 pub use brokers::{BrokerError, Brokers, StartOptions};
-#[doc(hidden)]
-pub use classic_groups::{ByTopic, ClassicError, ClassicGroups};
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
 pub use enforcement::Decoded;
@@ -58,6 +56,8 @@ pub use groups::{
     Consumer, ConsumerError, FinishedOffsets, GroupDescription, GroupRecord, PartitionOffset,
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
+#[doc(hidden)]
+pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups};
 pub use object_storage::{
     ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
 };

@@ -2,7 +2,7 @@
 //! leader, reset its position, or give up.
 
 use pilgrimage_broker::{
-    AuthError, ClassicError, FetchError, ProduceError, RouteError, TopicError,
+    AuthError, FetchError, KafkaGroupError, ProduceError, RouteError, TopicError,
 };
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::group::classic::Refusal;
@@ -143,16 +143,16 @@ impl From<BatchError> for Failure {
     }
 }
 
-pub(crate) fn group_code(error: &ClassicError) -> ErrorCode {
+pub(crate) fn group_code(error: &KafkaGroupError) -> ErrorCode {
     match error {
-        ClassicError::Refused(refusal) => refusal_code(refusal),
-        ClassicError::UnknownTopicOrPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ClassicError::CoordinatorLoading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        ClassicError::CoordinatorNotAvailable(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        ClassicError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-        ClassicError::InvalidGroupId(_) => ErrorCode::INVALID_GROUP_ID,
-        ClassicError::TopicAuthorizationFailed(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-        ClassicError::GroupAuthorizationFailed(_) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        KafkaGroupError::Refused(refusal) => refusal_code(refusal),
+        KafkaGroupError::UnknownTopicOrPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        KafkaGroupError::CoordinatorLoading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        KafkaGroupError::CoordinatorNotAvailable(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        KafkaGroupError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
+        KafkaGroupError::InvalidGroupId(_) => ErrorCode::INVALID_GROUP_ID,
+        KafkaGroupError::TopicAuthorizationFailed(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        KafkaGroupError::GroupAuthorizationFailed(_) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
     }
 }
 

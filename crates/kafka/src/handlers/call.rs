@@ -14,7 +14,7 @@ use crate::server::Shared;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::gate::{Ending, Gate, Need};
 use pilgrimage_broker::{
-    AuthError, Broker, ClassicError, ClassicGroups, LedPartition, LocalTopics, TopicError,
+    AuthError, Broker, KafkaGroupError, KafkaGroups, LedPartition, LocalTopics, TopicError,
     UserBroker,
 };
 use pilgrimage_core::auth::{Operation, Resource};
@@ -83,8 +83,8 @@ impl<'a> Call<'a> {
         LocalTopics(self.broker())
     }
 
-    pub(super) fn groups(&self) -> ClassicGroups<'a> {
-        ClassicGroups::new(self.broker(), self.user())
+    pub(super) fn groups(&self) -> KafkaGroups<'a> {
+        KafkaGroups::new(self.broker(), self.user())
     }
 
     pub(super) fn respond(&self, response: impl Response) -> Result<Reply, Closed> {
@@ -154,7 +154,7 @@ impl<'a> Call<'a> {
     }
 
     /// The code of a group's error. A denial is audited, and a mistake in the client's settings is logged.
-    pub(super) fn group_error(&self, error: &ClassicError) -> ErrorCode {
+    pub(super) fn group_error(&self, error: &KafkaGroupError) -> ErrorCode {
         let code = group_code(error);
         match code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {

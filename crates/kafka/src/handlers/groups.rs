@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Call, NO_TRANSACTIONS};
 use crate::error::{Failure, refusal_code};
-use pilgrimage_broker::{ClassicError, KafkaBrokers};
+use pilgrimage_broker::{KafkaBrokers, KafkaGroupError};
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::group::classic::{
     Assignment, Described, Join, Leaving, Protocol, Refusal, Sender, SyncRequest,
@@ -61,10 +61,10 @@ async fn coordinator(call: &Call<'_>, group: &str) -> Result<FindCoordinatorResp
 /// Ends a wait for the other members when the connection closes. The client then looks for the coordinator again.
 async fn unless_closing<T>(
     call: &Call<'_>,
-    wait: impl Future<Output = Result<T, ClassicError>>,
-) -> Result<T, ClassicError> {
+    wait: impl Future<Output = Result<T, KafkaGroupError>>,
+) -> Result<T, KafkaGroupError> {
     let waited = call.session.closing.run_until_cancelled(wait).await;
-    waited.unwrap_or(Err(ClassicError::NotCoordinator))
+    waited.unwrap_or(Err(KafkaGroupError::NotCoordinator))
 }
 
 /// A copy for the group to keep. A slice would keep its whole frame in memory.
@@ -111,7 +111,7 @@ pub(super) async fn join(call: &Call<'_>, request: JoinGroupRequest) -> JoinGrou
         Err(error) => JoinGroupResponse {
             error_code: call.group_error(&error),
             member_id: match error {
-                ClassicError::Refused(Refusal::MemberIdRequired(id)) => id.to_string(),
+                KafkaGroupError::Refused(Refusal::MemberIdRequired(id)) => id.to_string(),
                 _ => request.member_id,
             },
             ..JoinGroupResponse::default()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Call;
 use crate::error::Failure;
-use pilgrimage_broker::{ClassicError, LedPartition};
+use pilgrimage_broker::{KafkaGroupError, LedPartition};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::group::classic::{Committed, Sender};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -119,7 +119,7 @@ pub(super) async fn committed(call: &Call<'_>, request: OffsetFetchRequest) -> O
                 let partitions = partitions.into_iter().map(|(index, found)| {
                     partition(
                         index,
-                        found.map_err(|error: ClassicError| call.group_error(&error)),
+                        found.map_err(|error: KafkaGroupError| call.group_error(&error)),
                     )
                 });
                 let partitions = partitions.collect();

@@ -24,7 +24,7 @@ const ROWS: &[(&str, u8)] = &[
     ("admin", 9),
     ("auth", TOP),
     ("brokers", TOP),
-    ("classic_groups", TOP),
+    ("kafka_groups", TOP),
     ("compaction", TOP),
     ("coordinator_host", TOP),
     ("embedded", TOP),

@@ -19,8 +19,8 @@ async fn open_with_jobs(dir: &Path) -> Broker {
 }
 
 /// Retries, as a client does, until the coordinator has started.
-async fn ready(broker: &Broker) -> ClassicGroups<'_> {
-    let groups = ClassicGroups::new(broker, None);
+async fn ready(broker: &Broker) -> KafkaGroups<'_> {
+    let groups = KafkaGroups::new(broker, None);
     let started = async {
         while groups.describe(GROUP).await.is_err() || groups.list().await.is_err() {
             tokio::task::yield_now().await;
@@ -63,7 +63,7 @@ fn outsider() -> Sender {
 }
 
 /// The leader gives each member one partition of `jobs`, in order; its index is the assignment.
-async fn sync(groups: ClassicGroups<'_>, joined: &Joined) -> Bytes {
+async fn sync(groups: KafkaGroups<'_>, joined: &Joined) -> Bytes {
     let assignments = joined
         .members
         .iter()
@@ -82,13 +82,13 @@ async fn sync(groups: ClassicGroups<'_>, joined: &Joined) -> Bytes {
     groups.sync(GROUP, sync).await.unwrap().assignment
 }
 
-async fn sole_member(groups: ClassicGroups<'_>) -> Joined {
+async fn sole_member(groups: KafkaGroups<'_>) -> Joined {
     let joined = groups.join(GROUP, join(None)).await.unwrap();
     assert_eq!(sync(groups, &joined).await, "0");
     joined
 }
 
-async fn until_rebalance(groups: ClassicGroups<'_>, member: &Joined) {
+async fn until_rebalance(groups: KafkaGroups<'_>, member: &Joined) {
     while groups.heartbeat(GROUP, sender(member)).await.is_ok() {
         tokio::task::yield_now().await;
     }
@@ -157,7 +157,7 @@ async fn a_waiting_join_fails_when_its_coordinator_stops() {
         broker.clone().close().await;
     };
     let (joined, ()) = tokio::join!(groups.join(GROUP, join(None)), close);
-    assert_eq!(joined, Err(ClassicError::NotCoordinator));
+    assert_eq!(joined, Err(KafkaGroupError::NotCoordinator));
 }
 
 #[tokio::test]
@@ -213,7 +213,7 @@ async fn each_partition_of_a_commit_or_fetch_has_its_own_result() {
         ),
         of("__groups", [(0, at(5, ""))]),
     ];
-    let unknown = || Err(ClassicError::UnknownTopicOrPartition);
+    let unknown = || Err(KafkaGroupError::UnknownTopicOrPartition);
     let too_long = Err(Refusal::OffsetMetadataTooLarge.into());
     assert_eq!(
         groups.commit_offsets(GROUP, outsider(), offsets).await,
@@ -310,7 +310,7 @@ async fn http_shows_kafka_members_and_changes_their_group_only_after_they_have_l
     let refused = groups.join(GROUP, join(None)).await;
     assert!(matches!(
         refused,
-        Err(ClassicError::Refused(Refusal::InconsistentProtocol(_)))
+        Err(KafkaGroupError::Refused(Refusal::InconsistentProtocol(_)))
     ));
     broker.close().await;
 }
@@ -320,7 +320,7 @@ async fn a_name_that_no_group_can_have_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with_jobs(dir.path()).await;
     let queue = queue(&broker, |_| {}).await;
-    let groups = ClassicGroups::new(&broker, None);
+    let groups = KafkaGroups::new(&broker, None);
     for name in [
         "",
         "a b",
@@ -329,7 +329,7 @@ async fn a_name_that_no_group_can_have_is_refused() {
     ] {
         let refused = groups.join(name, join(None)).await;
         assert!(
-            matches!(refused, Err(ClassicError::InvalidGroupId(_))),
+            matches!(refused, Err(KafkaGroupError::InvalidGroupId(_))),
             "{name}: {refused:?}"
         );
     }
@@ -361,7 +361,7 @@ async fn a_user_needs_rights_to_the_group_and_to_each_topic() {
         .authenticate_password("app", &password.into(), None)
         .await
         .unwrap();
-    let groups = ClassicGroups::new(&broker, Some(&user));
+    let groups = KafkaGroups::new(&broker, Some(&user));
     for refused in [
         groups.find_coordinator(GROUP).await.unwrap_err(),
         groups.join(GROUP, join(None)).await.unwrap_err(),
@@ -375,7 +375,7 @@ async fn a_user_needs_rights_to_the_group_and_to_each_topic() {
         groups.describe(GROUP).await.unwrap_err(),
     ] {
         assert!(
-            matches!(refused, ClassicError::GroupAuthorizationFailed(_)),
+            matches!(refused, KafkaGroupError::GroupAuthorizationFailed(_)),
             "{refused}"
         );
     }
@@ -392,7 +392,7 @@ async fn a_user_needs_rights_to_the_group_and_to_each_topic() {
     assert_eq!(results[0], of("jobs", [(0, Ok(()))]));
     assert!(matches!(
         results[1].1[0].1,
-        Err(ClassicError::TopicAuthorizationFailed(_))
+        Err(KafkaGroupError::TopicAuthorizationFailed(_))
     ));
     let named = groups
         .fetch_offsets(GROUP, Some(vec![of("secrets", [0])]))
@@ -400,7 +400,7 @@ async fn a_user_needs_rights_to_the_group_and_to_each_topic() {
         .unwrap();
     assert!(matches!(
         named[0].1[0].1,
-        Err(ClassicError::TopicAuthorizationFailed(_))
+        Err(KafkaGroupError::TopicAuthorizationFailed(_))
     ));
     let all = vec![of("jobs", [(0, Ok(Some(at(1, ""))))])];
     assert_eq!(groups.fetch_offsets(GROUP, None).await, Ok(all));

@@ -5,7 +5,7 @@
 mod error;
 mod offsets;
 
-pub use error::ClassicError;
+pub use error::KafkaGroupError;
 
 use futures_util::future::try_join_all;
 use uuid::Uuid;
@@ -38,14 +38,14 @@ enum Leadership {
 pub type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
 
 /// The groups that this node coordinates, with the rights of one caller. Requests are never forwarded: for any other
-/// group they fail with [`ClassicError::NotCoordinator`].
+/// group they fail with [`KafkaGroupError::NotCoordinator`].
 #[derive(Debug, Clone, Copy)]
-pub struct ClassicGroups<'a> {
+pub struct KafkaGroups<'a> {
     broker: &'a Broker,
     user: Option<&'a UserBroker>,
 }
 
-impl<'a> ClassicGroups<'a> {
+impl<'a> KafkaGroups<'a> {
     /// Acts as `user`; without one, as on a node without authentication, everything is allowed. Refusals of a user
     /// with an address are not audited here.
     pub fn new(broker: &'a Broker, user: Option<&'a UserBroker>) -> Self {
@@ -53,7 +53,7 @@ impl<'a> ClassicGroups<'a> {
     }
 
     /// The node that coordinates the group, which need not exist. Needs `describe` on the group.
-    pub async fn find_coordinator(&self, group: &str) -> Result<NodeId, ClassicError> {
+    pub async fn find_coordinator(&self, group: &str) -> Result<NodeId, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
         self.check_level()?;
         let (topic, partition) = self.broker.coordinator_of(&name).await?;
@@ -70,7 +70,7 @@ impl<'a> ClassicGroups<'a> {
 
     /// Joins the group, and returns once the rebalance has all its members, which may take as long as their rebalance
     /// timeouts. Dropping the future leaves the member in the group. Needs `read` on the group.
-    pub async fn join(&self, group: &str, join: Join) -> Result<Joined, ClassicError> {
+    pub async fn join(&self, group: &str, join: Join) -> Result<Joined, KafkaGroupError> {
         let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
         let request = move |group: &mut ClassicGroup<'_>, ticket, _: &Topics| {
             group.join(ticket, &join, fresh)
@@ -83,7 +83,7 @@ impl<'a> ClassicGroups<'a> {
     }
 
     /// Returns the member's assignment once the leader has sent it and it is stored. Needs `read` on the group.
-    pub async fn sync(&self, group: &str, sync: SyncRequest) -> Result<Synced, ClassicError> {
+    pub async fn sync(&self, group: &str, sync: SyncRequest) -> Result<Synced, KafkaGroupError> {
         let request = move |group: &mut ClassicGroup<'_>, ticket, topics: &Topics| {
             group.sync(ticket, &sync, topics)
         };
@@ -95,7 +95,7 @@ impl<'a> ClassicGroups<'a> {
     }
 
     /// Renews a member's session. Needs `read` on the group.
-    pub async fn heartbeat(&self, group: &str, sender: Sender) -> Result<(), ClassicError> {
+    pub async fn heartbeat(&self, group: &str, sender: Sender) -> Result<(), KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
         let beat = self.run(name, Leadership::Assumed, move |desk, name| {
             desk.classic(name, |group| group.heartbeat(&sender))
@@ -108,7 +108,7 @@ impl<'a> ClassicGroups<'a> {
         &self,
         group: &str,
         members: Vec<Leaving>,
-    ) -> Result<Vec<Result<(), Refusal>>, ClassicError> {
+    ) -> Result<Vec<Result<(), Refusal>>, KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
         if limits::GROUP_MEMBERS < members.len() {
             return Err(Refusal::Full.into());
@@ -120,7 +120,7 @@ impl<'a> ClassicGroups<'a> {
     }
 
     /// The group and its members; none if it does not exist, which Kafka calls `Dead`. Needs `describe` on the group.
-    pub async fn describe(&self, group: &str) -> Result<Option<Described>, ClassicError> {
+    pub async fn describe(&self, group: &str) -> Result<Option<Described>, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
         let described = self.run(name, Leadership::Assumed, |desk, name| {
             Some(find(desk, name)?.map(classic::describe))
@@ -129,7 +129,7 @@ impl<'a> ClassicGroups<'a> {
     }
 
     /// The groups that this node coordinates and the caller may describe, by name, including those of HTTP consumers.
-    pub async fn list(&self) -> Result<Vec<(GroupName, Summary)>, ClassicError> {
+    pub async fn list(&self) -> Result<Vec<(GroupName, Summary)>, KafkaGroupError> {
         if !self.broker.has_groups() {
             return Ok(Vec::new());
         }
@@ -138,13 +138,13 @@ impl<'a> ClassicGroups<'a> {
         let mut lists = Vec::new();
         for handle in topic.hosted().filter(|handle| handle.role().leads) {
             let host = hosted.get(&handle.name().partition);
-            let (_, coordinator) = host.ok_or(ClassicError::CoordinatorLoading)?;
+            let (_, coordinator) = host.ok_or(KafkaGroupError::CoordinatorLoading)?;
             lists.push(coordinator.ask(|desk| summaries(desk)));
         }
         // Clients retry this error in a list, but not `NotCoordinator`.
         let lists = try_join_all(lists)
             .await
-            .map_err(|_| ClassicError::CoordinatorLoading)?;
+            .map_err(|_| KafkaGroupError::CoordinatorLoading)?;
         let mut groups: Vec<_> = lists.into_iter().flatten().collect();
         groups.retain(|(name, _)| {
             name.subscription().is_none() && self.may_describe(&Resource::Group(name.clone()))
@@ -158,11 +158,11 @@ impl<'a> ClassicGroups<'a> {
         &self,
         operation: Operation,
         group: &str,
-    ) -> Result<GroupName, ClassicError> {
+    ) -> Result<GroupName, KafkaGroupError> {
         let name = GroupName::try_from(group)
-            .map_err(|error| ClassicError::InvalidGroupId(error.to_string()))?;
+            .map_err(|error| KafkaGroupError::InvalidGroupId(error.to_string()))?;
         if name.subscription().is_some() {
-            return Err(ClassicError::InvalidGroupId(format!(
+            return Err(KafkaGroupError::InvalidGroupId(format!(
                 "{name} is reserved for a push subscription"
             )));
         }
@@ -171,7 +171,7 @@ impl<'a> ClassicGroups<'a> {
                 .authorize(operation, &Resource::Group(name.clone()))
                 .await;
             allowed.map_err(|error| {
-                ClassicError::from_auth(&error, ClassicError::GroupAuthorizationFailed)
+                KafkaGroupError::from_auth(&error, KafkaGroupError::GroupAuthorizationFailed)
             })?;
         }
         Ok(name)
@@ -182,10 +182,10 @@ impl<'a> ClassicGroups<'a> {
             .is_none_or(|user| user.may(Operation::Describe, resource))
     }
 
-    fn check_level(&self) -> Result<(), ClassicError> {
+    fn check_level(&self) -> Result<(), KafkaGroupError> {
         match self.broker.node().store().catalog().level() {
             LEVEL.. => Ok(()),
-            level => Err(ClassicError::CoordinatorNotAvailable(format!(
+            level => Err(KafkaGroupError::CoordinatorNotAvailable(format!(
                 "Kafka groups need cluster level {LEVEL}, and the cluster is at level {level}: upgrade every node, \
                  then run `pilgrimage cluster finalize`"
             ))),
@@ -199,19 +199,19 @@ impl<'a> ClassicGroups<'a> {
         name: GroupName,
         leadership: Leadership,
         work: impl FnOnce(&mut Desk<'_>, &GroupName) -> Option<T> + Send + 'static,
-    ) -> Result<T, ClassicError> {
+    ) -> Result<T, KafkaGroupError> {
         self.check_level()?;
         let (topic, partition) = self.broker.coordinator_of(&name).await?;
         // It may also have just become the leader, and have no coordinator yet.
         let absent = || match topic.leading(partition) {
-            Ok(Some(_)) => ClassicError::CoordinatorLoading,
-            Ok(None) | Err(_) => ClassicError::NotCoordinator,
+            Ok(Some(_)) => KafkaGroupError::CoordinatorLoading,
+            Ok(None) | Err(_) => KafkaGroupError::NotCoordinator,
         };
         let hosted = self.broker.parts.coordinators.hosted();
         let (handle, coordinator) = hosted.get(&partition).ok_or_else(absent)?;
         let work = move |desk: &mut Desk<'_>| {
             work(desk, &name)
-                .ok_or_else(|| ClassicError::InvalidGroupId(Denial::IsQueue(name).to_string()))
+                .ok_or_else(|| KafkaGroupError::InvalidGroupId(Denial::IsQueue(name).to_string()))
         };
         let confirmed = leadership == Leadership::Confirmed;
         let (response, standing) = match self
@@ -231,13 +231,16 @@ impl<'a> ClassicGroups<'a> {
         &self,
         group: &str,
         request: impl FnOnce(&mut ClassicGroup<'_>, Ticket, &Topics) + Send + 'static,
-    ) -> Result<Reply, ClassicError> {
+    ) -> Result<Reply, KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
         let reply = self.run(name, Leadership::Assumed, |desk, name| {
             let topics = desk.topics.clone();
             desk.classic_waiting(name, |group, ticket| request(group, ticket, &topics))
         });
-        reply.await?.await.map_err(|_| ClassicError::NotCoordinator)
+        reply
+            .await?
+            .await
+            .map_err(|_| KafkaGroupError::NotCoordinator)
     }
 }
 

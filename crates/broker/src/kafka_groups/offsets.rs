@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ByTopic, ClassicError, ClassicGroups, Leadership, find};
+use super::{ByTopic, KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::groups::requests::hide_unfinished;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::classic::{Commits, Committed, Sender, offset_metadata};
@@ -16,7 +16,7 @@ fn locate(topic: Shape, index: i32) -> Option<(TopicId, Partition)> {
     Some((topic.id, Partition(index)))
 }
 
-impl ClassicGroups<'_> {
+impl KafkaGroups<'_> {
     /// Commits offsets, which may move backwards or past the end, and gives a result for each, in order. The outer
     /// error applies to every partition. Needs `read` on the group and on each topic.
     pub async fn commit_offsets(
@@ -24,7 +24,7 @@ impl ClassicGroups<'_> {
         group: &str,
         sender: Sender,
         offsets: ByTopic<Committed>,
-    ) -> Result<ByTopic<Result<(), ClassicError>>, ClassicError> {
+    ) -> Result<ByTopic<Result<(), KafkaGroupError>>, KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
         let (mut commits, mut results) = (Commits::new(), Vec::new());
         for (topic_name, partitions) in offsets {
@@ -32,7 +32,7 @@ impl ClassicGroups<'_> {
             let partitions = partitions.into_iter().map(|(index, commit)| {
                 let accepted = topic.clone().and_then(|topic| {
                     let key = topic.and_then(|topic| locate(topic, index));
-                    let key = key.ok_or(ClassicError::UnknownTopicOrPartition)?;
+                    let key = key.ok_or(KafkaGroupError::UnknownTopicOrPartition)?;
                     commit.validate()?;
                     commits.insert(key, commit);
                     Ok(())
@@ -55,7 +55,7 @@ impl ClassicGroups<'_> {
         &self,
         group: &str,
         topics: Option<Vec<(String, Vec<i32>)>>,
-    ) -> Result<ByTopic<Result<Option<Committed>, ClassicError>>, ClassicError> {
+    ) -> Result<ByTopic<Result<Option<Committed>, KafkaGroupError>>, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
         let Some(topics) = topics else {
             return Ok(self.by_topic(self.committed(name, None).await?));
@@ -82,7 +82,11 @@ impl ClassicGroups<'_> {
     }
 
     /// Checks the caller's right to a topic, and then looks it up.
-    async fn topic(&self, operation: Operation, name: &str) -> Result<Option<Shape>, ClassicError> {
+    async fn topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<Option<Shape>, KafkaGroupError> {
         let Some(name) = TopicName::try_from(name)
             .ok()
             .filter(|it| !it.is_internal())
@@ -94,7 +98,7 @@ impl ClassicGroups<'_> {
                 .authorize(operation, &Resource::Topic(name.clone()))
                 .await;
             allowed.map_err(|error| {
-                ClassicError::from_auth(&error, ClassicError::TopicAuthorizationFailed)
+                KafkaGroupError::from_auth(&error, KafkaGroupError::TopicAuthorizationFailed)
             })?;
         }
         Ok(self.broker.node().find_topic(&name).map(|topic| Shape {
@@ -108,7 +112,7 @@ impl ClassicGroups<'_> {
         &self,
         name: GroupName,
         topics: Option<BTreeSet<TopicId>>,
-    ) -> Result<Commits, ClassicError> {
+    ) -> Result<Commits, KafkaGroupError> {
         let commits = self.run(name, Leadership::Confirmed, move |desk, name| {
             let mut offsets = find(desk, name)?
                 .map(|group| group.describe().offsets)
@@ -129,7 +133,7 @@ impl ClassicGroups<'_> {
     }
 
     /// Those of the offsets whose topics exist and may be described, by topic name.
-    fn by_topic(&self, commits: Commits) -> ByTopic<Result<Option<Committed>, ClassicError>> {
+    fn by_topic(&self, commits: Commits) -> ByTopic<Result<Option<Committed>, KafkaGroupError>> {
         let mut names = self
             .broker
             .node()

@@ -5,10 +5,10 @@ use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::group::classic::Refusal;
 use pilgrimage_node::coordinator::Lost;
 
-/// Why a request of [`ClassicGroups`](super::ClassicGroups) failed. Each variant, and each variant of [`Refusal`], is
+/// Why a request of [`KafkaGroups`](super::KafkaGroups) failed. Each variant, and each variant of [`Refusal`], is
 /// one Kafka error, whose code is in parentheses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ClassicError {
+pub enum KafkaGroupError {
     /// The group refused.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -35,7 +35,7 @@ pub enum ClassicError {
     GroupAuthorizationFailed(String),
 }
 
-impl ClassicError {
+impl KafkaGroupError {
     /// Clients give up on an authorization error, so a check that could not be made must not look like one.
     pub(super) fn from_auth(error: &AuthError, denied: fn(String) -> Self) -> Self {
         match error.code().retryable() {
@@ -45,7 +45,7 @@ impl ClassicError {
     }
 }
 
-impl From<Lost> for ClassicError {
+impl From<Lost> for KafkaGroupError {
     fn from(lost: Lost) -> Self {
         match lost {
             Lost::NotHere | Lost::Unknown(_) => Self::NotCoordinator,
@@ -55,7 +55,7 @@ impl From<Lost> for ClassicError {
     }
 }
 
-impl From<GroupError> for ClassicError {
+impl From<GroupError> for KafkaGroupError {
     fn from(error: GroupError) -> Self {
         Self::CoordinatorNotAvailable(error.to_string())
     }
