@@ -70,7 +70,8 @@ fn translate(code: Code) -> ErrorCode {
         Code::OutOfOrder | Code::SequenceReuse => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         Code::DuplicateUnknownOffset => ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
         Code::ProducerFenced => ErrorCode::INVALID_PRODUCER_EPOCH,
-        Code::UnknownProducer => ErrorCode::UNKNOWN_PRODUCER_ID,
+        // The retry is accepted (P5). Several clients do not recover from `UNKNOWN_PRODUCER_ID`.
+        Code::UnknownProducer => ErrorCode::REQUEST_TIMED_OUT,
         Code::NoLeader | Code::LeadershipLost | Code::DataLost => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Code::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
         Code::StorageFailed

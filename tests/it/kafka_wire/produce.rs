@@ -93,7 +93,17 @@ async fn a_retry_gets_its_first_offset_and_a_break_in_the_sequence_is_refused() 
         (id, 0, 5, "early", 45, -1),
         (id, 1, 0, "c", 0, 3),
         (id, 0, 2, "fenced", 47, -1),
-        (id + 1000, 0, 3, "unknown", 59, -1),
+        // A forgotten producer continues with the retry of its earliest batch, and no earlier one counts as stored.
+        (id + 1000, 0, 3, "d", 7, -1),
+        (id + 1000, 0, 4, "e", 7, -1),
+        (id + 1000, 0, 4, "e", 7, -1),
+        (id + 1000, 0, 3, "d", 0, 4),
+        (id + 1000, 0, 4, "e", 0, 5),
+        (id + 1000, 0, 2, "earlier", 45, -1),
+        // A new producer's second batch does not overtake its first.
+        (id + 2000, 0, 1, "g", 7, -1),
+        (id + 2000, 0, 0, "f", 0, 6),
+        (id + 2000, 0, 1, "g", 0, 7),
     ] {
         let producer = Producer {
             id,
@@ -115,7 +125,7 @@ async fn a_retry_gets_its_first_offset_and_a_break_in_the_sequence_is_refused() 
     }
     assert_eq!(
         server.http.read("t").await.values(),
-        ["first", "a", "b", "c"]
+        ["first", "a", "b", "c", "d", "e", "f", "g"]
     );
 }
 

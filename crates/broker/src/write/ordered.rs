@@ -111,7 +111,7 @@ impl LedPartition {
             batches: vec![owned(batch)],
             expected: refusal.is_some().then_some(ASKS),
         };
-        let reservation = self.reserve(&request).await?;
+        let reservation = self.reserve(&request).await?.retrying_in_order();
         Ok(OrderedAppend {
             enqueued: broker.enqueue_reserved(&self.handle, reservation, request, acks)?,
             to: self.clone(),

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::state::{
-    EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Keyed, Place, Producer, Producers, Recent, is_over,
+    EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Keyed, Place, Producer, Producers, Recent, WINDOW, is_over,
 };
 use crate::record::Mark;
 use crate::types::{Offset, Timestamp};
 
 /// Sequence numbers are compared modulo this: Kafka's producers wrap around at 2^31, and ours at 2^32.
-const SEQUENCES: u32 = 1 << 31;
+pub(super) const SEQUENCES: u32 = 1 << 31;
 
 /// The steps forward from one sequence number to another.
-fn distance(from: u32, to: u32) -> u32 {
+pub(super) fn distance(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) % SEQUENCES
 }
 
@@ -139,7 +139,9 @@ impl<'a> Draft<'a> {
             Some(_) => Verdict::SequenceReused,
             None => {
                 let oldest = known.recent.front().map_or(expected, |r| r.base_sequence);
-                match distance(stamp.base_sequence, oldest) < SEQUENCES / 2 {
+                // Until the window is full, it has every batch. An earlier one is not in the log (P5).
+                let is_full = WINDOW <= known.recent.len();
+                match is_full && distance(stamp.base_sequence, oldest) < SEQUENCES / 2 {
                     true => Verdict::TooOld,
                     false => Verdict::SequenceReused,
                 }

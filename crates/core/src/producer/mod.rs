@@ -10,10 +10,12 @@
 //! for an hour at most, so that a clock that jumps ahead makes nobody forgotten.
 
 mod draft;
+mod resume;
 mod snapshot;
 mod state;
 #[cfg(test)]
 mod tests;
 
 pub use draft::{Draft, Original, Verdict};
+pub use resume::Resumptions;
 pub use state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Producers, WINDOW};

@@ -156,7 +156,8 @@ fn sequence_numbers_may_wrap_around_where_kafkas_do() {
         for retry in [before, after] {
             assert!(matches!(judge(&state, 0, &retry), Verdict::Again(_)));
         }
-        assert_eq!(judge(&state, 0, &mark(1, 0, last - 2, 1)), Verdict::TooOld);
+        let never_appended = mark(1, 0, last - 2, 1);
+        assert_eq!(judge(&state, 0, &never_appended), Verdict::SequenceReused);
         assert_eq!(
             judge(&state, 0, &mark(1, 0, next + 2, 1)),
             Verdict::Early { expected: next + 1 }

@@ -118,7 +118,6 @@ async fn acknowledge(call: &Call<'_>, part: Part) -> ProduceResponsePartition {
     };
     let acknowledged = async {
         let (partition, append) = part.append?;
-        // Also with an error: Java's producer needs it to recover from `UNKNOWN_PRODUCER_ID`.
         response.log_start_offset = partition.log_start().0.cast_signed();
         let appended = append.wait().await?;
         response.base_offset = appended.base_offset.0.cast_signed();

@@ -17,6 +17,7 @@ const REQUEST_ROOM: usize = 512;
 pub struct Reservation<'a> {
     partition: &'a PartitionHandle,
     room: OwnedSemaphorePermit,
+    retries_in_order: bool,
 }
 
 /// An append in a partition's mailbox. Dropping this does not withdraw it.
@@ -105,7 +106,11 @@ impl PartitionHandle {
             });
         };
         let partition = self;
-        Ok((!self.is_paused()).then_some(Reservation { partition, room }))
+        Ok((!self.is_paused()).then_some(Reservation {
+            partition,
+            room,
+            retries_in_order: false,
+        }))
     }
 
     fn not_leader(&self) -> AppendError {
@@ -125,14 +130,25 @@ impl Reservation<'_> {
         self.enqueue(request, acks)?.wait(name).await
     }
 
+    /// For a producer that always retries its oldest unacknowledged batch first, as Kafka's do (P5).
+    pub fn retrying_in_order(mut self) -> Self {
+        self.retries_in_order = true;
+        self
+    }
+
     /// Puts the request into the mailbox, behind all that were enqueued before.
     pub fn enqueue(self, mut request: AppendRequest, acks: Acks) -> Result<Enqueued, AppendError> {
-        let Self { partition, room } = self;
+        let Self {
+            partition,
+            room,
+            retries_in_order,
+        } = self;
         let (reply, answer) = oneshot::channel();
         let unmasked = encrypt::early(partition.reader(), &mut request, room.num_permits());
         let append = Message::Append {
             request,
             unmasked,
+            retries_in_order,
             acks,
             reply,
             room,

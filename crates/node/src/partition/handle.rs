@@ -150,6 +150,7 @@ pub(super) enum Message {
     Append {
         request: AppendRequest,
         unmasked: Option<Unmasked>,
+        retries_in_order: bool,
         acks: Acks,
         reply: Reply<Vec<Appended>, AppendError>,
         room: OwnedSemaphorePermit,

@@ -28,6 +28,10 @@ pub(super) struct Waiting {
     pub(super) room: OwnedSemaphorePermit,
     /// It came before the batches that are due, and is kept so long.
     pub(super) early_until: Option<tokio::time::Instant>,
+    /// Its producer retries its oldest unacknowledged batch first.
+    pub(super) retries_in_order: bool,
+    /// It is such a retry, and may begin the sequence of an unknown producer (P5).
+    pub(super) resumes: bool,
     /// What it is answered unless it is in the log already.
     pub(super) refused: Option<AppendError>,
 }

@@ -232,6 +232,9 @@ impl<'a> Plan<'a> {
             {
                 verdict = again;
             }
+            if waiting.resumes && verdict == Verdict::Unknown {
+                verdict = Verdict::Fresh;
+            }
             let refused = match verdict {
                 Verdict::Fresh => {
                     let place = self.open_part(&mark);

@@ -4,6 +4,13 @@
 use super::*;
 use crate::partition::SequenceError;
 use crate::partition::once::EARLY_WAIT;
+use pilgrimage_core::record::Producer;
+
+/// The producer and sequence number of a request whose retries come in order.
+fn ordered_producer(waiting: &Waiting) -> Option<Producer> {
+    let mark = waiting.retries_in_order.then(|| waiting.sent_mark(0));
+    mark.flatten()?.producer
+}
 
 impl Task {
     /// Keeps what came early until more is appended, or it has waited long enough. What waits holds
@@ -36,8 +43,13 @@ impl Task {
 
     /// Answers what has waited long enough.
     pub(super) fn give_up(&mut self) {
-        let now = Instant::now();
+        let (now, now_ms) = (Instant::now(), self.now_ms());
         for early in self.early.extract_if(.., |early| early.until <= now) {
+            if let SequenceError::UnknownProducer { .. } = early.error
+                && let Some(batch) = ordered_producer(&early.waiting)
+            {
+                self.resumptions.on_refused(batch, now_ms);
+            }
             let error = AppendError::Sequence {
                 partition: self.shared.name.clone(),
                 reason: early.error,
@@ -45,6 +57,15 @@ impl Task {
             // A requester that has gone away does not want its answer.
             let _ = early.waiting.reply.send(Err(error));
         }
+    }
+
+    /// Whether a request that arrives may begin the sequence of an unknown producer (P5).
+    pub(super) fn resumes(&mut self, waiting: &Waiting) -> bool {
+        if self.resumptions.is_empty() {
+            return false;
+        }
+        let now_ms = self.now_ms();
+        ordered_producer(waiting).is_some_and(|batch| self.resumptions.on_batch(batch, now_ms))
     }
 
     fn call_back(&self, at: Instant) {

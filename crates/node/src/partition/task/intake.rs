@@ -13,6 +13,7 @@ impl Task {
             Message::Append {
                 request,
                 unmasked,
+                retries_in_order,
                 acks,
                 reply,
                 room,
@@ -23,6 +24,8 @@ impl Task {
                 reply,
                 room,
                 early_until: None,
+                retries_in_order,
+                resumes: false,
                 refused: None,
             }),
             Message::GiveUpEarly => self.give_up(),
@@ -140,6 +143,7 @@ impl Task {
     /// A1: what cannot be appended is refused before it touches the log.
     fn admit(&mut self, mut waiting: Waiting) {
         self.sought.pass(&mut waiting);
+        waiting.resumes = self.resumes(&waiting);
         let partition = || self.shared.name.clone();
         let refused = match &self.role {
             Role::None | Role::Follow(_) => Some(AppendError::NotLeader {

@@ -30,6 +30,7 @@ use crate::partition::lead::{Lead, Proposal};
 use crate::partition::once::Early;
 use crate::partition::sought::Sought;
 use crate::partition::{AppendError, MaintainError, chain};
+use pilgrimage_core::producer::Resumptions;
 use pilgrimage_core::replication::{
     EpochCache, FetchAnswer, Follower, Leader, LogPosition, Timing,
 };
@@ -121,6 +122,7 @@ pub(crate) fn spawn_with(
         pace: Pace::default(),
         sought: Sought::default(),
         early: Vec::new(),
+        resumptions: Resumptions::default(),
         upkeep: VecDeque::new(),
         commits: 0,
         must_sync: false,
@@ -172,6 +174,7 @@ struct Task {
     sought: Sought,
     /// Idempotent producers' batches that wait for those before them.
     early: Vec<Early>,
+    resumptions: Resumptions,
     upkeep: VecDeque<Message>,
     /// Writes since the last upkeep.
     commits: u32,
