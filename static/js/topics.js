@@ -12,7 +12,7 @@ const PAGE = 100;
 const MOST = 1000;
 
 /** Whether the cluster itself owns the topic. */
-export const isInternal = (name) => name.startsWith("__");
+export const isInternal = (name) => name.startsWith("__") && !name.startsWith("__debezium-heartbeat");
 
 function healthOf({ health, unknown_partitions: unknown }) {
   if (health?.without_leader) return { state: "down", text: `${count(health.without_leader)} offline` };

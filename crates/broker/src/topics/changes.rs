@@ -20,6 +20,9 @@ use pilgrimage_node::node::{Topic, TopicError};
 const REMOVE: Duration = Duration::from_secs(5);
 const INTERNAL: &str = "cannot be set on an internal topic";
 
+/// The cluster level from which an ordinary topic may start with `__`. Older binaries take it for an internal one.
+const UNDERSCORES_LEVEL: u32 = 3;
+
 /// The part of `cleanup` to propose. An internal topic accepts only the defaults, and stores nothing for them.
 fn cleanup_to_propose(
     name: &TopicName,
@@ -134,7 +137,8 @@ impl Broker {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        if name.is_internal() {
+        let is_early = || self.node().store().catalog().level() < UNDERSCORES_LEVEL;
+        if name.is_internal() || (name.as_str().starts_with("__") && is_early()) {
             return Err(TopicError::Reserved(name.clone()));
         }
         self.put_any_topic(name, patch).await

@@ -132,14 +132,15 @@ impl AclRule {
                     && !sample.chars().any(char::is_control)
                     && !sample.starts_with(":.:")
             }
-            _ => TopicName::try_from(sample).is_ok(),
+            _ => TopicName::try_from(sample.as_str()).is_ok(),
         };
         if !is_valid {
             return Err(AuthError::invalid(
                 "an ACL's name is the name of a topic, group or subject, or a prefix that ends in \"*\"",
             ));
         }
-        let is_internal = self.resource == AclResource::Topic && self.name.starts_with("__");
+        let is_internal = self.resource == AclResource::Topic
+            && TopicName::try_from(sample).is_ok_and(|name| name.is_internal());
         if is_internal && self.effect == Effect::Allow {
             return Err(AuthError::invalid(
                 "internal topics need the admin role; an ACL cannot allow them",

@@ -105,7 +105,7 @@ macro_rules! name {
 
 name!(
     /// A topic's name: 1 to 249 of `A-Z a-z 0-9 . _ -`, not `.` or `..`. Names that begin with
-    /// `__` belong to the system.
+    /// `__` [belong to the system](Self::is_internal).
     TopicName, "topic name", limits::TOPIC_NAME_BYTES
 );
 name!(
@@ -137,9 +137,9 @@ impl GroupName {
 }
 
 impl TopicName {
-    /// Whether the name is reserved for the system.
+    /// Whether the name is reserved for the system: it starts with `__`, and is not that of Debezium's heartbeats.
     pub fn is_internal(&self) -> bool {
-        self.0.starts_with("__")
+        self.0.starts_with("__") && !self.0.starts_with("__debezium-heartbeat")
     }
 }
 
