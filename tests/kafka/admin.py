@@ -12,6 +12,7 @@ from common import (
     produce,
     refusal,
     request,
+    stored,
     unique,
     values,
     wait_for,
@@ -21,8 +22,16 @@ from confluent_kafka import (
     ConsumerGroupTopicPartitions,
     KafkaError,
     TopicCollection,
+    TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+)
 from member import Member, poll_until
 
 ADMIN = AdminClient(client())
@@ -78,8 +87,29 @@ def groups() -> None:
     offsets = ADMIN.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(TIMEOUT)
     equal([(it.topic, it.partition, it.offset) for it in offsets.topic_partitions], [(topic, 0, 5)])
 
+    equal(refusal(ADMIN.delete_consumer_groups([group])[group].result, TIMEOUT).code(), KafkaError.NON_EMPTY_GROUP)
     member.consumer.close()
     wait_for("an empty group", lambda: listed(ConsumerGroupState.EMPTY))
+    ADMIN.delete_consumer_groups([group])[group].result(TIMEOUT)
+    equal(request("GET", f"/v1/groups/{group}").status_code, 404)
 
 
-main(topics, groups)
+def configs_partitions_and_records() -> None:
+    topic = new_topic("altered")
+    produce(topic, values(numbered(5)))
+    (deleted,) = ADMIN.delete_records([TopicPartition(topic, 0, 3)]).values()
+    equal((deleted.result(TIMEOUT).low_watermark, stored(topic)), (3, numbered(2, 3)))
+    ADMIN.create_partitions([NewPartitions(topic, 4)])[topic].result(TIMEOUT)
+    equal(refusal(ADMIN.create_partitions([NewPartitions(topic, 2)])[topic].result, TIMEOUT).code(), KafkaError.INVALID_PARTITIONS)
+
+    changes = [
+        ConfigEntry("cleanup.policy", "compact", incremental_operation=AlterConfigOpType.APPEND),
+        ConfigEntry("retention.ms", "3600000", incremental_operation=AlterConfigOpType.SET),
+    ]
+    (altered,) = ADMIN.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=changes)]).values()
+    altered.result(TIMEOUT)
+    settings = http("GET", f"/v1/topics/{topic}")
+    equal((settings["partitions"], settings["cleanup"], settings["retention_ms"]), (4, "compact,delete", 3_600_000))
+
+
+main(topics, groups, configs_partitions_and_records)

@@ -1,8 +1,9 @@
-"""Loses a node under an idempotent producer and a consuming group. Needs three nodes.
+"""Loses a node under an idempotent producer and a consuming group of each protocol. Needs three nodes.
 
 Prints the id of a node on stdout. Whoever runs the script then kills that node with SIGKILL.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 from common import (
@@ -42,12 +43,27 @@ def nothing_is_lost_or_doubled() -> None:
     share(members, PARTITIONS)
     poll_until("three replicas in sync", members, lambda: all(len(it["isr"]) == 3 for it in partitions(topic) + partitions("__groups")))
 
-    # The group loses its coordinator too.
+    # Both groups lose their coordinator too.
     admin = AdminClient(client())
-    coordinator = admin.describe_consumer_groups([group])[group].result(TIMEOUT).coordinator
-    del admin
-    (victim,) = (node["id"] for node in nodes() if node["kafka_address"] == f"{coordinator.host}:{coordinator.port}")
+
+    def coordinator(group: str) -> str:
+        found = admin.describe_consumer_groups([group])[group].result(TIMEOUT).coordinator
+        return f"{found.host}:{found.port}"
+
+    address = coordinator(group)
+    new_group = wait_for("a group with the same coordinator", lambda: coordinator(name := unique("auditors")) == address and name)
+    admin = None
+    new_members = [Member(new_group, topic, {"group.protocol": "consumer"}) for _ in range(2)]
+    share(new_members, PARTITIONS)
+    (victim,) = (node["id"] for node in nodes() if node["kafka_address"] == address)
     survivor = next(node["url"] for node in nodes() if node["id"] != victim)
+
+    def poll_both(what: str, condition: Callable[[], bool]) -> None:
+        def holds() -> bool:
+            poll_until(what, new_members, lambda: True)
+            return condition()
+
+        poll_until(what, members, holds)
 
     def victim_leads() -> bool:
         return any(partition["leader"] == victim for partition in partitions(topic, survivor))
@@ -68,25 +84,27 @@ def nothing_is_lost_or_doubled() -> None:
             sent.append(value)
         return len(acknowledged)
 
-    poll_until("records before the kill", members, lambda: keep_sending() >= RECORDS and all(member.received for member in members))
+    poll_both("records before the kill", lambda: keep_sending() >= RECORDS and all(member.received for member in members + new_members))
     assert victim_leads()
     keep_sending()
     print(victim)
-    poll_until("new leaders", members, lambda: keep_sending() > 0 and not victim_leads())
+    poll_both("new leaders", lambda: keep_sending() > 0 and not victim_leads())
     goal = len(sent) + RECORDS
-    poll_until("records after the kill", members, lambda: keep_sending() >= goal)
-    poll_until("the last acknowledgement", members, lambda: producer.flush(0) == 0)
+    poll_both("records after the kill", lambda: keep_sending() >= goal)
+    poll_both("the last acknowledgement", lambda: producer.flush(0) == 0)
 
     records = page(topic, url=survivor)
     for partition in range(PARTITIONS):
         equal([field(record, "value") for record in records if record["partition"] == partition], sent[partition::PARTITIONS])
     equal(acknowledged, {(record["partition"], record["offset"]): field(record, "value") for record in records})
 
-    poll_until("the group to read everything", members, lambda: len({value for member in members for value in member.received}) == len(sent))
-    equal(sorted(value for member in members for value in member.received), sorted(sent))
-    for member in members:
+    for readers in (members, new_members):
+        poll_both("the group to read everything", lambda readers=readers: len({value for it in readers for value in it.received}) == len(sent))
+        equal(sorted(value for member in readers for value in member.received), sorted(sent))
+    for member in members + new_members:
         member.consumer.close()
-    wait_for("a lag of 0", lambda: request("GET", f"/v1/groups/{group}/lag", survivor).json().get("lag") == 0)
+    for name in (group, new_group):
+        wait_for("a lag of 0", lambda name=name: request("GET", f"/v1/groups/{name}/lag", survivor).json().get("lag") == 0)
 
 
 main(nothing_is_lost_or_doubled)

@@ -63,9 +63,26 @@ def a_group_reads_what_both_protocols_wrote() -> None:
     equal((described["group_state"], len(described["members"])), ("Stable", 1))
     equal(admin.list_group_offsets(group)[group][place].offset, 2)
     consumer.close()
+    admin.delete_group_offsets(group, [place])
+    assert place not in admin.list_group_offsets(group)[group]
+    equal(len(admin.describe_cluster()["brokers"]), len(SERVERS))
+    directories = [directory for broker in admin.describe_log_dirs([topic]) for directory in broker["log_dirs"]]
+    assert any(it["partition_size"] > 0 for directory in directories for it in directory["topics"][0]["partitions"]), directories
     admin.delete_topics([topic])
     equal(request("GET", f"/v1/topics/{topic}").status_code, 404)
     admin.close()
 
 
-main(acks_and_codecs, a_group_reads_what_both_protocols_wrote)
+def a_forgotten_producer_continues() -> None:
+    topic, producer = new_topic("python"), KafkaProducer(bootstrap_servers=SERVERS, enable_idempotence=True, batch_size=100)
+    producer.send(topic, b"before").get(TIMEOUT)
+    http("DELETE", f"/v1/topics/{topic}")
+    http("PUT", f"/v1/topics/{topic}", json={"partitions": 1})
+    sent = numbered(20)
+    for future in [producer.send(topic, value) for value in sent]:
+        future.get(TIMEOUT)
+    producer.close()
+    equal(stored(topic), sent)
+
+
+main(acks_and_codecs, a_group_reads_what_both_protocols_wrote, a_forgotten_producer_continues)

@@ -2,7 +2,7 @@
 
 const assert = require("node:assert/strict");
 const { randomUUID } = require("node:crypto");
-const { CompressionTypes, Kafka, logLevel } = require("kafkajs");
+const { CompressionTypes, ConfigResourceTypes, Kafka, logLevel } = require("kafkajs");
 
 const url = process.argv[2].replace(/\/$/, "");
 const [topic, groupId] = [`kafkajs-${randomUUID()}`, `kafkajs-${randomUUID()}`];
@@ -80,8 +80,20 @@ async function main() {
   assert.equal(partitions.find((one) => one.partition === partition).offset, "5");
   await consumer.disconnect();
 
+  await admin.alterConfigs({ resources: [{ type: ConfigResourceTypes.TOPIC, name: topic, configEntries: [{ name: "retention.ms", value: "3600000" }] }] });
+  assert.equal((await http(`/v1/topics/${topic}`)).retention_ms, 3600000);
+  await admin.deleteGroups([groupId]);
+  assert.ok(!(await admin.listGroups()).groups.some((group) => group.groupId === groupId));
+
+  // An idempotent producer continues in a topic that was created again, and so does not know it.
+  const producer = kafka.producer({ idempotent: true });
+  await producer.connect();
+  await producer.send({ topic, messages: [MESSAGE] });
   await admin.deleteTopics({ topics: [topic] });
   assert.ok(!(await admin.listTopics()).includes(topic));
+  await admin.createTopics({ topics: [{ topic, numPartitions: 3 }] });
+  assert.equal((await producer.send({ topic, messages: [MESSAGE] }))[0].baseOffset, "0");
+  await producer.disconnect();
   await admin.disconnect();
 }
 

@@ -57,7 +57,7 @@ pub use groups::{
     Place, Poll, Polled, Portion, SESSION, Skipped,
 };
 #[doc(hidden)]
-pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups};
+pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
 pub use object_storage::{
     ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
 };

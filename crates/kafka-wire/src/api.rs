@@ -109,23 +109,33 @@ apis! {
     Produce = 0, 0..=9, Some(9), ProduceRequest, ProduceResponse;
     Fetch = 1, 4..=12, Some(12), FetchRequest, FetchResponse;
     ListOffsets = 2, 1..=6, Some(6), ListOffsetsRequest, ListOffsetsResponse;
-    Metadata = 3, 0..=11, Some(9), MetadataRequest, MetadataResponse;
-    OffsetCommit = 8, 2..=8, Some(8), OffsetCommitRequest, OffsetCommitResponse;
-    OffsetFetch = 9, 1..=7, Some(6), OffsetFetchRequest, OffsetFetchResponse;
+    Metadata = 3, 0..=12, Some(9), MetadataRequest, MetadataResponse;
+    OffsetCommit = 8, 2..=9, Some(8), OffsetCommitRequest, OffsetCommitResponse;
+    OffsetFetch = 9, 1..=9, Some(6), OffsetFetchRequest, OffsetFetchResponse;
     FindCoordinator = 10, 0..=3, Some(3), FindCoordinatorRequest, FindCoordinatorResponse;
     JoinGroup = 11, 0..=7, Some(6), JoinGroupRequest, JoinGroupResponse;
     Heartbeat = 12, 0..=4, Some(4), HeartbeatRequest, HeartbeatResponse;
     LeaveGroup = 13, 0..=4, Some(4), LeaveGroupRequest, LeaveGroupResponse;
     SyncGroup = 14, 0..=5, Some(4), SyncGroupRequest, SyncGroupResponse;
     DescribeGroups = 15, 0..=5, Some(5), DescribeGroupsRequest, DescribeGroupsResponse;
-    ListGroups = 16, 0..=4, Some(3), ListGroupsRequest, ListGroupsResponse;
+    ListGroups = 16, 0..=5, Some(3), ListGroupsRequest, ListGroupsResponse;
     SaslHandshake = 17, 0..=1, None, SaslHandshakeRequest, SaslHandshakeResponse;
     ApiVersions = 18, 0..=4, Some(3), ApiVersionsRequest, ApiVersionsResponse;
     CreateTopics = 19, 2..=7, Some(5), CreateTopicsRequest, CreateTopicsResponse;
     DeleteTopics = 20, 1..=6, Some(4), DeleteTopicsRequest, DeleteTopicsResponse;
+    DeleteRecords = 21, 0..=2, Some(2), DeleteRecordsRequest, DeleteRecordsResponse;
     InitProducerId = 22, 0..=4, Some(2), InitProducerIdRequest, InitProducerIdResponse;
     DescribeConfigs = 32, 1..=4, Some(4), DescribeConfigsRequest, DescribeConfigsResponse;
+    AlterConfigs = 33, 0..=2, Some(2), AlterConfigsRequest, AlterConfigsResponse;
+    DescribeLogDirs = 35, 1..=4, Some(2), DescribeLogDirsRequest, DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, Some(2), SaslAuthenticateRequest, SaslAuthenticateResponse;
+    CreatePartitions = 37, 0..=3, Some(2), CreatePartitionsRequest, CreatePartitionsResponse;
+    DeleteGroups = 42, 0..=2, Some(2), DeleteGroupsRequest, DeleteGroupsResponse;
+    IncrementalAlterConfigs = 44, 0..=1, Some(1), IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse;
+    OffsetDelete = 47, 0..=0, None, OffsetDeleteRequest, OffsetDeleteResponse;
+    DescribeCluster = 60, 0..=1, Some(0), DescribeClusterRequest, DescribeClusterResponse;
+    ConsumerGroupHeartbeat = 68, 0..=1, Some(0), ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe = 69, 0..=1, Some(0), ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse;
 }
 
 impl ApiKey {

@@ -1,5 +1,6 @@
 //! Translates between Kafka's configs and our topic settings.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use crate::error::Failure;
@@ -8,6 +9,7 @@ use pilgrimage_core::types::{
     CleanupPolicy, Compression, TimestampType, TopicConfig, TopicConfigPatch, UncleanElection,
 };
 use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::IncrementalAlterConfigsRequestConfig as Operation;
 
 /// Kafka's topic configs that tune its own storage and replication. Frameworks set them, so they are accepted.
 const TUNING: &[&str] = &[
@@ -24,17 +26,21 @@ const TUNING: &[&str] = &[
     "message.format.version",
     "min.cleanable.dirty.ratio",
     "preallocate",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
     "segment.index.bytes",
     "segment.jitter.ms",
 ];
 
 /// Limits that we do not enforce. Only the value that means no limit is accepted.
 const UNENFORCED: &[&str] = &[
-    "max.compaction.lag.ms",
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",
     "message.timestamp.difference.max.ms",
 ];
+
+/// A record can be compacted once its segment is sealed, so this config lowers `segment_ms`.
+const MAX_LAG: &str = "max.compaction.lag.ms";
 
 /// The type of a config's value. Its discriminant is its number on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,27 +55,97 @@ pub(crate) enum Kind {
 /// A config's name, type and value.
 pub(crate) type Config = (&'static str, Kind, String);
 
-/// The settings that these configs ask for.
+/// A config's name, an operation of IncrementalAlterConfigs, and its value.
+pub(crate) type Edit<'a> = (&'a str, i8, Option<&'a str>);
+
+/// The settings that these configs ask for, of a topic that otherwise has `base`.
 pub(crate) fn patch<'a>(
+    base: &TopicConfig,
     configs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<TopicConfigPatch, Failure> {
-    let mut patch = TopicConfigPatch::default();
+    let (mut patch, mut max_lag) = (TopicConfigPatch::default(), None);
     for (name, value) in configs {
-        let set = value
-            .ok_or("needs a value")
-            .and_then(|value| set(&mut patch, name, value.trim()));
-        set.map_err(|why| {
-            Failure::new(
-                ErrorCode::INVALID_CONFIG,
-                format!("topic config {name:.100} {why}"),
-            )
-        })?;
+        let value = value.ok_or_else(|| invalid(name, "needs a value"))?.trim();
+        let set = match name {
+            MAX_LAG => number::<u64>(value).map(|ms| max_lag = Some(ms)),
+            _ => set(&mut patch, name, value),
+        };
+        set.map_err(|why| invalid(name, why))?;
     }
-    // Kafka ignores them too, and tools copy them from topic to topic.
-    if patch.cleanup.cleanup == Some(CleanupPolicy::Compact) {
+    if patch.cleanup.cleanup.unwrap_or(base.cleanup.cleanup) == CleanupPolicy::Compact {
+        // Kafka ignores them too, and tools copy them from topic to topic.
         (patch.settings.retention_ms, patch.settings.retention_bytes) = (None, None);
     }
+    let segment_ms = patch
+        .settings
+        .segment_ms
+        .unwrap_or(base.settings.segment_ms);
+    if let Some(ms) = max_lag.filter(|ms| *ms < segment_ms) {
+        patch.settings.segment_ms = Some(ms);
+    }
     Ok(patch)
+}
+
+fn invalid(name: &str, why: &str) -> Failure {
+    let why = format!("topic config {name:.100} {why}");
+    Failure::new(ErrorCode::INVALID_CONFIG, why)
+}
+
+/// The edits that give a topic these configs, and the defaults for all others.
+pub(crate) fn replacing<'a>(
+    configs: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Vec<Edit<'a>> {
+    let all = of_topic(&TopicConfig::default()).into_iter();
+    let deletions = all.map(|(name, ..)| (name, Operation::DELETE, None));
+    // A null value stands for the default.
+    let given = configs.filter(|(_, value)| value.is_some());
+    deletions
+        .chain(given.map(|(name, value)| (name, Operation::SET, value)))
+        .collect()
+}
+
+/// The patch for these edits, of which a later one replaces an earlier one. It names only what they change: some of our
+/// values read back as others, and naming `min_insync_replicas` ends automatic replication.
+pub(crate) fn edited(
+    current: &TopicConfig,
+    defaults: &TopicConfig,
+    edits: &[Edit<'_>],
+) -> Result<TopicConfigPatch, Failure> {
+    let mut replicas = TopicConfigPatch::default();
+    replicas.settings.replication_factor = Some(current.settings.replication_factor);
+    let (old, defaults) = (
+        of_topic(current),
+        of_topic(&defaults.of_new_topic(&replicas)?),
+    );
+    let find = |all: &[Config], name: &str| Some(all.iter().find(|it| it.0 == name)?.2.clone());
+    let mut new = BTreeMap::new();
+    for &(name, operation, value) in edits {
+        let value = match (operation, value) {
+            // MirrorMaker deletes every config that has its default at the source, also those that no topic has here.
+            (Operation::DELETE, _) => find(&defaults, name),
+            (_, None) => return Err(invalid(name, "needs a value")),
+            (Operation::SET, Some(value)) => Some(value.trim().to_owned()),
+            (Operation::APPEND | Operation::SUBTRACT, _) if TUNING.contains(&name) => None,
+            (Operation::APPEND | Operation::SUBTRACT, Some(value)) if name == "cleanup.policy" => {
+                let mut items: BTreeSet<_> = current.cleanup.cleanup.as_str().split(',').collect();
+                for item in value.split(',').map(str::trim) {
+                    match operation {
+                        Operation::APPEND => items.insert(item),
+                        _ => items.remove(item),
+                    };
+                }
+                Some(Vec::from_iter(items).join(","))
+            }
+            _ => return Err(invalid(name, "cannot be changed by this operation")),
+        };
+        new.extend(value.map(|value| (name, value)));
+    }
+    new.retain(|name, value| find(&old, name).as_ref() != Some(value));
+    patch(
+        current,
+        new.iter()
+            .map(|(name, value)| (*name, Some(value.as_str()))),
+    )
 }
 
 fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'static str> {
@@ -255,7 +331,8 @@ mod tests {
     use super::*;
 
     fn created(configs: &[(&str, &str)]) -> Result<Vec<(&'static str, String)>, Failure> {
-        let patch = patch(configs.iter().map(|(name, value)| (*name, Some(*value))))?;
+        let given = configs.iter().map(|(name, value)| (*name, Some(*value)));
+        let patch = patch(&TopicConfig::default(), given)?;
         let described = of_topic(&TopicConfig::default().of_new_topic(&patch)?);
         Ok(described
             .into_iter()
@@ -298,6 +375,64 @@ mod tests {
     }
 
     #[test]
+    fn a_compaction_lag_only_shortens_segments() {
+        for (lag, segment_ms) in [("500", "500"), ("5000", "1000")] {
+            assert_eq!(
+                created(&[(MAX_LAG, lag), ("segment.ms", "1000")]),
+                created(&[("segment.ms", segment_ms)])
+            );
+        }
+    }
+
+    #[test]
+    fn edits_name_only_the_settings_that_they_change() {
+        let (defaults, mut current) = (TopicConfig::default(), TopicConfig::default());
+        current.settings.segment_ms = 500;
+        current.settings.segment_bytes = 2 << 30;
+        let json = |edits: &[Edit<'_>]| {
+            let patch = edited(&current, &defaults, edits).map_err(|it| it.message)?;
+            Ok::<_, String>(serde_json::to_string(&patch).unwrap())
+        };
+        let policy = |operation, value| ("cleanup.policy", operation, Some(value));
+        let delete = |name| (name, Operation::DELETE, None);
+        for (edits, expected) in [
+            (
+                vec![
+                    delete("min.insync.replicas"),
+                    delete("remote.storage.enable"),
+                ],
+                Ok("{}"),
+            ),
+            (vec![delete("segment.ms")], Ok(r#"{"segment_ms":86400000}"#)),
+            (
+                vec![policy(Operation::APPEND, "compact")],
+                Ok(r#"{"cleanup":"compact,delete"}"#),
+            ),
+            (
+                vec![
+                    policy(Operation::SET, "compact"),
+                    ("retention.ms", Operation::SET, Some("5")),
+                ],
+                Ok(r#"{"cleanup":"compact"}"#),
+            ),
+            (
+                replacing([("segment.bytes", Some("2147483647"))].into_iter()),
+                Ok(r#"{"segment_ms":86400000}"#),
+            ),
+            (
+                vec![policy(Operation::SUBTRACT, "delete")],
+                Err("topic config cleanup.policy must be delete, compact or compact,delete"),
+            ),
+            (
+                vec![("segment.ms", Operation::APPEND, Some("1"))],
+                Err("topic config segment.ms cannot be changed by this operation"),
+            ),
+        ] {
+            assert_eq!(json(&edits).as_deref().map_err(String::as_str), expected);
+        }
+    }
+
+    #[test]
     fn a_listener_is_named_by_its_security_protocol() {
         let (host, port) = ("::1".into(), 9092);
         let address = KafkaAddress { host, port };
@@ -316,8 +451,8 @@ mod tests {
                 "topic config retention.hours is not supported",
             ),
             (
-                ("max.compaction.lag.ms", "1000"),
-                "topic config max.compaction.lag.ms is not supported",
+                ("message.timestamp.after.max.ms", "1000"),
+                "topic config message.timestamp.after.max.ms is not supported",
             ),
             (
                 ("retention.ms", "1h"),

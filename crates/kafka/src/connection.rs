@@ -166,10 +166,12 @@ async fn receive(
 
 /// A throttled member must not drop out of its group, or hold up a rebalance.
 fn has_quota(api: Option<ApiKey>) -> bool {
-    use ApiKey::{ApiVersions, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
+    use ApiKey::{
+        ApiVersions, ConsumerGroupHeartbeat, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
+    };
     !matches!(
         api,
-        Some(ApiVersions | Heartbeat | JoinGroup | LeaveGroup | SyncGroup)
+        Some(ApiVersions | ConsumerGroupHeartbeat | Heartbeat | JoinGroup | LeaveGroup | SyncGroup)
     )
 }
 

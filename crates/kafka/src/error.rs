@@ -167,10 +167,18 @@ pub(crate) fn refusal_code(refusal: &Refusal) -> ErrorCode {
         Refusal::InvalidSessionTimeout => ErrorCode::INVALID_SESSION_TIMEOUT,
         Refusal::RebalanceInProgress => ErrorCode::REBALANCE_IN_PROGRESS,
         Refusal::CommitTooLarge => ErrorCode::INVALID_COMMIT_OFFSET_SIZE,
-        Refusal::InvalidRequest => ErrorCode::INVALID_REQUEST,
+        Refusal::InvalidRequest | Refusal::InvalidHeartbeat(_) => ErrorCode::INVALID_REQUEST,
         Refusal::MemberIdRequired(_) => ErrorCode::MEMBER_ID_REQUIRED,
         Refusal::Full => ErrorCode::GROUP_MAX_SIZE_REACHED,
         Refusal::FencedInstance => ErrorCode::FENCED_INSTANCE_ID,
+        Refusal::NotEmpty => ErrorCode::NON_EMPTY_GROUP,
+        Refusal::NotFound => ErrorCode::GROUP_ID_NOT_FOUND,
+        Refusal::Subscribed => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
+        Refusal::FencedEpoch(_) => ErrorCode::FENCED_MEMBER_EPOCH,
+        Refusal::UnreleasedInstance => ErrorCode::UNRELEASED_INSTANCE_ID,
+        Refusal::UnsupportedAssignor => ErrorCode::UNSUPPORTED_ASSIGNOR,
+        Refusal::StaleEpoch => ErrorCode::STALE_MEMBER_EPOCH,
+        Refusal::InvalidRegex(_) => ErrorCode::INVALID_REGULAR_EXPRESSION,
     }
 }
 

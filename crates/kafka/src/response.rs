@@ -83,14 +83,23 @@ macro_rules! codes {
 }
 
 responses! {
+    AlterConfigsResponse [throttle_time_ms]: |it| codes!(it.responses);
     ApiVersionsResponse [throttle_time_ms]: |it| once(it.error_code);
+    ConsumerGroupDescribeResponse [throttle_time_ms]: |it| codes!(it.groups);
+    ConsumerGroupHeartbeatResponse [throttle_time_ms]: |it| once(it.error_code);
+    CreatePartitionsResponse [throttle_time_ms]: |it| codes!(it.results);
     CreateTopicsResponse [throttle_time_ms]: |it| codes!(it.topics);
+    DeleteGroupsResponse [throttle_time_ms]: |it| codes!(it.results);
+    DeleteRecordsResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
     DeleteTopicsResponse [throttle_time_ms]: |it| codes!(it.responses);
+    DescribeClusterResponse [throttle_time_ms]: |it| once(it.error_code);
     DescribeConfigsResponse [throttle_time_ms]: |it| codes!(it.results);
     DescribeGroupsResponse [throttle_time_ms]: |it| codes!(it.groups);
+    DescribeLogDirsResponse [throttle_time_ms]: |it| once(it.error_code);
     FetchResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.responses, partitions));
     FindCoordinatorResponse [throttle_time_ms]: |it| once(it.error_code);
     HeartbeatResponse [throttle_time_ms]: |it| once(it.error_code);
+    IncrementalAlterConfigsResponse [throttle_time_ms]: |it| codes!(it.responses);
     InitProducerIdResponse [throttle_time_ms]: |it| once(it.error_code);
     JoinGroupResponse [throttle_time_ms]: |it| once(it.error_code);
     LeaveGroupResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.members));
@@ -98,7 +107,9 @@ responses! {
     ListOffsetsResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
     MetadataResponse [throttle_time_ms]: |it| codes!(it.topics).chain(codes!(it.topics, partitions));
     OffsetCommitResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
-    OffsetFetchResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.topics, partitions));
+    OffsetDeleteResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.topics, partitions));
+    OffsetFetchResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.topics, partitions))
+        .chain(it.groups.iter().flat_map(|group| once(group.error_code).chain(codes!(group.topics, partitions))));
     ProduceResponse [throttle_time_ms]: |it| codes!(it.responses, partition_responses);
     SaslAuthenticateResponse: |it| once(it.error_code);
     SaslHandshakeResponse: |it| once(it.error_code);

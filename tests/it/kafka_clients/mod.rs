@@ -1,5 +1,7 @@
 //! Real Kafka clients work with a real node. The scripts and their assertions are in tests/kafka.
 
+mod ecosystem;
+
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};

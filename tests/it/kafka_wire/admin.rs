@@ -108,6 +108,32 @@ async fn a_topic_that_needs_more_nodes_in_sync_than_exist_is_refused() {
 }
 
 #[tokio::test]
+async fn a_replica_assignment_is_accepted_only_if_it_leaves_no_choice() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    let id = kafka.metadata("t", false).await.controller_id;
+    for (indexes, broker_ids, code) in [
+        ([0, 1], vec![id + 1], 39),
+        ([0, 1], vec![id, id], 39),
+        ([0, 2], vec![id], 39),
+        ([1, 0], vec![id], 0),
+    ] {
+        let mut request = create("t", -1, &[]);
+        let assignments = indexes.map(|partition_index| CreateTopicsRequestAssignment {
+            partition_index,
+            broker_ids: broker_ids.clone(),
+        });
+        request.topics[0].assignments = assignments.into();
+        let created = kafka.call(&request).await.topics.remove(0);
+        assert_eq!(created.error_code.0, code, "{request:?}");
+    }
+    assert_eq!(
+        kafka.metadata("t", false).await.topics[0].partitions.len(),
+        2
+    );
+}
+
+#[tokio::test]
 async fn a_member_joins_gets_its_assignment_and_commits() {
     let server = Server::start().await;
     server.http.topic("t", &["a", "b"]).await;
@@ -116,9 +142,9 @@ async fn a_member_joins_gets_its_assignment_and_commits() {
         group_id: "g".into(),
         session_timeout_ms: 60_000,
         rebalance_timeout_ms: 60_000,
-        protocol_type: "custom".into(),
+        protocol_type: "connect".into(),
         protocols: vec![JoinGroupRequestProtocol {
-            name: "p".into(),
+            name: "sessioned".into(),
             metadata: "wish".into(),
         }],
         ..Default::default()
@@ -175,11 +201,12 @@ async fn a_member_joins_gets_its_assignment_and_commits() {
         ..Default::default()
     };
     assert_eq!(
-        kafka.call(&all).await.topics[0].partitions[0].committed_offset,
+        kafka.call_in(7, &all).await.topics[0].partitions[0].committed_offset,
         2
     );
     let stable = ListGroupsRequest {
         states_filter: vec!["STABLE".into()],
+        types_filter: vec!["Classic".into()],
     };
     assert_eq!(kafka.call(&stable).await.groups[0].group_id, "g");
 }

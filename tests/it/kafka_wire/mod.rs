@@ -1,8 +1,10 @@
 //! The Kafka listener, spoken to frame by frame: what real clients cannot be made to send, or do not show.
 
 mod admin;
+mod alter;
 pub(crate) mod client;
 mod cluster;
+mod consumer_groups;
 mod fetch;
 mod input;
 mod produce;

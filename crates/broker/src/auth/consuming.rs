@@ -114,14 +114,23 @@ impl UserBroker {
         let named = poll.topics.iter().flat_map(Subscription::names);
         self.authorize_reads(named.chain(places).collect()).await?;
         if let Some(subscription) = poll.topics.as_mut().filter(|topics| topics.has_patterns()) {
-            let directory = self.broker().directory();
-            let subject = self.subject_in(&directory)?;
-            let (mut allow, deny) = directory.rights.readable(subject);
-            if subject.is_admin() {
-                allow.insert("__*".into());
-            }
-            subscription.restrict(allow, deny);
+            self.restrict_to_readable(subscription)?;
         }
+        Ok(())
+    }
+
+    /// Limits a subscription's patterns to the topics that the caller may read.
+    pub(crate) fn restrict_to_readable(
+        &self,
+        subscription: &mut Subscription,
+    ) -> Result<(), AuthError> {
+        let directory = self.broker().directory();
+        let subject = self.subject_in(&directory)?;
+        let (mut allow, deny) = directory.rights.readable(subject);
+        if subject.is_admin() {
+            allow.insert("__*".into());
+        }
+        subscription.restrict(allow, deny);
         Ok(())
     }
 

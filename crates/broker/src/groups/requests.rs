@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
-use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics, classic};
+use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
 use pilgrimage_core::types::{GroupName, TopicId};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
@@ -38,7 +38,7 @@ fn act<T>(
     let (topics, now) = (desk.topics.clone(), desk.now);
     let group = find(desk, &name)?;
     let (answer, changes) = match act(group, &topics, now) {
-        Err(Refusal::NotEmpty(_)) if 0 < classic::member_count(group) => {
+        Err(Refusal::NotEmpty(_)) if group.has_kafka_members() => {
             return Err(Denial::HasKafkaMembers(name));
         }
         acted => acted?,
@@ -174,7 +174,7 @@ pub(crate) struct Reset {
 question!(Reset, "/group/reset", (), |asked, desk| {
     act_or_make(desk, asked.group, |group, _, now| {
         // Kafka members would not hear of the reset, and their next commit would undo it.
-        if 0 < classic::member_count(group) && !asked.truncated {
+        if group.has_kafka_members() && !asked.truncated {
             group.check_empty()?;
         }
         for (topic, offsets) in asked.seen.iter().flat_map(|_| &asked.offsets) {

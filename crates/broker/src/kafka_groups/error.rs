@@ -1,4 +1,4 @@
-//! Errors of requests in Kafka's classic group protocol.
+//! Errors of requests of Kafka clients to groups.
 
 use crate::GroupError;
 use pilgrimage_core::auth::AuthError;

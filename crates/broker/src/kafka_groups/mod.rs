@@ -1,11 +1,14 @@
-//! Consumer groups in Kafka's classic protocol, without its wire format.
+//! Consumer groups in Kafka's two protocols, without their wire format.
 //!
-//! The types of requests and responses are in `pilgrimage_core::group::classic` (`messages.rs`).
+//! The types of requests and responses are in `pilgrimage_core::group`: `classic` and `consumer`.
 
+mod consumer;
 mod error;
+mod ids;
 mod offsets;
 
 pub use error::KafkaGroupError;
+pub use ids::{kafka_group_id, kafka_group_name};
 
 use futures_util::future::try_join_all;
 use uuid::Uuid;
@@ -22,7 +25,7 @@ use pilgrimage_core::types::{GroupName, NodeId, limits};
 use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
 use pilgrimage_node::node::Site;
 
-/// The cluster level from which groups may store classic members and the metadata of offsets.
+/// The cluster level from which groups may store Kafka members and the metadata of offsets.
 const LEVEL: u32 = 3;
 
 /// Whether a response that changes nothing waits for proof that this node still coordinates the group.
@@ -128,6 +131,23 @@ impl<'a> KafkaGroups<'a> {
         described.await
     }
 
+    /// Deletes a group without members, and its offsets. Needs `delete` on the group.
+    pub async fn delete(&self, group: &str) -> Result<(), KafkaGroupError> {
+        let name = self.authorize(Operation::Delete, group).await?;
+        let deleted = self.run(name, Leadership::Confirmed, |desk, name| {
+            let is_empty = find(desk, name)?.map(|group| group.check_empty().is_ok());
+            Some(match is_empty {
+                None => Err(Refusal::NotFound),
+                Some(false) => Err(Refusal::NotEmpty),
+                Some(true) => {
+                    desk.remove(Subject::Group(name.clone()));
+                    Ok(())
+                }
+            })
+        });
+        Ok(deleted.await??)
+    }
+
     /// The groups that this node coordinates and the caller may describe, by name, including those of HTTP consumers.
     pub async fn list(&self) -> Result<Vec<(GroupName, Summary)>, KafkaGroupError> {
         if !self.broker.has_groups() {
@@ -159,7 +179,7 @@ impl<'a> KafkaGroups<'a> {
         operation: Operation,
         group: &str,
     ) -> Result<GroupName, KafkaGroupError> {
-        let name = GroupName::try_from(group)
+        let name = kafka_group_name(group)
             .map_err(|error| KafkaGroupError::InvalidGroupId(error.to_string()))?;
         if name.subscription().is_some() {
             return Err(KafkaGroupError::InvalidGroupId(format!(

@@ -1,11 +1,11 @@
-//! Committing and fetching offsets for Kafka clients.
+//! Committing, fetching and deleting offsets for Kafka clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ByTopic, KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::groups::requests::hide_unfinished;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::classic::{Commits, Committed, Sender, offset_metadata};
+use pilgrimage_core::group::classic::{Commits, Committed, Refusal, Sender, offset_metadata};
 use pilgrimage_core::types::{GroupName, Partition, Shape, TopicId, TopicName};
 
 /// The partition with this index, if the topic has it.
@@ -79,6 +79,41 @@ impl KafkaGroups<'_> {
                 (name, partitions.collect())
             });
         Ok(topics.collect())
+    }
+
+    /// Deletes offsets in topics that no member reads, and gives a result for each partition, in order. Needs `alter`
+    /// on the group and `read` on each topic.
+    pub async fn delete_offsets(
+        &self,
+        group: &str,
+        topics: Vec<(String, Vec<i32>)>,
+    ) -> Result<ByTopic<Result<(), KafkaGroupError>>, KafkaGroupError> {
+        let name = self.authorize(Operation::Alter, group).await?;
+        let mut found = Vec::new();
+        for (topic_name, partitions) in topics {
+            let topic = self.topic(Operation::Read, &topic_name).await;
+            found.push((topic_name, topic, partitions));
+        }
+        let deleted = self.run(name, Leadership::Confirmed, move |desk, name| {
+            if find(desk, name)?.is_none() {
+                return Some(Err(Refusal::NotFound));
+            }
+            desk.classic(name, |group| {
+                let topics = found.into_iter().map(|(name, topic, partitions)| {
+                    let partitions = partitions.into_iter().map(|index| {
+                        let deleted = topic.clone().and_then(|topic| {
+                            let key = topic.and_then(|topic| locate(topic, index));
+                            let key = key.ok_or(KafkaGroupError::UnknownTopicOrPartition)?;
+                            Ok(group.delete_offset(key.0, key.1)?)
+                        });
+                        (index, deleted)
+                    });
+                    (name, partitions.collect())
+                });
+                Ok(topics.collect())
+            })
+        });
+        Ok(deleted.await??)
     }
 
     /// Checks the caller's right to a topic, and then looks it up.

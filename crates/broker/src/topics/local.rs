@@ -1,6 +1,7 @@
 //! Topics as this node knows them, for a protocol whose clients go to each partition's leader themselves.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 
@@ -29,6 +30,12 @@ impl LocalTopics<'_> {
         self.0.node().existing_topic(name).await
     }
 
+    /// The same, with all changes that any node has acknowledged, if there is a controller to ask.
+    pub async fn latest(self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+        self.0.node().serve_catch_up().await;
+        self.by_name(name).await
+    }
+
     /// The topic with this id.
     pub fn by_id(self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.0.node().topic_by_id(id);
@@ -38,6 +45,23 @@ impl LocalTopics<'_> {
     /// The settings of a topic that is created now without any.
     pub fn defaults(self) -> TopicConfig {
         self.0.defaults().into()
+    }
+
+    /// The bytes on this node's disk of each of its replicas of the topic.
+    pub fn replica_sizes(self, topic: &Topic) -> impl Iterator<Item = (Partition, u64)> {
+        let places = topic.partitions.iter().zip(0..);
+        places.filter_map(|(place, index)| {
+            let stats = place.hosted.as_ref()?.reader().stats();
+            Some((Partition(index), stats.bytes))
+        })
+    }
+
+    /// This node's storage directory, and the total and the free bytes of its disk.
+    pub fn disk(self) -> (String, u64, u64) {
+        let node = self.0.node();
+        let (total, free) = (&node.space().total, &node.space().free);
+        let (total, free) = (total.load(Ordering::Relaxed), free.load(Ordering::Relaxed));
+        (node.options().storage.display().to_string(), total, free)
     }
 
     /// A partition that this node leads; [`RouteError::NoLeader`] if it does not.

@@ -18,6 +18,7 @@
 
 mod balance;
 pub mod classic;
+pub mod consumer;
 mod poll;
 mod share;
 mod state;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Change, Group, Member, Offsets, Plan};
-use super::{MemberId, Subscription, Topics, classic};
+use super::{MemberId, Subscription, Topics};
 use crate::types::{Code, Offset, Partition, Timestamp, TopicId, limits};
 
 /// Older processes under one instance name that are known again. Each retry of a first poll may
@@ -316,7 +316,7 @@ impl Group {
 
     /// Whether somebody may join.
     fn admit(&self, poll: &Poll) -> Result<(), Refusal> {
-        if 0 < classic::member_count(self) {
+        if self.has_kafka_members() {
             self.check_empty()?;
         }
         self.check_not_replaced(poll.member)?;
@@ -328,7 +328,7 @@ impl Group {
 
     /// Whether that is a member, and can have seen that generation.
     fn recognise(&self, id: MemberId, seen: u64) -> Result<(), Refusal> {
-        if self.members.contains_key(&id) && seen <= self.generation {
+        if self.members.contains_key(&id) && seen <= self.generation && !self.has_consumers() {
             return Ok(());
         }
         self.check_not_replaced(id)?;
@@ -365,6 +365,7 @@ impl Group {
             subscription: poll.subscription.clone().unwrap_or_default(),
             session_ms: poll.session_ms,
             start: poll.start.unwrap_or_default(),
+            consumer: None,
             owns: BTreeSet::new(),
         };
         let left = predecessor.map(|(id, _)| id).into_iter().collect();

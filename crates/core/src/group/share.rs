@@ -3,9 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::balance::{Takers, balance};
+use super::consumer::Wanted;
 use super::state::{Change, Group, Member, Plan, Ranges, Shared, Slot};
 use super::{MemberId, Subscription, Topics};
 use crate::types::{Shape, TopicId, TopicName};
+
+impl Member {
+    /// What decides its topics.
+    fn wish(&self) -> (&Subscription, Option<&Wanted>) {
+        let wanted = self.consumer.as_ref().map(|it| &it.wanted);
+        (&self.subscription, wanted)
+    }
+}
 
 impl Group {
     /// The topics that are shared out now, for when nobody brings newer ones.
@@ -37,11 +46,14 @@ impl Group {
         let shared = self.shared.iter();
         topics.extend(shared.map(|(id, shared)| (*id, (&shared.name, shared.slots.len()))));
         // Many ask for the same: each subscription is looked up once.
-        let mut found: BTreeMap<&Subscription, BTreeSet<TopicId>> = BTreeMap::new();
+        let mut found: BTreeMap<_, BTreeSet<TopicId>> = BTreeMap::new();
         for member in members.values() {
-            found.entry(&member.subscription).or_insert_with(|| {
-                let found = member.subscription.find(shapes);
-                let found = found.map(|(name, shape)| {
+            found.entry(member.wish()).or_insert_with(|| {
+                let found = match member.wish() {
+                    (_, Some(wanted)) => wanted.find(shapes),
+                    (subscription, None) => subscription.find(shapes).collect(),
+                };
+                let found = found.into_iter().map(|(name, shape)| {
                     let partitions = shape.partitions as usize;
                     topics.entry(shape.id).or_insert((name, 0)).1 = partitions;
                     shape.id
@@ -50,7 +62,7 @@ impl Group {
             });
         }
         let wants = members.iter();
-        let wants = wants.filter_map(|(id, member)| Some((*id, found.get(&member.subscription)?)));
+        let wants = wants.filter_map(|(id, member)| Some((*id, found.get(&member.wish())?)));
         let wants: BTreeMap<MemberId, &BTreeSet<TopicId>> = wants.collect();
 
         let successor = |id: MemberId| match &member {

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::classic::{self, Classic};
+use super::consumer::{Claims, Consumer};
 use super::{Start, Subscription};
 use crate::types::{Offset, Partition, Timestamp, TopicId, TopicName};
 
@@ -69,6 +70,9 @@ pub struct Group {
     /// When the session of each member ends.
     #[serde(skip)]
     pub(super) sessions: BTreeMap<MemberId, u64>,
+    /// What the members that use KIP-848 may be reading.
+    #[serde(skip)]
+    pub(super) claims: BTreeMap<MemberId, Claims>,
     /// When to look at the time again; not later than anything falls due.
     #[serde(skip)]
     pub(super) wake: u64,
@@ -107,6 +111,9 @@ pub struct Member {
     /// Where it begins in partitions for which the group has no offset.
     #[serde(rename = "b", default, skip_serializing_if = "Start::is_earliest")]
     pub(super) start: Start,
+    /// Present if it uses Kafka's consumer protocol (KIP-848). Then so do all members.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub(super) consumer: Option<Box<Consumer>>,
     /// The partitions that it owns; complete once the group has resumed.
     #[serde(skip)]
     pub(super) owns: BTreeSet<(TopicId, u32)>,
@@ -303,6 +310,7 @@ impl Group {
                 for id in left {
                     self.members.remove(id);
                     self.sessions.remove(id);
+                    self.claims.remove(id);
                 }
                 if let Some((id, member)) = member {
                     let mut member = member.clone();
@@ -354,6 +362,7 @@ impl Group {
                 }
             }
         }
+        self.claims.clear();
         if let Some(classic) = &mut self.classic {
             classic.resume(now);
         }
@@ -407,8 +416,9 @@ impl Group {
     }
 
     fn place(&mut self, offsets: &Offsets) {
-        // Metadata describes the offset that it came with. Classic members often repeat it, and replace it themselves.
-        let keeps_metadata = self.stored_classic().is_some_and(|it| it.has_members());
+        // Metadata describes the offset that it came with. Kafka members often repeat it, and replace it themselves.
+        let has_classic = self.stored_classic().is_some_and(|it| it.has_members());
+        let keeps_metadata = has_classic || self.has_consumers();
         for (topic, offsets) in offsets {
             let shared = self.slots(*topic).len() as u32;
             let finished = self.offsets.entry(*topic).or_default();

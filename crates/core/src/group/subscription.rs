@@ -82,6 +82,12 @@ impl From<Subscription> for Vec<String> {
 }
 
 impl Subscription {
+    /// Every topic but the internal ones.
+    #[doc(hidden)]
+    pub fn everything() -> Self {
+        Self(["*".to_owned()].into(), None)
+    }
+
     /// The topics that it names in full.
     pub fn names(&self) -> impl Iterator<Item = TopicName> {
         let named = self.0.iter().filter(|pattern| !pattern.contains('*'));

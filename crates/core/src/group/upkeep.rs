@@ -88,6 +88,10 @@ impl Group {
         let Change::SharedOut { topics, .. } = shared else {
             return None;
         };
+        // Kafka clients decide that by `auto.offset.reset`.
+        if self.has_consumers() {
+            return None;
+        }
         let new = topics.iter().map(|(topic, plan)| {
             let known = match self.slots(*topic).len() as u32 {
                 0 => read((*topic, plan)),
@@ -184,8 +188,20 @@ impl Group {
         self.members.is_empty() && self.offsets.is_empty() && !classic::needs_ticks(self)
     }
 
-    /// Whether members of either protocol read the topic.
-    fn is_read(&self, topic: TopicId) -> bool {
+    /// Whether it has members in either of Kafka's protocols.
+    #[doc(hidden)]
+    pub fn has_kafka_members(&self) -> bool {
+        self.has_consumers() || 0 < classic::member_count(self)
+    }
+
+    /// Whether its members use KIP-848.
+    pub(super) fn has_consumers(&self) -> bool {
+        let mut members = self.members.values();
+        members.next().is_some_and(|it| it.consumer.is_some())
+    }
+
+    /// Whether members of any protocol read the topic.
+    pub(super) fn is_read(&self, topic: TopicId) -> bool {
         let classic = self.classic.as_ref();
         self.shared.contains_key(&topic) || classic.is_some_and(|classic| classic.uses(topic))
     }
@@ -263,7 +279,7 @@ impl Group {
         description
     }
 
-    fn lose(&mut self, members: Vec<MemberId>, now: u64) -> Vec<Change> {
+    pub(super) fn lose(&mut self, members: Vec<MemberId>, now: u64) -> Vec<Change> {
         let mut changes = Vec::new();
         if !members.is_empty() {
             let shared = self.share_out(&self.known_topics(), members, None);

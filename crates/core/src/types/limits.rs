@@ -16,6 +16,8 @@ pub const CLASSIC_GROUP_BYTES: usize = 4 * 1024 * 1024;
 pub const CLASSIC_PROTOCOLS: usize = 16;
 /// Longest instance id, protocol type or protocol name in a Kafka group, in bytes.
 pub const CLASSIC_NAME_BYTES: usize = 255;
+/// Longest regular expression with which a Kafka consumer subscribes, in bytes.
+pub const SUBSCRIPTION_REGEX_BYTES: usize = 2 * 1024;
 /// Longest metadata of one committed offset, in bytes.
 pub const OFFSET_METADATA_BYTES: usize = 4 * 1024;
 /// Greatest sum of the metadata of one group's offsets, in bytes.

@@ -49,6 +49,25 @@ impl TopicConfig {
             tier,
         })
     }
+
+    /// The settings of an existing topic after `patch`, apart from `tier`, which depends on the cluster's state.
+    #[doc(hidden)]
+    pub fn with(&self, patch: &TopicConfigPatch) -> Result<Self, InvalidSettings> {
+        let cleanup = self.cleanup.with(&patch.cleanup)?;
+        let grows = patch.settings.partitions > Some(self.settings.partitions);
+        if grows && cleanup.compacts() {
+            let why =
+                "cannot grow on a compacted topic: keys would move away from their older records";
+            let (setting, why) = ("partitions".into(), why.into());
+            return Err(InvalidSettings { setting, why });
+        }
+        let settings = self.settings.with(&cleanup.restrict(&patch.settings)?)?;
+        Ok(Self {
+            settings,
+            cleanup,
+            tier: self.tier,
+        })
+    }
 }
 
 impl From<TopicSettings> for TopicConfig {

@@ -1,4 +1,4 @@
-//! The classic group protocol, DescribeGroups and ListGroups.
+//! The classic group protocol, and describing, listing and deleting groups.
 
 use bytes::Bytes;
 
@@ -137,6 +137,8 @@ messages! {
     ListGroupsRequest {
         /// Empty means all states.
         states_filter: Vec<String> [4..],
+        /// Empty means all types.
+        types_filter: Vec<String> [5..],
     }
     /// The groups that this broker coordinates.
     ListGroupsResponse {
@@ -149,5 +151,22 @@ messages! {
         group_id: String,
         protocol_type: String,
         group_state: String [4..],
+        /// `classic` or `consumer`.
+        group_type: String [5..],
+    }
+
+    /// Deletes groups with their offsets.
+    DeleteGroupsRequest {
+        groups_names: Vec<String>,
+    }
+    /// The outcome for each group.
+    DeleteGroupsResponse {
+        throttle_time_ms: i32,
+        results: Vec<DeleteGroupsResponseResult>,
+    }
+    /// The outcome for one group.
+    DeleteGroupsResponseResult {
+        group_id: String,
+        error_code: ErrorCode,
     }
 }

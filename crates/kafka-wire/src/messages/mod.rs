@@ -3,7 +3,10 @@
 //! Build one with `..Default::default()`. A field that a version lacks is not written, and reads as its default. Tagged
 //! fields are skipped and never written; none of those in the supported versions concerns a client of ours.
 
+mod alter;
+mod cluster;
 mod connection;
+mod consumer_groups;
 mod fetch;
 mod groups;
 mod metadata;
@@ -11,7 +14,10 @@ mod offsets;
 mod produce;
 mod topics;
 
+pub use alter::*;
+pub use cluster::*;
 pub use connection::*;
+pub use consumer_groups::*;
 pub use fetch::*;
 pub use groups::*;
 pub use metadata::*;

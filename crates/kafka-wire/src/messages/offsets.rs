@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetFetch.
+//! OffsetCommit, OffsetFetch and OffsetDelete.
 
 use crate::ErrorCode;
 use crate::declare::messages;
@@ -42,12 +42,21 @@ messages! {
         error_code: ErrorCode,
     }
 
-    /// Reads the committed offsets of a group.
+    /// Reads the committed offsets of a group or, from version 8, of several.
     OffsetFetchRequest {
         group_id: String [0..=7],
         /// `None` means all topics.
         topics: Option<Vec<OffsetFetchRequestTopic>> [0..=7, null 2..],
+        groups: Vec<OffsetFetchRequestGroup> [8..],
         require_stable: bool [7..],
+    }
+    /// The requested offsets of one group.
+    OffsetFetchRequestGroup {
+        group_id: String,
+        member_id: Option<String> [9..],
+        member_epoch: i32 [9..] = -1,
+        /// `None` means all topics.
+        topics: Option<Vec<OffsetFetchRequestTopic>>,
     }
     /// The requested partitions of one topic.
     OffsetFetchRequestTopic {
@@ -60,6 +69,13 @@ messages! {
         topics: Vec<OffsetFetchResponseTopic> [0..=7],
         /// Version 1 lacks this field, and reports the group's error in each partition.
         error_code: ErrorCode [2..=7],
+        groups: Vec<OffsetFetchResponseGroup> [8..],
+    }
+    /// The committed offsets of one group.
+    OffsetFetchResponseGroup {
+        group_id: String,
+        topics: Vec<OffsetFetchResponseTopic>,
+        error_code: ErrorCode,
     }
     /// The committed offsets in one topic.
     OffsetFetchResponseTopic {
@@ -74,5 +90,26 @@ messages! {
         committed_leader_epoch: i32 [5..] = -1,
         metadata: Option<String> = Some(String::new()),
         error_code: ErrorCode,
+    }
+
+    /// Deletes committed offsets of a group.
+    OffsetDeleteRequest {
+        group_id: String,
+        topics: Vec<OffsetDeleteRequestTopic>,
+    }
+    /// The partitions of one topic.
+    OffsetDeleteRequestTopic {
+        name: String,
+        partitions: Vec<OffsetDeleteRequestPartition>,
+    }
+    /// A partition whose offset is to be deleted.
+    OffsetDeleteRequestPartition {
+        partition_index: i32,
+    }
+    /// The outcome for the group, and for each partition.
+    OffsetDeleteResponse {
+        error_code: ErrorCode,
+        throttle_time_ms: i32,
+        topics: Vec<OffsetCommitResponseTopic>,
     }
 }

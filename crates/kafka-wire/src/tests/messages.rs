@@ -229,7 +229,7 @@ fn a_newer_api_versions_request_gets_the_ranges_in_version_0() {
     };
     assert_eq!(decode_request(hex("0012 0063 00000007")), Err(error));
     let frame = body(unsupported_api_versions(7));
-    assert!(frame.starts_with(&hex("00000007 0023 00000014 000000000009")));
+    assert!(frame.starts_with(&hex("00000007 0023 0000001e 000000000009")));
     assert_eq!(frame.len(), 10 + 6 * ApiKey::ALL.len());
 }
 

@@ -15,10 +15,11 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::gate::{Ending, Gate, Need};
 use pilgrimage_broker::{
     AuthError, Broker, KafkaGroupError, KafkaGroups, LedPartition, LocalTopics, TopicError,
-    UserBroker,
+    UserBroker, kafka_group_name,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_kafka_wire::messages::OPERATIONS_OMITTED;
 use pilgrimage_kafka_wire::{ErrorCode, Frame, RequestHeader};
 use pilgrimage_node::node::Topic;
 
@@ -126,6 +127,14 @@ impl<'a> Call<'a> {
         allowed.map(|(_, bit)| 1 << bit).sum()
     }
 
+    /// The same for a group, if the request asks for them.
+    pub(super) fn group_operations(&self, id: &str, is_wanted: bool) -> i32 {
+        let name = kafka_group_name(id).ok().filter(|_| is_wanted);
+        name.map_or(OPERATIONS_OMITTED, |name| {
+            self.authorized_operations(&Resource::Group(name))
+        })
+    }
+
     pub(super) async fn authorize(
         &self,
         operation: Operation,
@@ -164,25 +173,58 @@ impl<'a> Call<'a> {
             | ErrorCode::INVALID_REQUEST
             | ErrorCode::INVALID_SESSION_TIMEOUT
             | ErrorCode::INCONSISTENT_GROUP_PROTOCOL
+            | ErrorCode::INVALID_REGULAR_EXPRESSION
+            | ErrorCode::UNSUPPORTED_ASSIGNOR
             | ErrorCode::MESSAGE_TOO_LARGE => self.warn(error),
             _ => {}
         }
         code
     }
 
-    /// Authorises, runs and audits the creation or deletion of a topic.
+    /// A group's error with its message.
+    pub(super) fn group_failure(&self, error: &KafkaGroupError) -> Failure {
+        Failure::new(self.group_error(error), error)
+    }
+
+    /// Authorises, runs and audits a change to a topic.
     pub(super) async fn change<T>(
         &self,
         operation: Operation,
         topic: &TopicName,
         change: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        let resource = Resource::Topic(topic.clone());
+        self.audited(operation, resource, topic.as_str(), change)
+            .await
+    }
+
+    /// The same for a group.
+    pub(super) async fn change_group<T>(
+        &self,
+        operation: Operation,
+        group: &str,
+        change: impl Future<Output = Result<T, KafkaGroupError>>,
+    ) -> Result<T, Failure> {
+        let name = kafka_group_name(group);
+        let name = name.map_err(|error| Failure::new(ErrorCode::INVALID_GROUP_ID, error))?;
+        let change = async { change.await.map_err(|error| self.group_failure(&error)) };
+        let resource = Resource::Group(name.clone());
+        self.audited(operation, resource, name.as_str(), change)
+            .await
+    }
+
+    async fn audited<T>(
+        &self,
+        operation: Operation,
+        resource: Resource,
+        name: &str,
+        change: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         let Some(user) = self.user() else {
             return change.await;
         };
-        let resource = Resource::Topic(topic.clone());
         self.authorize(operation, &resource).await?;
-        let mut gate = Gate::new(user, || format!("Kafka {} {topic}", self.header.api));
+        let mut gate = Gate::new(user, || format!("Kafka {} {name}", self.header.api));
         let need = Need {
             operation,
             resource: None,

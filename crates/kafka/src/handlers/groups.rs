@@ -1,15 +1,15 @@
-//! The classic group protocol, FindCoordinator, DescribeGroups and ListGroups.
+//! The classic group protocol, FindCoordinator, and describing, listing and deleting groups.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use super::{Call, NO_TRANSACTIONS};
+use super::{Call, NO_TRANSACTIONS, consumer_groups};
 use crate::error::{Failure, refusal_code};
-use pilgrimage_broker::{KafkaBrokers, KafkaGroupError};
-use pilgrimage_core::auth::Resource;
+use pilgrimage_broker::{KafkaBrokers, KafkaGroupError, kafka_group_id};
+use pilgrimage_core::auth::Operation;
 use pilgrimage_core::group::classic::{
-    Assignment, Described, Join, Leaving, Protocol, Refusal, Sender, SyncRequest,
+    Assignment, Described, Join, Leaving, Protocol, Refusal, Sender, State, Summary, SyncRequest,
 };
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{self as wire, CONSUMER_PROTOCOL_TYPE, ErrorCode};
@@ -44,7 +44,7 @@ pub(super) async fn find_coordinator(
 
 async fn coordinator(call: &Call<'_>, group: &str) -> Result<FindCoordinatorResponse, Failure> {
     let found = call.groups().find_coordinator(group).await;
-    let node = found.map_err(|error| Failure::new(call.group_error(&error), error))?;
+    let node = found.map_err(|error| call.group_failure(&error))?;
     let brokers = KafkaBrokers::of(call.broker());
     let (node_id, address) = brokers.reachable(node).ok_or_else(|| {
         let why = "the group's coordinator is offline or has no Kafka listener";
@@ -221,11 +221,8 @@ pub(super) async fn describe(
             Ok(None) => group.group_state = "Dead".into(),
             Err(error) => group.error_code = call.group_error(&error),
         }
-        if request.include_authorized_operations
-            && let Ok(name) = id.parse()
-        {
-            group.authorized_operations = call.authorized_operations(&Resource::Group(name));
-        }
+        group.authorized_operations =
+            call.group_operations(&id, request.include_authorized_operations);
         group.group_id = id;
         response.groups.push(group);
     }
@@ -254,26 +251,59 @@ fn described_group(described: Described) -> DescribeGroupsResponseGroup {
 }
 
 pub(super) async fn list(call: &Call<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
-    let states: HashSet<_> = request
-        .states_filter
-        .iter()
-        .map(|it| it.to_lowercase())
-        .collect();
+    let filter = |names: &[String]| {
+        let names: HashSet<_> = names.iter().map(|it| it.to_lowercase()).collect();
+        move |name: &str| names.is_empty() || names.contains(&name.to_lowercase())
+    };
+    let (has_state, has_type) = (
+        filter(&request.states_filter),
+        filter(&request.types_filter),
+    );
     let mut response = ListGroupsResponse::default();
     match call.groups().list().await {
         Ok(groups) => {
-            let all = groups
-                .into_iter()
-                .map(|(name, summary)| ListGroupsResponseGroup {
-                    group_id: name.into(),
-                    protocol_type: summary.protocol_type,
-                    group_state: summary.state.as_str().into(),
-                });
-            let wanted = all
-                .filter(|it| states.is_empty() || states.contains(&it.group_state.to_lowercase()));
+            let all =
+                (groups.into_iter()).map(|(name, summary)| listed(kafka_group_id(&name), summary));
+            let wanted = all.filter(|it| has_state(&it.group_state) && has_type(&it.group_type));
             response.groups = wanted.collect();
         }
         Err(error) => response.error_code = call.group_error(&error),
+    }
+    response
+}
+
+fn listed(group_id: String, summary: Summary) -> ListGroupsResponseGroup {
+    let (group_type, state) = match summary.has_consumers {
+        true => (
+            "consumer",
+            consumer_groups::state(summary.state == State::Stable),
+        ),
+        false => ("classic", summary.state.as_str()),
+    };
+    ListGroupsResponseGroup {
+        group_id,
+        protocol_type: summary.protocol_type,
+        group_state: state.into(),
+        group_type: group_type.into(),
+    }
+}
+
+pub(super) async fn delete(call: &Call<'_>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    let (mut response, mut seen) = (DeleteGroupsResponse::default(), HashSet::new());
+    for group_id in request.groups_names {
+        if !seen.insert(group_id.clone()) {
+            continue;
+        }
+        let groups = call.groups();
+        let deleted = call.change_group(Operation::Delete, &group_id, groups.delete(&group_id));
+        let error_code = match deleted.await {
+            Ok(()) => ErrorCode::NONE,
+            Err(failure) => failure.code_or(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        };
+        response.results.push(DeleteGroupsResponseResult {
+            group_id,
+            error_code,
+        });
     }
     response
 }

@@ -44,16 +44,10 @@ pub(super) async fn metadata(call: &Call<'_>, request: MetadataRequest) -> Metad
         }
         described
     };
-    let listed = brokers
-        .all_reachable()
-        .map(|(node_id, address, rack)| MetadataResponseBroker {
-            node_id,
-            host: address.host.clone(),
-            port: address.port.into(),
-            rack: rack.map(str::to_owned),
-        });
+    let (listed, controller_id) = listed_brokers(&brokers);
     let mut response = MetadataResponse {
-        brokers: listed.collect(),
+        brokers: listed,
+        controller_id,
         cluster_id: Some(brokers.cluster_id.to_string()),
         topics: found
             .into_iter()
@@ -61,13 +55,24 @@ pub(super) async fn metadata(call: &Call<'_>, request: MetadataRequest) -> Metad
             .collect(),
         ..MetadataResponse::default()
     };
-    response.brokers.sort_by_key(|broker| broker.node_id);
-    // Every node takes the requests that clients send to the controller.
-    response.controller_id = response.brokers.first().map_or(-1, |broker| broker.node_id);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = call.authorized_operations(&Resource::Cluster);
     }
     response
+}
+
+/// The reachable brokers by id, and the one that is named as the controller. Every node takes its requests.
+pub(super) fn listed_brokers(brokers: &KafkaBrokers) -> (Vec<MetadataResponseBroker>, i32) {
+    let listed = (brokers.all_reachable()).map(|(node_id, address, rack)| MetadataResponseBroker {
+        node_id,
+        host: address.host.clone(),
+        port: address.port.into(),
+        rack: rack.map(str::to_owned),
+    });
+    let mut listed: Vec<_> = listed.collect();
+    listed.sort_by_key(|broker| broker.node_id);
+    let controller = listed.first().map_or(-1, |broker| broker.node_id);
+    (listed, controller)
 }
 
 fn resource(topic: &Topic) -> Resource {
@@ -82,6 +87,8 @@ async fn find_all(
 ) -> Vec<Result<Arc<Topic>, MetadataResponseTopic>> {
     let (mut seen, mut all) = (HashSet::new(), Vec::new());
     for MetadataRequestTopic { name, topic_id } in named {
+        // Java's client sends an empty name with an id.
+        let name = name.filter(|name| !name.is_empty() || topic_id.is_nil());
         if !seen.insert(name.clone().ok_or(topic_id)) {
             continue;
         }

@@ -1,6 +1,9 @@
 //! The APIs. A handler takes its request apart, calls the broker and builds the response.
 
+mod alter;
 mod call;
+mod cluster;
+mod consumer_groups;
 mod fetch;
 mod groups;
 mod metadata;
@@ -40,6 +43,22 @@ pub(crate) async fn handle(call: Call<'_>, request: Request) -> Result<Reply, Cl
         Request::CreateTopics(it) => call.respond(topics::create(&call, it).await),
         Request::DeleteTopics(it) => call.respond(topics::delete(&call, it).await),
         Request::DescribeConfigs(it) => call.respond(topics::describe_configs(&call, it).await),
+        Request::ConsumerGroupHeartbeat(it) => {
+            call.respond(consumer_groups::heartbeat(&call, it).await)
+        }
+        Request::ConsumerGroupDescribe(it) => {
+            call.respond(consumer_groups::describe(&call, it).await)
+        }
+        Request::DeleteGroups(it) => call.respond(groups::delete(&call, it).await),
+        Request::OffsetDelete(it) => call.respond(offsets::delete(&call, it).await),
+        Request::AlterConfigs(it) => call.respond(alter::replace_configs(&call, it).await),
+        Request::IncrementalAlterConfigs(it) => {
+            call.respond(alter::change_configs(&call, it).await)
+        }
+        Request::CreatePartitions(it) => call.respond(alter::create_partitions(&call, it).await),
+        Request::DeleteRecords(it) => call.respond(alter::delete_records(&call, it).await),
+        Request::DescribeLogDirs(it) => call.respond(cluster::log_dirs(&call, it).await),
+        Request::DescribeCluster(it) => call.respond(cluster::describe(&call, &it)),
         Request::SaslHandshake(_) => {
             call.warn(unexpected_sasl(&call));
             call.respond(SaslHandshakeResponse {

@@ -1,10 +1,10 @@
-//! ListOffsets, OffsetCommit and OffsetFetch.
+//! ListOffsets, OffsetCommit, OffsetFetch and OffsetDelete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Call;
 use crate::error::Failure;
-use pilgrimage_broker::{KafkaGroupError, LedPartition};
+use pilgrimage_broker::LedPartition;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::group::classic::{Committed, Sender};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -106,45 +106,87 @@ pub(super) async fn commit(call: &Call<'_>, request: OffsetCommitRequest) -> Off
     }
 }
 
+/// Anyone who may describe the group may read its offsets, so a member's id and epoch are not checked.
 pub(super) async fn committed(call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let wanted = request.topics.map(distinct);
     let mut response = OffsetFetchResponse::default();
-    match call
-        .groups()
-        .fetch_offsets(&request.group_id, wanted.clone())
-        .await
-    {
+    if call.header.version < 8 {
+        let group = of_group(call, request.group_id, request.topics).await;
+        (response.error_code, response.topics) = (group.error_code, group.topics);
+    }
+    let mut seen = HashSet::new();
+    for wanted in request.groups {
+        if seen.insert(wanted.group_id.clone()) {
+            let group = of_group(call, wanted.group_id, wanted.topics).await;
+            response.groups.push(group);
+        }
+    }
+    response
+}
+
+async fn of_group(
+    call: &Call<'_>,
+    group_id: String,
+    topics: Option<Vec<OffsetFetchRequestTopic>>,
+) -> OffsetFetchResponseGroup {
+    let wanted = topics.map(distinct);
+    let fetched = call.groups().fetch_offsets(&group_id, wanted.clone()).await;
+    let mut group = OffsetFetchResponseGroup {
+        group_id,
+        ..OffsetFetchResponseGroup::default()
+    };
+    match fetched {
         Ok(topics) => {
             let topics = topics.into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|(index, found)| {
-                    partition(
-                        index,
-                        found.map_err(|error: KafkaGroupError| call.group_error(&error)),
-                    )
+                    partition(index, found.map_err(|error| call.group_error(&error)))
                 });
                 let partitions = partitions.collect();
                 OffsetFetchResponseTopic { name, partitions }
             });
-            response.topics = topics.collect();
+            group.topics = topics.collect();
         }
         Err(error) => {
             let code = call.group_error(&error);
-            response.error_code = code;
+            group.error_code = code;
             // Version 1 has no error code of its own.
-            let listed = wanted
-                .filter(|_| call.header.version < 2)
-                .unwrap_or_default();
-            let topics = listed
-                .into_iter()
-                .map(|(name, indexes)| OffsetFetchResponseTopic {
-                    name,
-                    partitions: indexes
-                        .into_iter()
-                        .map(|it| partition(it, Err(code)))
-                        .collect(),
+            let listed = wanted.filter(|_| call.header.version < 2);
+            let topics = listed.into_iter().flatten().map(|(name, indexes)| {
+                let partitions = indexes.into_iter().map(|it| partition(it, Err(code)));
+                let partitions = partitions.collect();
+                OffsetFetchResponseTopic { name, partitions }
+            });
+            group.topics = topics.collect();
+        }
+    }
+    group
+}
+
+pub(super) async fn delete(call: &Call<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| it.partition_index);
+        (topic.name, partitions.collect())
+    });
+    let (groups, mut response) = (call.groups(), OffsetDeleteResponse::default());
+    let delete = groups.delete_offsets(&request.group_id, topics.collect());
+    match call
+        .change_group(Operation::Alter, &request.group_id, delete)
+        .await
+    {
+        Ok(topics) => {
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                let partitions = partitions.into_iter().map(|(partition_index, deleted)| {
+                    let error_code = deleted.err().map(|error| call.group_error(&error));
+                    OffsetCommitResponsePartition {
+                        partition_index,
+                        error_code: error_code.unwrap_or_default(),
+                    }
                 });
+                let partitions = partitions.collect();
+                OffsetCommitResponseTopic { name, partitions }
+            });
             response.topics = topics.collect();
         }
+        Err(failure) => response.error_code = failure.code_or(ErrorCode::COORDINATOR_NOT_AVAILABLE),
     }
     response
 }

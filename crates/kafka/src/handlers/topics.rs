@@ -32,6 +32,10 @@ pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<Arc<Topic>, Failure>
     })
 }
 
+pub(super) fn config_of(topic: &Topic) -> TopicConfig {
+    (topic.entry.settings.clone(), topic.cleanup).into()
+}
+
 pub(super) async fn create(call: &Call<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut counts = HashMap::<_, usize>::new();
     for wanted in &request.topics {
@@ -107,10 +111,7 @@ async fn patch(
         Err(TopicError::NotFound(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    if !wanted.assignments.is_empty() {
-        let why = "the cluster places replicas itself: give the number of partitions and the replication factor";
-        return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
-    }
+    let (partitions, replicas) = counts(call, wanted)?;
     let count = |count: i32, code| match count {
         -1 => Ok(None),
         1.. => Ok(Some(count.cast_unsigned())),
@@ -123,16 +124,50 @@ async fn patch(
         .configs
         .iter()
         .map(|it| (it.name.as_str(), it.value.as_deref()));
-    let mut patch = configs::patch(given)?;
-    patch.settings.partitions = count(wanted.num_partitions, ErrorCode::INVALID_PARTITIONS)?;
-    patch.settings.replication_factor = count(
-        wanted.replication_factor.into(),
-        ErrorCode::INVALID_REPLICATION_FACTOR,
-    )?;
+    let mut patch = configs::patch(&call.topics().defaults(), given)?;
+    patch.settings.partitions = count(partitions, ErrorCode::INVALID_PARTITIONS)?;
+    patch.settings.replication_factor = count(replicas, ErrorCode::INVALID_REPLICATION_FACTOR)?;
     if patch.settings.replication_factor.is_some() {
         check_enough_nodes(call, &patch)?;
     }
     Ok(patch)
+}
+
+/// The numbers of partitions and of replicas that a request gives or implies.
+fn counts(call: &Call<'_>, wanted: &CreateTopicsRequestTopic) -> Result<(i32, i32), Failure> {
+    let (given, assignments) = (
+        (wanted.num_partitions, wanted.replication_factor.into()),
+        &wanted.assignments,
+    );
+    if assignments.is_empty() {
+        return Ok(given);
+    }
+    let mut indexes: Vec<_> = assignments.iter().map(|it| it.partition_index).collect();
+    indexes.sort_unstable();
+    let partitions = indexes.len() as i32;
+    if given != (-1, -1) || !indexes.into_iter().eq(0..partitions) {
+        let why = "an assignment names each partition once, and comes with -1 for both counts";
+        return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+    }
+    let replicas = check_on_every_node(call, assignments.iter().map(|it| &it.broker_ids))?;
+    Ok((partitions, replicas as i32))
+}
+
+/// The cluster places replicas itself, so it can follow only an assignment that leaves no choice. Returns the number of
+/// nodes.
+pub(super) fn check_on_every_node<'a>(
+    call: &Call<'_>,
+    mut assignments: impl Iterator<Item = &'a Vec<i32>>,
+) -> Result<usize, Failure> {
+    let brokers = KafkaBrokers::of(call.broker());
+    let (all, nodes): (Vec<_>, _) = (brokers.all_reachable().collect(), brokers.node_count());
+    let names_all =
+        |ids: &Vec<i32>| ids.len() == nodes && all.iter().all(|(id, ..)| ids.contains(id));
+    if all.len() == nodes && assignments.all(names_all) {
+        return Ok(nodes);
+    }
+    let why = "the cluster places replicas itself: give no assignment, or name every broker for each partition";
+    Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
 }
 
 /// Refuses a topic that could take no write with `acks=all`. Its producers would only time out.
@@ -240,8 +275,7 @@ async fn configs_of(
     match resource.resource_type {
         DescribeConfigsRequestResource::TOPIC => {
             let topic = call.topic(Operation::Describe, name).await?;
-            let config = (topic.entry.settings.clone(), topic.cleanup).into();
-            Ok(with_sources(call, &config).collect())
+            Ok(with_sources(call, &config_of(&topic)).collect())
         }
         DescribeConfigsRequestResource::BROKER => {
             call.authorize(Operation::Describe, &Resource::Cluster)

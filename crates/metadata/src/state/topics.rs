@@ -7,8 +7,8 @@ use super::{Change, State};
 use crate::command::{Applied, Rejected};
 use crate::view::{DeletedTopic, TopicEntry};
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, InvalidSettings, NodeId, TierPatch, Timestamp, TopicId,
-    TopicName, TopicPatch, TopicSettings, limits,
+    CleanupPatch, CleanupSettings, NodeId, TierPatch, Timestamp, TopicConfig, TopicId, TopicName,
+    TopicPatch, TopicSettings, limits,
 };
 
 impl State {
@@ -79,14 +79,10 @@ impl State {
         if asked < current {
             return Err(Rejected::FewerPartitions { current, asked });
         }
-        let cleanup = self.view.cleanup_of(topic.id).with(&cleanup)?;
-        if current < asked && cleanup.compacts() {
-            let why =
-                "cannot grow on a compacted topic: keys would move away from their older records";
-            let (setting, why) = ("partitions".into(), why.into());
-            return Err(InvalidSettings { setting, why }.into());
-        }
-        let settings = topic.settings.with(&cleanup.restrict(patch)?)?;
+        let config = TopicConfig::from((topic.settings.clone(), self.view.cleanup_of(topic.id)));
+        let TopicConfig {
+            settings, cleanup, ..
+        } = config.with(&(patch.clone(), cleanup).into())?;
         let tier = self.tier_after(topic.id, &tier, &cleanup)?;
         self.admit_partitions(asked - current)?;
         let places = self.places(&settings, asked - current)?;

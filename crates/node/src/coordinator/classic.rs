@@ -1,4 +1,4 @@
-//! Runs groups in Kafka's classic protocol: stores what they change, and holds the joins and syncs that wait.
+//! Runs the groups of Kafka clients: stores what they change, and holds the joins and syncs that wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -73,16 +73,20 @@ impl Desk<'_> {
             Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
             None => created.insert(Box::<Group>::default()),
         };
+        // B3: members from a restored backup may have read records that are lost.
+        let mut changes = group.raise_generation(self.restored_at, self.now);
+        self.stirs |= !changes.is_empty();
         let mut classic = ClassicGroup::new(group, self.now);
         let response = request(&mut classic);
         let effects = classic.finish();
+        changes.extend(effects.changes);
         self.waiters.ready.extend(effects.replies);
         if classic::needs_ticks(group) {
             self.waiters.active.insert(name.clone());
         }
         let entry = match effects.store {
             true => Entry::Whole(Held::Group(group.clone())),
-            false => Entry::Group(effects.changes),
+            false => Entry::Group(changes),
         };
         match created {
             Some(group) if group.is_unused() => {}

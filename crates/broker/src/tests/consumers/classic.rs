@@ -136,6 +136,7 @@ async fn members_assignments_and_offsets_survive_a_restart() {
     let all = vec![of("jobs", [(1, Ok(Some(at(7, "note"))))])];
     assert_eq!(groups.fetch_offsets(GROUP, None).await, Ok(all));
     let summary = Summary {
+        has_consumers: false,
         state: State::Stable,
         protocol_type: "consumer".into(),
     };
@@ -323,7 +324,7 @@ async fn a_name_that_no_group_can_have_is_refused() {
     let groups = KafkaGroups::new(&broker, None);
     for name in [
         "",
-        "a b",
+        "..",
         "__subscription.0000000000000001.hook",
         queue.as_str(),
     ] {

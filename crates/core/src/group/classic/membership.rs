@@ -15,6 +15,12 @@ use crate::types::limits;
 
 const SESSION_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
+/// A client's text that is only shown, also on terminals.
+pub(in crate::group) fn printable(text: &str) -> String {
+    let chars = text.chars().filter(|it| !it.is_control());
+    chars.take(limits::CLASSIC_NAME_BYTES).collect()
+}
+
 /// The member that a join describes.
 fn validate(join: &Join) -> Result<Member, Refusal> {
     let session_ms = u64::try_from(join.session_timeout_ms).ok();
@@ -36,11 +42,6 @@ fn validate(join: &Join) -> Result<Member, Refusal> {
         // A slice would keep the whole request in memory.
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
-    // These are only shown, also on terminals.
-    let printable = |text: &str| {
-        let chars = text.chars().filter(|it| !it.is_control());
-        chars.take(limits::CLASSIC_NAME_BYTES).collect()
-    };
     Ok(Member {
         instance: join.instance.clone(),
         client_id: printable(&join.client_id),

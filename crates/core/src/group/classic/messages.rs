@@ -172,6 +172,8 @@ pub struct Summary {
     pub state: State,
     /// The kind of group; empty if its members use HTTP, or it never had classic members.
     pub protocol_type: String,
+    /// Whether its members use KIP-848.
+    pub has_consumers: bool,
 }
 
 /// A group and its members.
@@ -238,6 +240,9 @@ pub enum Refusal {
         limits::GROUP_OFFSET_METADATA_BYTES
     )]
     CommitTooLarge,
+    /// `INVALID_REQUEST` (42), for a heartbeat of KIP-848.
+    #[error("{0}")]
+    InvalidHeartbeat(&'static str),
     /// `INVALID_REQUEST` (42).
     #[error(
         "a member has at most {} protocols, and its instance id and protocol names have 1 to {} bytes",
@@ -245,6 +250,12 @@ pub enum Refusal {
         limits::CLASSIC_NAME_BYTES
     )]
     InvalidRequest,
+    /// `NON_EMPTY_GROUP` (68).
+    #[error("the group has members")]
+    NotEmpty,
+    /// `GROUP_ID_NOT_FOUND` (69).
+    #[error("there is no such group")]
+    NotFound,
     /// `MEMBER_ID_REQUIRED` (79). The response must carry this id.
     #[error("join again as member {0}")]
     MemberIdRequired(MemberId),
@@ -254,4 +265,22 @@ pub enum Refusal {
     /// `FENCED_INSTANCE_ID` (82).
     #[error("the member is fenced: another process joined with its instance id")]
     FencedInstance,
+    /// `GROUP_SUBSCRIBED_TO_TOPIC` (86).
+    #[error("members of the group read the topic")]
+    Subscribed,
+    /// `FENCED_MEMBER_EPOCH` (110).
+    #[error("{0}; give up all partitions and join again")]
+    FencedEpoch(&'static str),
+    /// `UNRELEASED_INSTANCE_ID` (111).
+    #[error("another member has this instance id, and has not left")]
+    UnreleasedInstance,
+    /// `UNSUPPORTED_ASSIGNOR` (112).
+    #[error("the only assignor is {}", crate::group::consumer::ASSIGNOR)]
+    UnsupportedAssignor,
+    /// `STALE_MEMBER_EPOCH` (113).
+    #[error("a partition has been reassigned since the member's epoch")]
+    StaleEpoch,
+    /// `INVALID_REGULAR_EXPRESSION` (128).
+    #[error("the subscription's regular expression is not valid: {0}")]
+    InvalidRegex(String),
 }

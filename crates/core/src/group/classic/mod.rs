@@ -16,6 +16,7 @@ mod stored;
 mod tests;
 mod view;
 
+pub(super) use membership::printable;
 pub use messages::{
     Assignment, Commits, Committed, Described, DescribedMember, Join, Joined, JoinedMember,
     Leaving, Protocol, Refusal, Sender, State, Summary, SyncRequest, Synced,
@@ -23,9 +24,10 @@ pub use messages::{
 pub use offsets::offset_metadata;
 pub(super) use rebalance::Classic;
 pub(super) use stored::{Generation, is_unstored};
+pub(super) use view::client_text;
 pub use view::{describe, summary};
 
-use super::{Change, Group, MemberId, Topics};
+use super::{Change, Group, MemberId, Topics, consumer};
 
 /// Identifies a join or sync until its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +55,7 @@ pub struct Effects {
     pub replies: Vec<(Ticket, Reply)>,
 }
 
-/// A [`Group`] at one moment, as members in the classic protocol use it.
+/// A [`Group`] at one moment, as Kafka clients use it.
 #[derive(Debug)]
 pub struct ClassicGroup<'a> {
     group: &'a mut Group,
@@ -78,7 +80,7 @@ impl<'a> ClassicGroup<'a> {
             let classic = self.group.classic.get_or_insert_default();
             classic.join(ticket, join, fresh, self.now, &mut self.effects)
         } else {
-            let why = "the group has members that use HTTP";
+            let why = "the group has members that use HTTP or group.protocol=consumer";
             Err(Refusal::InconsistentProtocol(why))
         };
         self.refuse(ticket, joined);
@@ -108,6 +110,19 @@ impl<'a> ClassicGroup<'a> {
             Some(classic) => classic.leave(members, self.now, &mut self.effects),
             None => vec![Err(Refusal::UnknownMember); members.len()],
         }
+    }
+
+    /// Handles a heartbeat of KIP-848. See [`consumer`].
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    pub fn consumer_heartbeat(
+        &mut self,
+        heartbeat: &consumer::Heartbeat,
+        topics: &Topics,
+    ) -> Result<consumer::Assigned, Refusal> {
+        let changes = &mut self.effects.changes;
+        consumer::heartbeat(self.group, heartbeat, topics, self.now, changes)
     }
 
     /// Applies the timeouts. To be called several times a second while [`needs_ticks`] holds.
@@ -147,12 +162,12 @@ pub fn member_count(group: &Group) -> usize {
     classic.map_or(0, |classic| classic.members.len())
 }
 
-/// Roughly the bytes that classic members and the metadata of offsets add to the stored group.
+/// Roughly the bytes that Kafka members and the metadata of offsets add to the stored group.
 pub fn stored_bytes(group: &Group) -> usize {
     let members = group
         .classic
         .iter()
         .flat_map(|it| it.stored.members.values());
     let members = members.map(|member| member.join_bytes() + member.assigned.size());
-    members.sum::<usize>() + offsets::metadata_bytes(group)
+    members.sum::<usize>() + consumer::stored_bytes(group, None) + offsets::metadata_bytes(group)
 }

@@ -1,8 +1,8 @@
-//! Commits in the classic protocol. They set the group's ordinary offsets, to any value.
+//! Commits of Kafka clients. They set the group's ordinary offsets, to any value.
 
 use super::rebalance::Phase;
 use super::{ClassicGroup, Commits, Committed, Refusal, Sender};
-use crate::group::{Change, Group, Offsets};
+use crate::group::{Change, Group, Offsets, consumer};
 use crate::types::{Partition, TopicId, limits};
 
 impl Committed {
@@ -38,7 +38,9 @@ impl ClassicGroup<'_> {
     /// See [`Refusal`]. Without a generation, a commit is refused while the group has members of any protocol.
     pub fn commit(&mut self, sender: &Sender, commits: &Commits) -> Result<(), Refusal> {
         let group = &mut *self.group;
-        if 0 <= sender.generation || group.check_empty().is_err() {
+        if group.has_consumers() {
+            consumer::check_commit(group, sender, commits, self.now)?;
+        } else if 0 <= sender.generation || group.check_empty().is_err() {
             let classic = group.classic.as_mut().ok_or(Refusal::UnknownMember)?;
             let id = classic.check_sender(sender)?;
             // While a rebalance is prepared, members commit what they are about to give up.
@@ -80,6 +82,25 @@ impl ClassicGroup<'_> {
                     false => metadata.insert(partition, commit.metadata.clone()),
                 };
                 self.effects.store = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the offset of a partition, if there is one.
+    ///
+    /// # Errors
+    /// [`Refusal::Subscribed`].
+    pub fn delete_offset(&mut self, topic: TopicId, partition: Partition) -> Result<(), Refusal> {
+        if self.group.is_read(topic) {
+            return Err(Refusal::Subscribed);
+        }
+        if let Some(finished) = self.group.offsets.get_mut(&topic) {
+            // No `Change` removes a single offset.
+            self.effects.store |= finished.offsets.remove(&partition).is_some();
+            finished.metadata.remove(&partition);
+            if self.effects.store && finished.offsets.is_empty() {
+                self.group.offsets.remove(&topic);
             }
         }
         Ok(())

@@ -6,6 +6,11 @@ use super::{Classic, Described, DescribedMember, State, Summary};
 use crate::group::{Description, Group, MemberDescription, Phase};
 use crate::types::limits;
 
+/// A Kafka member's `client` for HTTP clients. The console recognises Kafka members by the first words.
+pub(in crate::group) fn client_text(client_id: &str, host: &str) -> String {
+    format!("Kafka client {client_id} at {host}")
+}
+
 impl Classic {
     /// Puts its members, if it has any, into the description of their group.
     pub(in crate::group) fn describe_in(&self, description: &mut Description) {
@@ -24,11 +29,7 @@ impl Classic {
             MemberDescription {
                 id: *id,
                 instance: member.instance.clone(),
-                // The console recognises Kafka members by the first words.
-                client: Some(format!(
-                    "Kafka client {} at {}",
-                    member.client_id, member.host
-                )),
+                client: Some(client_text(&member.client_id, &member.host)),
                 subscription: names.try_into().unwrap_or_default(),
                 partitions: partitions.collect(),
             }
@@ -43,6 +44,7 @@ pub fn summary(group: &Group) -> Summary {
         return Summary {
             state: classic.state(),
             protocol_type: classic.protocol_type.clone(),
+            has_consumers: false,
         };
     }
     let state = match group.phase() {
@@ -50,15 +52,17 @@ pub fn summary(group: &Group) -> Summary {
         Phase::Reconciling => State::PreparingRebalance,
         Phase::Stable => State::Stable,
     };
+    let has_consumers = group.has_consumers();
     Summary {
         state,
-        protocol_type: String::new(),
+        protocol_type: if has_consumers { "consumer" } else { "" }.into(),
+        has_consumers,
     }
 }
 
 /// A group and its members.
 pub fn describe(group: &Group) -> Described {
-    let over_http = group.members.iter().map(|(id, member)| DescribedMember {
+    let assigned_here = group.members.iter().map(|(id, member)| DescribedMember {
         member: *id,
         instance: member.instance.clone(),
         client_id: member.client.clone().unwrap_or_default(),
@@ -87,6 +91,6 @@ pub fn describe(group: &Group) -> Described {
     Described {
         summary: summary(group),
         protocol: stable.map(|it| it.protocol.clone()).unwrap_or_default(),
-        members: over_http.chain(classic).collect(),
+        members: assigned_here.chain(classic).collect(),
     }
 }

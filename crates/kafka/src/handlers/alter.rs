@@ -1,0 +1,203 @@
+//! AlterConfigs, IncrementalAlterConfigs, CreatePartitions and DeleteRecords.
+
+use super::Call;
+use super::call::topic_name;
+use super::topics::{check_on_every_node, config_of};
+use crate::configs::{self, Edit};
+use crate::error::Failure;
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch};
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::*;
+
+/// Changes a topic's settings by the patch that `decide` makes from the current ones.
+async fn alter(
+    call: &Call<'_>,
+    name: &str,
+    validate_only: bool,
+    decide: impl FnOnce(&TopicConfig) -> Result<TopicConfigPatch, Failure>,
+) -> Result<(), Failure> {
+    let name = topic_name(name)?;
+    let validated = async {
+        // This node may not have applied a change that another one has just acknowledged.
+        let current = config_of(&*call.topics().latest(&name).await?);
+        let patch = decide(&current)?;
+        current.with(&patch)?;
+        Ok::<_, Failure>(patch)
+    };
+    if validate_only {
+        call.authorize(Operation::Alter, &Resource::Topic(name.clone()))
+            .await?;
+        return validated.await.map(drop);
+    }
+    let change = async {
+        let patch = validated.await?;
+        // MirrorMaker sends every topic's configs again and again.
+        if patch != TopicConfigPatch::default() {
+            call.broker().alter_topic_with(&name, &patch).await?;
+        }
+        Ok(())
+    };
+    call.change(Operation::Alter, &name, change).await
+}
+
+fn outcome(result: Result<(), Failure>) -> (ErrorCode, Option<String>) {
+    match result {
+        Ok(()) => (ErrorCode::NONE, None),
+        Err(failure) => (failure.code, Some(failure.message)),
+    }
+}
+
+async fn edit_configs(
+    call: &Call<'_>,
+    (resource_type, resource_name): (i8, String),
+    validate_only: bool,
+    edits: Vec<Edit<'_>>,
+) -> AlterConfigsResponseResource {
+    let decide =
+        |current: &TopicConfig| configs::edited(current, &call.topics().defaults(), &edits);
+    let (error_code, error_message) = outcome(match resource_type {
+        DescribeConfigsRequestResource::TOPIC => {
+            alter(call, &resource_name, validate_only, decide).await
+        }
+        _ => Err(Failure::new(
+            ErrorCode::INVALID_REQUEST,
+            "only the configs of topics can be changed: a node gets its settings when it starts",
+        )),
+    });
+    AlterConfigsResponseResource {
+        error_code,
+        error_message,
+        resource_type,
+        resource_name,
+    }
+}
+
+pub(super) async fn replace_configs(
+    call: &Call<'_>,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let mut response = AlterConfigsResponse::default();
+    for it in request.resources {
+        let given = it
+            .configs
+            .iter()
+            .map(|it| (it.name.as_str(), it.value.as_deref()));
+        let (resource, edits) = (
+            (it.resource_type, it.resource_name),
+            configs::replacing(given),
+        );
+        let edited = edit_configs(call, resource, request.validate_only, edits);
+        response.responses.push(edited.await);
+    }
+    response
+}
+
+pub(super) async fn change_configs(
+    call: &Call<'_>,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut response = IncrementalAlterConfigsResponse::default();
+    for it in request.resources {
+        let edits = (it.configs.iter())
+            .map(|it| (it.name.as_str(), it.config_operation, it.value.as_deref()));
+        let resource = (it.resource_type, it.resource_name);
+        let edited = edit_configs(call, resource, request.validate_only, edits.collect());
+        response.responses.push(edited.await);
+    }
+    response
+}
+
+pub(super) async fn create_partitions(
+    call: &Call<'_>,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let mut response = CreatePartitionsResponse::default();
+    for wanted in request.topics {
+        let decide = |current: &TopicConfig| grown(call, current, &wanted);
+        let altered = alter(call, &wanted.name, request.validate_only, decide).await;
+        let (error_code, error_message) = outcome(altered);
+        response.results.push(CreatePartitionsResponseResult {
+            name: wanted.name,
+            error_code,
+            error_message,
+        });
+    }
+    response
+}
+
+fn grown(
+    call: &Call<'_>,
+    current: &TopicConfig,
+    wanted: &CreatePartitionsRequestTopic,
+) -> Result<TopicConfigPatch, Failure> {
+    let (settings, count) = (&current.settings, wanted.count.max(0).cast_unsigned());
+    if count <= settings.partitions {
+        let why = format!("the topic already has {} partitions", settings.partitions);
+        return Err(Failure::new(ErrorCode::INVALID_PARTITIONS, why));
+    }
+    if let Some(assignments) = wanted.assignments.as_ref().filter(|it| !it.is_empty()) {
+        let nodes = check_on_every_node(call, assignments.iter().map(|it| &it.broker_ids))?;
+        let added = (count - settings.partitions) as usize;
+        if assignments.len() != added || (settings.replication_factor as usize) < nodes {
+            let why = "an assignment has an entry for each new partition, with the topic's number of replicas";
+            return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+        }
+    }
+    let patch = TopicPatch {
+        partitions: Some(count),
+        ..TopicPatch::default()
+    };
+    Ok(patch.into())
+}
+
+pub(super) async fn delete_records(
+    call: &Call<'_>,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let mut response = DeleteRecordsResponse::default();
+    for wanted in request.topics {
+        let mut partitions = Vec::with_capacity(wanted.partitions.len());
+        for at in &wanted.partitions {
+            let (low_watermark, error_code) = match trim(call, &wanted.name, at).await {
+                Ok(start) => (start.0.cast_signed(), ErrorCode::NONE),
+                Err(failure) => (-1, failure.code),
+            };
+            partitions.push(DeleteRecordsResponsePartition {
+                partition_index: at.partition_index,
+                low_watermark,
+                error_code,
+            });
+        }
+        let name = wanted.name;
+        response
+            .topics
+            .push(DeleteRecordsResponseTopic { name, partitions });
+    }
+    response
+}
+
+async fn trim(
+    call: &Call<'_>,
+    name: &str,
+    at: &DeleteRecordsRequestPartition,
+) -> Result<Offset, Failure> {
+    let name = topic_name(name)?;
+    let trim = async {
+        let topic = call.topics().by_name(&name).await.map_err(Failure::from);
+        let led = call.led(&topic, at.partition_index).await?;
+        let before = match at.offset {
+            -1 => led.confirmed_end().await?,
+            offset @ 0.. => Offset(offset.cast_unsigned()),
+            _ => {
+                return Err(Failure::new(
+                    ErrorCode::OFFSET_OUT_OF_RANGE,
+                    "the offset is negative",
+                ));
+            }
+        };
+        let partition = Partition(at.partition_index.cast_unsigned());
+        Ok(call.broker().trim(&name, partition, before).await?)
+    };
+    call.change(Operation::Alter, &name, trim).await
+}
