@@ -92,6 +92,9 @@ pub mod settings {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("http_input.md"))]
 pub mod http_input {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
+pub mod kafka_mapping {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
 pub mod storage {}
 
