@@ -56,11 +56,20 @@ extraCa:
   existingSecret: ""
   key: ca.crt
 
+kafka:
+  # The listener for Kafka clients, with the TLS and the users of the HTTP port.
+  enabled: false
+  port: 9092
+  # HOST:PORT at which clients reach each pod, with $(POD_NAME) for its name. Empty: the pod's DNS name in the cluster.
+  advertise: ""
+
 networkPolicy:
   # Closes the peer port to all but the nodes.
   enabled: false
   # Sources that may reach the HTTP port, as in a NetworkPolicy's `from`. Empty: all.
   httpFrom: []
+  # The same for the Kafka port. Empty: as `httpFrom`.
+  kafkaFrom: []
 
 autoscaler:
   # The Role and RoleBinding that let the nodes scale their StatefulSet.

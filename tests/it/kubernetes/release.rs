@@ -18,6 +18,7 @@ pub struct Release {
     pub arguments: String,
     http: reqwest::Client,
     port: u16,
+    kafka_port: u16,
     password: String,
 }
 
@@ -25,10 +26,10 @@ impl Release {
     /// Starts no pod yet.
     pub async fn install() -> Self {
         let plane = ControlPlane::start().await;
-        let (port, peer) = (free_port(), free_port());
+        let (port, peer, kafka_port) = (free_port(), free_port(), free_port());
         let arguments = format!(
             "pilgrimage CHART --set image=pilgrimage,masterKey.enabled=true,settings.partitions=10 \
-             --set ports.http={port},ports.peer={peer}"
+             --set ports.http={port},ports.peer={peer},kafka.enabled=true,kafka.port={kafka_port}"
         );
         plane.run(&format!("helm install {arguments}")).ok();
         let mut http = trusting(&secret(&plane, "pilgrimage-tls").await["ca.crt"])
@@ -44,6 +45,7 @@ impl Release {
             plane,
             arguments,
             port,
+            kafka_port,
         }
     }
 
@@ -85,7 +87,8 @@ impl Release {
         .await;
     }
 
-    /// Waits until exactly the first `count` pods run, are ready, and are the nodes of the cluster.
+    /// Waits until exactly the first `count` pods run, are ready, and are the nodes of the cluster, each with its Kafka
+    /// address.
     pub async fn has_size(&self, count: u8) {
         let names: Vec<_> = (0..count).map(pod_name).collect();
         let has_size = async || {
@@ -96,6 +99,9 @@ impl Release {
             let running = self.kubelet.lock().await.running();
             let mut holds = ids == names && running.into_iter().eq(0..count);
             for ordinal in 0..count {
+                let address = pod_address(ordinal, self.kafka_port).to_string();
+                let mut nodes = cluster["nodes"].as_array().into_iter().flatten();
+                holds = holds && nodes.any(|node| node["kafka_address"] == address);
                 holds = holds && self.passes(ordinal, "readinessProbe").await;
             }
             holds

@@ -69,6 +69,15 @@ async fn the_chart_names_a_misspelt_value_at_any_level() {
         ("tolerations[0].efect=NoSchedule", "efect"),
         ("imagePullSecrets[0].nmae=a", "nmae"),
         ("affinity.podAffinity.required=a", "required"),
+        ("kafka.enabeld=true", "enabeld"),
+        ("kafka.enabled=true,kafka.port=8080", "must differ"),
+        ("kafka.enabled=true,kafka.advertise=a:9092", "$(POD_NAME)"),
+        ("kafka.advertise=$(POD_NAME):9092", "kafka.enabled"),
+        ("settings.kafka_listen=9092", "kafka.enabled"),
+        (
+            "networkPolicy.enabled=true,networkPolicy.kafkaFrom[0].ipBlock.cidr=10.0.0.0/8",
+            "kafka.enabled",
+        ),
         (
             "extraCa.existingSecret=a,extraCa.existingConfigMap=a",
             "not both",
@@ -126,7 +135,7 @@ async fn the_roller_runs_unless_the_values_rule_it_out() {
     for (values, strategy, has_roller) in [
         // `helm upgrade --reuse-values` from chart 0.1.0 has none of these.
         (
-            "roller=null,extraCa=null,networkPolicy=null",
+            "roller=null,extraCa=null,networkPolicy=null,kafka=null",
             "OnDelete",
             true,
         ),
@@ -191,4 +200,41 @@ async fn the_chart_renders_ipv6_addresses_an_extra_ca_and_a_network_policy() {
     ]);
     assert_eq!(&policy["spec"]["podSelector"], nodes);
     assert_eq!(policy["spec"]["ingress"], ingress);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs Kubernetes from conda-forge"]
+async fn the_chart_gives_each_pod_a_kafka_address_and_opens_its_port() {
+    let plane = ControlPlane::start().await;
+    let inside = "$(POD_NAME).eu-pilgrimage-nodes.logs.svc.cluster.local:9092";
+    let outside = "$(POD_NAME).example.com:443";
+    for (values, address) in [
+        // `helm upgrade --reuse-values` from chart 0.2.0 has no port.
+        ("kafka.port=null".to_owned(), inside),
+        (format!("kafka.advertise={outside}"), outside),
+    ] {
+        let values = format!("kafka.enabled=true,{values}");
+        let set = render(&plane, &values, "StatefulSet");
+        let container = &set["spec"]["template"]["spec"]["containers"][0];
+        let variable = |name| &named(&container["env"], name)["value"];
+        assert_eq!(variable("PILGRIMAGE_KAFKA_LISTEN"), "0.0.0.0:9092");
+        assert_eq!(variable("PILGRIMAGE_KAFKA_ADVERTISE"), address);
+        assert_eq!(named(&container["ports"], "kafka")["containerPort"], 9092);
+        let script = container["command"][2].as_str().unwrap();
+        assert!(script.contains(r#"PILGRIMAGE_KAFKA_LISTEN="[::]:9092""#));
+    }
+    let service = render(&plane, "kafka.enabled=true,kafka.port=9192", "Service");
+    assert_eq!(
+        named(&service["spec"]["ports"], "kafka"),
+        &json!({"name": "kafka", "port": 9192, "protocol": "TCP", "targetPort": "kafka"})
+    );
+
+    let http = "kafka.enabled=true,networkPolicy.enabled=true,networkPolicy.httpFrom[0].ipBlock.cidr=10.0.0.0/8";
+    let both = format!("{http},networkPolicy.kafkaFrom[0].ipBlock.cidr=10.1.0.0/16");
+    for (values, cidr) in [(http, "10.0.0.0/8"), (both.as_str(), "10.1.0.0/16")] {
+        assert_eq!(
+            render(&plane, values, "NetworkPolicy")["spec"]["ingress"][2],
+            json!({"from": [{"ipBlock": {"cidr": cidr}}], "ports": [{"protocol": "TCP", "port": 9092}]})
+        );
+    }
 }

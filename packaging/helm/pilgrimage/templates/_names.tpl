@@ -12,6 +12,12 @@
 {{ .Values.tls.enabled | ternary "https" "http" }}
 {{- end }}
 
+{{/* The port for Kafka clients, or nothing. Values that were reused from an older chart have no default for it. */}}
+{{- define "pilgrimage.kafkaPort" -}}
+{{- $kafka := .Values.kafka | default dict }}
+{{- if $kafka.enabled }}{{ $kafka.port | default 9092 | int }}{{ end }}
+{{- end }}
+
 {{- define "pilgrimage.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

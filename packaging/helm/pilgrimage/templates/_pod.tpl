@@ -51,7 +51,24 @@
 {{- else if or $store.region $store.endpoint $store.allowHttp $store.existingSecret $store.restore }}
 {{- fail "the values of objectStore need objectStore.url, or nothing would be uploaded" }}
 {{- end }}
+{{- $kafkaPort := include "pilgrimage.kafkaPort" . }}
+{{- $kafkaAddress := (.Values.kafka | default dict).advertise }}
+{{- if $kafkaPort }}
+{{- if has (int $kafkaPort) (list (int .Values.ports.http) (int .Values.ports.peer)) }}
+{{- fail "kafka.port must differ from ports.http and ports.peer" }}
+{{- end }}
+{{- if and $kafkaAddress (not (regexMatch `\$\(POD_NAME\).*:[0-9]+$` $kafkaAddress)) }}
+{{- fail "kafka.advertise must be HOST:PORT with $(POD_NAME) in HOST, since each pod needs an address of its own" }}
+{{- end }}
+{{- $_ := set $settings "kafka_listen" (print "0.0.0.0:" $kafkaPort) }}
+{{- $_ = set $settings "kafka_advertise" ($kafkaAddress | default (printf "$(POD_NAME).%s:%s" $domain $kafkaPort)) }}
+{{- else if $kafkaAddress }}
+{{- fail "kafka.advertise needs kafka.enabled=true" }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
+{{- if has $key (list "kafka_listen" "kafka_advertise") }}
+{{- fail (printf "settings.%s cannot be set: use kafka.enabled, kafka.port and kafka.advertise" $key) }}
+{{- end }}
 {{- if or (hasKey $settings $key) (has $key (list "bootstrap" "bootstrap_expect" "nodes" "object_store" "restore")) }}
 {{- fail (printf "settings.%s cannot be set: the chart manages it" $key) }}
 {{- end }}
@@ -104,6 +121,9 @@ spec:
           # Only a pod with an IPv6 address listens on IPv6, which other machines may have disabled.
           case "$POD_IP" in *:*)
             export PILGRIMAGE_LISTEN="[::]:{{ int .Values.ports.http }}" PILGRIMAGE_PEER_LISTEN="[::]:{{ int .Values.ports.peer }}"
+            {{- with $kafkaPort }}
+            export PILGRIMAGE_KAFKA_LISTEN="[::]:{{ . }}"
+            {{- end }}
           esac
           exec pilgrimage start
       env:
@@ -134,6 +154,9 @@ spec:
         - { name: http, containerPort: {{ .Values.ports.http }} }
         - { name: peer, containerPort: {{ .Values.ports.peer }} }
         - { name: gossip, containerPort: {{ .Values.ports.peer }}, protocol: UDP }
+        {{- with $kafkaPort }}
+        - { name: kafka, containerPort: {{ . }} }
+        {{- end }}
       # /healthz also succeeds while a node recovers its logs or waits for the others, so it needs no startup probe.
       livenessProbe:
         httpGet: { path: /healthz, port: http, scheme: {{ upper $scheme }} }

@@ -2,6 +2,10 @@
 {{- if and $policy.httpFrom (not $policy.enabled) }}
 {{- fail "networkPolicy.httpFrom needs networkPolicy.enabled=true, or every source could reach the HTTP port" }}
 {{- end }}
+{{- $kafkaPort := include "pilgrimage.kafkaPort" . }}
+{{- if and $policy.kafkaFrom (not (and $policy.enabled $kafkaPort)) }}
+{{- fail "networkPolicy.kafkaFrom needs networkPolicy.enabled=true and kafka.enabled=true" }}
+{{- end }}
 {{- if $policy.enabled -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -24,4 +28,11 @@ spec:
       {{- with $policy.httpFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if $kafkaPort }}
+    - ports:
+        - { protocol: TCP, port: {{ $kafkaPort }} }
+      {{- with $policy.kafkaFrom | default $policy.httpFrom }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
 {{- end }}

@@ -10,6 +10,9 @@ spec:
   selector: {{- include "pilgrimage.selector" . | nindent 4 }}
   ports:
     - { name: {{ include "pilgrimage.scheme" . }}, port: {{ .Values.ports.http }}, targetPort: http }
+    {{- with include "pilgrimage.kafkaPort" . }}
+    - { name: kafka, port: {{ . }}, targetPort: kafka }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -24,3 +27,6 @@ spec:
     - { name: {{ include "pilgrimage.scheme" . }}, port: {{ .Values.ports.http }}, targetPort: http }
     - { name: peer, port: {{ .Values.ports.peer }}, targetPort: peer }
     - { name: gossip, port: {{ .Values.ports.peer }}, targetPort: gossip, protocol: UDP }
+    {{- with include "pilgrimage.kafkaPort" . }}
+    - { name: kafka, port: {{ . }}, targetPort: kafka }
+    {{- end }}
