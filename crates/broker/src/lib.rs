@@ -44,6 +44,7 @@ pub use admin::{
     Status,
 };
 pub use auth::AuditEvent;
+pub use auth::ScramLogin;
 pub use auth::{AccessError, AuthOptions, UserBroker, gate};
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use coordinators::{GroupError, Listed};

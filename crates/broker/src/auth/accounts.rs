@@ -8,11 +8,14 @@ use pilgrimage_api::v1::{
     Acl, AclFields, ApiKey, ApiKeyFields, NewApiKey, User, UserFields, UserPatch,
 };
 use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
+use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
 use pilgrimage_core::types::{Code, Timestamp, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
+/// The cluster level from which new API keys work with SCRAM. An older node would reject them.
+const SCRAM_LEVEL: u32 = 3;
 
 fn user_of(name: &str, user: &UserRecord) -> User {
     User::from(UserFields {
@@ -106,12 +109,14 @@ impl Broker {
         });
         let id = random_hex::<8>();
         let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
+        let has_scram = SCRAM_LEVEL <= self.node().latest_catalog().await.level();
         let record = KeyRecord {
             user: new.user.trim().to_owned(),
             name: new.name.clone(),
-            hash: key_hash(&key),
+            hash: key_hash(&key, has_scram),
             created_at: now,
             expires_at: expires_at.transpose()?,
+            scram: has_scram.then(|| Verifiers::new(&key, id.as_bytes())),
         };
         self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
             .await?;

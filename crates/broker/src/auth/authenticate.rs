@@ -267,6 +267,14 @@ impl Broker {
 }
 
 impl UserBroker {
+    /// The time until the caller's credentials expire, if they do.
+    #[doc(hidden)]
+    pub fn lifetime(&self) -> Option<Duration> {
+        let expires_at = self.proof().expires_at()?;
+        let left = expires_at.0.saturating_sub(self.broker().node().now().0);
+        Some(Duration::from_millis(left.try_into().unwrap_or(0)))
+    }
+
     /// Ends the session that this handle was authenticated with. Other credentials stay valid.
     ///
     /// # Errors

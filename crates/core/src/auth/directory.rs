@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::credential::Proof;
 use super::rights::{ADMIN, Rights, Subject};
+use super::scram::Verifiers;
 use super::{AclRule, AuthError, Quota, names};
 use crate::types::{Code, Secret, Timestamp};
 
@@ -50,10 +51,22 @@ pub struct UserRecord {
 pub struct KeyRecord {
     pub user: String,
     pub name: String,
-    /// SHA-256 of the whole key, in hex.
+    /// See [`key_hash`].
     pub hash: String,
     pub created_at: Timestamp,
     pub expires_at: Option<Timestamp>,
+    /// Salted with the key's id. None for a key that was created below cluster level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scram: Option<Verifiers>,
+}
+
+impl KeyRecord {
+    pub fn proof(&self, id: &str) -> Proof {
+        Proof::ApiKey {
+            id: id.to_owned(),
+            expires_at: self.expires_at,
+        }
+    }
 }
 
 /// The fields of a user that a change sets.
@@ -92,8 +105,11 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub fn key_hash(key: &str) -> String {
-    hex(&Sha256::digest(key))
+/// SHA-256 of a whole API key, in hex; after a prefix if the key has SCRAM verifiers. HMAC replaces a secret of more than
+/// 64 bytes by its hash, so the plain hash of such a key would itself be a password for SCRAM-SHA-256.
+pub fn key_hash(key: &str, has_scram: bool) -> String {
+    let hash = Sha256::new_with_prefix(if has_scram { "api-key:" } else { "" });
+    hex(&hash.chain_update(key).finalize())
 }
 
 fn room_for(count: usize, what: &str) -> Result<(), AuthError> {
@@ -187,14 +203,27 @@ impl Directory {
     /// Verifies an API key, which is `pgk_ID_SECRET`.
     pub fn verify_key(&self, key: &str) -> Result<Proof, AuthError> {
         let id = key.split('_').nth(1).unwrap_or_default();
-        let hash = key_hash(key);
         let found = self.keys.get(id);
+        let hash = key_hash(key, found.is_some_and(|stored| stored.scram.is_some()));
         let found = found.filter(|stored| stored.hash.as_bytes().ct_eq(hash.as_bytes()).into());
         let stored = found.ok_or_else(|| AuthError::unauthenticated("the API key is not valid"))?;
-        Ok(Proof::ApiKey {
-            id: id.to_owned(),
-            expires_at: stored.expires_at,
-        })
+        Ok(stored.proof(id))
+    }
+
+    /// The API key that a SCRAM client names.
+    pub fn scram_key(&self, id: &str) -> Result<(&KeyRecord, &Verifiers), AuthError> {
+        let why = match self.keys.get(id).map(|key| (key, &key.scram)) {
+            Some((key, Some(verifiers))) => return Ok((key, verifiers)),
+            Some((_, None)) => {
+                "this API key was created before the cluster reached level 3, and does not work with SCRAM: create a \
+                 new key, or use PLAIN"
+            }
+            None => {
+                "the SCRAM user name is not the id of an API key, which is the ID in pgk_ID_SECRET; a user's name and \
+                 password work only with PLAIN"
+            }
+        };
+        Err(AuthError::unauthenticated(why))
     }
 
     /// The user after `change`, and the write that stores it. `epoch` is a random value.
@@ -427,6 +456,20 @@ mod tests {
     }
 
     #[test]
+    fn a_key_with_scram_verifiers_is_not_stored_as_its_plain_hash() {
+        let verifier = r#"{"stored_key":"AA==","server_key":"AA=="}"#;
+        for (hashed, is_valid) in [("api-key:pgk_01_s", true), ("pgk_01_s", false)] {
+            let hash = hex(&Sha256::digest(hashed));
+            let key = format!(
+                r#"{{"user":"ada","name":"ci","hash":"{hash}","created_at":1000,"expires_at":null,"scram":{{"sha256":{verifier},"sha512":{verifier}}}}}"#
+            );
+            let directory = Directory::read([("auth/key/01", &*key)].into_iter()).unwrap();
+            assert!(directory.scram_key("01").is_ok());
+            assert_eq!(directory.verify_key("pgk_01_s").is_ok(), is_valid);
+        }
+    }
+
+    #[test]
     fn the_last_admin_stays() {
         let mut stored = Stored::default();
         stored.put_user("ada", "admin", 1).unwrap();
@@ -443,7 +486,7 @@ mod tests {
     fn stored_entries_keep_their_format() {
         let user = r#"{"password_hash":null,"roles":["viewer"],"limits":{},"created_at":1000,"epoch":"00000000-0000-0000-0000-000000000001","revoked":{}}"#;
         let acl = r#"{"principal":"ada","effect":"allow","operations":["write"],"resource":"topic","name":"a*"}"#;
-        let hash = key_hash("pgk_01_s");
+        let hash = hex(&Sha256::digest("pgk_01_s"));
         let key = format!(
             r#"{{"user":"ada","name":"ci","hash":"{hash}","created_at":1000,"expires_at":null}}"#
         );
@@ -456,6 +499,9 @@ mod tests {
         let proof = directory.verify_key("pgk_01_s").unwrap();
         assert_eq!(directory.resolve(&proof, NOW).unwrap().name, "ada");
         assert!(directory.verify_key("pgk_01_t").is_err());
+        assert_eq!(serde_json::to_string(&directory.keys["01"]).unwrap(), key);
+        let error = directory.scram_key("01").err().unwrap().to_string();
+        assert!(error.contains("create a new key"), "{error}");
         assert_eq!(
             directory.acls["02"].to_string(),
             "allow ada to write topic a*"

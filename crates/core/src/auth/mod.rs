@@ -13,6 +13,7 @@ pub mod names;
 mod quota;
 mod rights;
 mod scope;
+pub mod scram;
 pub mod token;
 
 pub use acl::{AclOperation, AclResource, AclRule, Effect};

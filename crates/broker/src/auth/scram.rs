@@ -1,0 +1,60 @@
+//! Logging in with SCRAM. The user name is the id of an API key, and the password is the key.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::{UserBroker, random_hex};
+use crate::Broker;
+use pilgrimage_core::auth::scram::{Challenge, Hash, Opening};
+use pilgrimage_core::auth::{AuthError, Proof};
+
+/// A login that waits for the client's final message.
+pub struct ScramLogin {
+    challenge: Challenge,
+    proof: Arc<Proof>,
+    user: String,
+}
+
+impl ScramLogin {
+    /// Takes the client's first message, and returns the server's.
+    ///
+    /// An unknown id fails at once. Ids are random, so this does not help to find one.
+    pub async fn start(
+        broker: &Broker,
+        hash: Hash,
+        message: &str,
+    ) -> Result<(String, Self), AuthError> {
+        broker.refuse_if_behind()?;
+        let opening = Opening::parse(message)?;
+        let (id, random) = (opening.name, random_hex::<16>());
+        let started = broker.with_directory(|directory| {
+            let (key, verifiers) = directory.scram_key(id)?;
+            let (message, challenge) = opening.challenge(hash, verifiers, id.as_bytes(), &random);
+            let login = Self {
+                challenge,
+                proof: Arc::new(key.proof(id)),
+                user: key.user.clone(),
+            };
+            Ok((message, login))
+        });
+        started.await
+    }
+
+    /// The user whom the client claims to be.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// Takes the client's final message, and returns the server's.
+    pub fn finish(
+        self,
+        broker: &Broker,
+        message: &str,
+        from: SocketAddr,
+    ) -> Result<(String, UserBroker), AuthError> {
+        broker.refuse_if_behind()?;
+        let message = self.challenge.verify(message)?;
+        let user = UserBroker::new(broker, &broker.directory(), self.proof, Some(from))?;
+        Ok((message, user))
+    }
+}
