@@ -3,6 +3,7 @@
 //! A produce request is enqueued at its partitions before the next request is read, and its acknowledgement is awaited
 //! by the half that writes. Any other request runs alone, after all earlier ones have been answered.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,50 +25,61 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::gate::{Gate, Need};
 use pilgrimage_broker::{AuthError, UserBroker};
 use pilgrimage_core::auth::Operation;
-use pilgrimage_kafka_wire::{ApiKey, Request};
+use pilgrimage_kafka_wire::{ApiKey, Request, RequestHeader};
 
 /// A response that is due, and its permit, which bounds their number.
 type Due<'a> = (BoxFuture<'a, Result<Reply, Closed>>, SemaphorePermit<'a>);
 
-/// Serves a connection until the client leaves or `closing` is cancelled.
+/// Serves a connection until the client leaves or `closing` is cancelled. `certificate` is the common name of the
+/// client's.
 pub(crate) async fn serve(
     shared: &Shared,
     stream: Stream,
     peer: SocketAddr,
+    certificate: Option<String>,
     closing: CancellationToken,
 ) {
     let (mut input, mut output) = frames::split(shared, stream);
-    let mut session = Session {
-        shared,
-        peer,
-        user: None,
-        closing,
-    };
     let served = async {
+        let mut login = Login::new(shared, peer);
+        let mut user = None;
         if shared.broker.requires_auth() {
-            let login = Login {
+            let first = login.first(certificate.as_deref(), (&mut input, &mut output));
+            user = Some(in_time(&closing, first.boxed()).await?);
+        }
+        loop {
+            let session = Session {
                 shared,
                 peer,
-                input: &mut input,
-                output: &mut output,
+                user,
+                closing: closing.child_token(),
             };
-            let login = timeout(LOGIN_TIMEOUT, Box::pin(login.run()));
-            let user = session.closing.run_until_cancelled(login).await;
-            let late = |_| Closed::refused("the client did not authenticate in time");
-            session.user = Some(user.ok_or(Closed::Quietly)?.map_err(late)??);
+            let (header, request) = exchange(&session, &login, &mut input, &mut output).await?;
+            let handled = login.handle(&header, request, (&mut input, &mut output));
+            user = in_time(&closing, handled.boxed()).await?.or(session.user);
         }
-        exchange(&session, &mut input, &mut output).await
     };
-    let closed = served.await.err().unwrap_or(Closed::Quietly);
+    let Err(closed): Result<Infallible, _> = served.await;
     shared.telemetry.closed(peer, &closed);
     frames::close(input, output).await;
 }
 
+async fn in_time<T>(
+    closing: &CancellationToken,
+    login: BoxFuture<'_, Result<T, Closed>>,
+) -> Result<T, Closed> {
+    let timed = closing.run_until_cancelled(timeout(LOGIN_TIMEOUT, login));
+    let late = |_| Closed::refused("the client did not authenticate in time");
+    timed.await.ok_or(Closed::Quietly)?.map_err(late)?
+}
+
+/// Serves requests until one is for `login`, and returns it once all earlier ones have been answered.
 async fn exchange(
     session: &Session<'_>,
+    login: &Login<'_>,
     input: &mut Input<'_>,
     output: &mut Output<'_>,
-) -> Result<(), Closed> {
+) -> Result<(RequestHeader, Request), Closed> {
     let permits = Semaphore::new(PIPELINED_REQUESTS as usize);
     let (due, responses) = mpsc::unbounded_channel();
     let write = async {
@@ -75,7 +87,8 @@ async fn exchange(
         session.closing.cancel();
         written
     };
-    let (written, read) = tokio::join!(write, read_requests(session, input, &permits, due));
+    let read = read_requests(session, login, input, &permits, due);
+    let (written, read) = tokio::join!(write, read);
     written.and(read)
 }
 
@@ -106,10 +119,11 @@ async fn flush_before_waiting<T>(
 
 async fn read_requests<'a>(
     session: &'a Session<'a>,
+    login: &Login<'_>,
     input: &mut Input<'_>,
     permits: &'a Semaphore,
     due: mpsc::UnboundedSender<Due<'a>>,
-) -> Result<(), Closed> {
+) -> Result<(RequestHeader, Request), Closed> {
     let closing = &session.closing;
     loop {
         let permit = permits.acquire().await.map_err(Closed::refused)?;
@@ -117,6 +131,10 @@ async fn read_requests<'a>(
         let (frame, share, throttle) = received.ok_or(Closed::Quietly)??;
         let reply = match decode(session.shared, frame)? {
             Decoded::Negotiation(frame) => std::future::ready(Ok(frame.into())).boxed(),
+            // Also with expired credentials: an idle client renews them only when it has something to send.
+            Decoded::Request(header, request) if login.takes(&request) => {
+                return Ok((header, request));
+            }
             Decoded::Request(header, Request::Produce(request)) => {
                 let call = Call::new(session, header, throttle)?;
                 match handlers::produce(call, request, share).boxed().await? {
@@ -132,6 +150,10 @@ async fn read_requests<'a>(
                 std::future::ready(Ok(budgeted(session.shared, reply).await?)).boxed()
             }
         };
+        // Credentials that expired meanwhile read as a missing right, on which clients give up. They do reconnect.
+        if session.user.as_ref().and_then(UserBroker::lifetime) == Some(Duration::ZERO) {
+            return Err(Closed::refused("the token or API key has expired"));
+        }
         due.send((reply, permit)).map_err(|_| Closed::Quietly)?;
     }
 }

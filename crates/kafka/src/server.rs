@@ -19,7 +19,7 @@ use pilgrimage_broker::budget::Budgets;
 use pilgrimage_broker::connections::{Connections, Slot, accept};
 use pilgrimage_broker::{Broker, KafkaAddress, KafkaBrokers};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_tls::{Tls, starts_handshake};
+use pilgrimage_tls::{Tls, client_name, starts_handshake};
 
 /// How often the node checks that the catalog has its address.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -127,7 +127,9 @@ impl Server {
                 let secured = Box::pin(secure(shared.options.tls.as_ref(), stream));
                 let secured = closing.run_until_cancelled(timeout(LOGIN_TIMEOUT, secured));
                 match secured.await {
-                    Some(Ok(Ok(stream))) => connection::serve(&shared, stream, peer, closing).await,
+                    Some(Ok(Ok((stream, certificate)))) => {
+                        connection::serve(&shared, stream, peer, certificate, closing).await;
+                    }
                     Some(Ok(Err(closed))) => shared.telemetry.closed(peer, &closed),
                     Some(Err(_)) | None => {}
                 }
@@ -149,16 +151,20 @@ impl Server {
     }
 }
 
-async fn secure(tls: Option<&Tls>, stream: TcpStream) -> Result<Stream, Closed> {
+/// The stream, and the common name of the client's certificate.
+async fn secure(tls: Option<&Tls>, stream: TcpStream) -> Result<(Stream, Option<String>), Closed> {
     let Some(tls) = tls else {
-        return Ok(Box::new(stream));
+        return Ok((Box::new(stream), None));
     };
     if !starts_handshake(&stream).await? {
         let why = "this port speaks TLS, and the client does not: set security.protocol to SSL or SASL_SSL";
         return Err(Closed::refused(why));
     }
     match tls.accept(stream, &[], BUFFER_BYTES).await {
-        Ok(stream) => Ok(Box::new(stream)),
+        Ok(stream) => {
+            let certificate = client_name(&stream);
+            Ok((Box::new(stream), certificate))
+        }
         Err(error) => Err(Closed::refused(format!("TLS handshake failed: {error}"))),
     }
 }

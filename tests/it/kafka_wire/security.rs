@@ -1,10 +1,10 @@
-//! SASL PLAIN, ACLs, revocation, the audit log and quotas.
+//! SASL, reauthentication, ACLs, revocation, the audit log and quotas.
 
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 use serde_json::json;
 
-use super::client::{Connection, batch, fetch, fetched, produce, text, values};
+use super::client::{Connection, batch, fetch, fetched, produce, produced, text, values};
 use super::kafka_address;
 use crate::auth::audit::records_through;
 use crate::auth::server::{ADMIN_PASSWORD, Server};
@@ -44,6 +44,15 @@ async fn login(address: &str, user: &str, secret: &str) -> Result<Connection, Er
     }
 }
 
+fn token(text: String) -> SaslAuthenticateRequest {
+    let auth_bytes = text.into();
+    SaslAuthenticateRequest { auth_bytes }
+}
+
+fn bearer(key: &str) -> SaslAuthenticateRequest {
+    token(format!("n,,\x01auth=Bearer {key}\x01\x01"))
+}
+
 #[tokio::test]
 async fn a_connection_needs_a_password_or_its_own_users_api_key() {
     let (server, address) = start().await;
@@ -70,11 +79,12 @@ async fn a_connection_needs_a_password_or_its_own_users_api_key() {
     assert_eq!(old.frame().await.unwrap(), "");
     assert_eq!(old.fetch("t", 0).await.error_code, ErrorCode::NONE);
 
-    let mut scram = Connection::open(&address).await;
-    let refused = scram.call(&handshake("SCRAM-SHA-256")).await;
+    let mut kerberos = Connection::open(&address).await;
+    let refused = kerberos.call(&handshake("GSSAPI")).await;
+    assert_eq!(refused.error_code.0, 33);
     assert_eq!(
-        (refused.error_code.0, refused.mechanisms),
-        (33, vec!["PLAIN".to_owned()])
+        refused.mechanisms,
+        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
     );
 
     let mut large = Connection::open(&address).await;
@@ -92,6 +102,88 @@ async fn a_connection_needs_a_password_or_its_own_users_api_key() {
         logins.map(|it| &it["principal"]).collect::<Vec<_>>(),
         ["admin", "admin"]
     );
+}
+
+#[tokio::test]
+async fn a_malformed_token_gets_a_reason_and_scram_also_works_in_bare_frames() {
+    let (server, address) = start().await;
+    for (mechanism, text, reason) in [
+        ("SCRAM-SHA-256", "n,,n=,r=a", "not the id of an API key"),
+        ("SCRAM-SHA-256", "n,,r=a", "malformed"),
+        ("SCRAM-SHA-512", "p=tls-unique,,n=a,r=a", "channel binding"),
+        ("OAUTHBEARER", "", "GS2 header"),
+    ] {
+        let mut kafka = Connection::open(&address).await;
+        kafka.call(&handshake(mechanism)).await;
+        let refused = kafka.call(&token(text.into())).await;
+        assert_eq!(refused.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+        let message = refused.error_message.unwrap();
+        assert!(message.contains(reason), "{message}");
+        assert_eq!(kafka.frame().await, None);
+    }
+
+    let ada = server.admin.user("ada", &["consumer"]).await;
+    let first = format!("n,,n={},r=own", ada.token().split('_').nth(1).unwrap());
+    let mut old = Connection::open(&address).await;
+    old.call_in(0, &handshake("SCRAM-SHA-256")).await;
+    old.write(&[&(first.len() as u32).to_be_bytes(), first.as_bytes()].concat())
+        .await;
+    assert!(old.frame().await.unwrap().starts_with(b"r=own"));
+
+    // Naming a key is not proving it.
+    let mut kafka = Connection::open(&address).await;
+    kafka.call(&handshake("SCRAM-SHA-512")).await;
+    assert_eq!(kafka.call(&token(first)).await.error_code, ErrorCode::NONE);
+    kafka.send(&fetch("t", 0, 0)).await;
+    assert_eq!(kafka.frame().await, None);
+}
+
+#[tokio::test]
+async fn a_connection_outlives_its_credentials_only_if_the_same_user_authenticates_again() {
+    let (server, address) = start().await;
+    let admin = &server.admin;
+    let ada = admin.user("ada", &["producer", "consumer"]).await;
+    let new = json!({"user": "ada", "name": "brief", "expires_in": "5s"});
+    let brief = admin.post("/v1/api-keys", new).await.success().field("key");
+    let connect = async || {
+        let mut kafka = Connection::open(&address).await;
+        kafka.call(&handshake("OAUTHBEARER")).await;
+        let lifetime = kafka.call(&bearer(&brief)).await.session_lifetime_ms;
+        assert!((1..=5000).contains(&lifetime), "{lifetime}");
+        kafka
+    };
+    let (mut busy, mut idle) = (connect().await, connect().await);
+    let (mut late, mut waiting) = (connect().await, connect().await);
+
+    // Requests before and within the exchange are answered in order.
+    let record = produce("t", -1, batch(None, &[text("a")]));
+    busy.send(&record).await;
+    busy.send(&handshake("OAUTHBEARER")).await;
+    busy.send(&record).await;
+    busy.send(&bearer(ada.token())).await;
+    assert_eq!(produced(busy.receive().await).base_offset, 0);
+    busy.receive::<SaslHandshakeResponse>().await;
+    assert_eq!(produced(busy.receive().await).base_offset, 1);
+    let renewed: SaslAuthenticateResponse = busy.receive().await;
+    assert_eq!(renewed, SaslAuthenticateResponse::default());
+
+    // An expiry during a fetch must not look like a missing right.
+    waiting.send(&fetch("t", 2, 6000)).await;
+    assert_eq!(waiting.frame().await, None);
+    late.send(&record).await;
+    assert_eq!(late.frame().await, None);
+    idle.call(&handshake("OAUTHBEARER")).await;
+    idle.call(&bearer(ada.token())).await;
+    for kafka in [&mut busy, &mut idle] {
+        assert_eq!(values(&kafka.fetch("t", 0).await), ["a", "a"]);
+    }
+
+    for (kafka, key) in [(&mut busy, admin.token()), (&mut idle, brief.as_str())] {
+        kafka.call(&handshake("OAUTHBEARER")).await;
+        let refused = kafka.call(&bearer(key)).await;
+        assert_eq!(refused.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+        assert_eq!(kafka.frame().await, None);
+    }
 }
 
 #[tokio::test]
