@@ -1,6 +1,8 @@
 //! Real Kafka clients work with a real node. The scripts and their assertions are in tests/kafka.
 
 mod ecosystem;
+mod frameworks;
+mod logins;
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -43,6 +43,17 @@ const commands = {
     kids.forEach((kid) => published.add(kid));
   },
 
+  /**
+   * Sets what the token endpoint grants. The subject is the client's id.
+   * @param {{claims: Record<string, unknown>, seconds: number}} grant
+   */
+  grant({ claims, seconds }) {
+    server.service.on("beforeTokenSigning", ({ payload }, { headers }) => {
+      const [sub] = atob(headers.authorization.split(" ")[1]).split(":");
+      Object.assign(payload, claims, { sub, exp: payload.iat + seconds });
+    });
+  },
+
   /** How often the key set has been fetched. */
   fetches: () => fetches,
 
