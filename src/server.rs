@@ -323,6 +323,8 @@ impl Running {
         }
         let pushing = push::run(brokers.own().clone(), tasks.clone(), stop.clone());
         tasks.spawn("push", pushing);
+        let scheduling = broker::schedules::run(brokers.own().clone(), stop.clone());
+        tasks.spawn("schedules", scheduling);
         if tls.is_some() {
             let reload = stop
                 .clone()

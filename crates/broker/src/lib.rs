@@ -25,6 +25,7 @@ mod peer_server;
 mod queues;
 mod read;
 pub mod render;
+pub mod schedules;
 mod schemas;
 pub mod subscriptions;
 #[cfg(test)]
@@ -141,6 +142,7 @@ struct Parts {
     autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,
+    schedules: schedules::Shared,
     subscriptions: subscriptions::Subscriptions,
 }
 

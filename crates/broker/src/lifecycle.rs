@@ -108,6 +108,7 @@ impl Broker {
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
+            schedules: super::schedules::Shared::new(),
             subscriptions: super::subscriptions::Subscriptions::new(
                 &extra.push_allow,
                 extra.push_hosts.clone(),

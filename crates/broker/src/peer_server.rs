@@ -21,6 +21,7 @@ use super::queues::backlog::{CountScheduled, DescribeRetained};
 use super::read::keys::FindKey;
 use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
+use super::schedules::progress;
 use super::subscriptions::DescribeActivity;
 use super::topics::{Describe, Trim};
 use super::transactions::requests::{Decide, Finish, Judge};
@@ -214,4 +215,7 @@ carried!(
     two_phase::Prepare,
     two_phase::Settle,
     two_phase::Told,
+    progress::ReadProgress,
+    progress::Advance,
+    progress::Written,
 );

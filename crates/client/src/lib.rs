@@ -48,6 +48,7 @@ mod producer;
 mod queues;
 mod read;
 mod records;
+mod schedules;
 mod schemas;
 mod security;
 mod stream;

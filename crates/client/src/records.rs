@@ -43,7 +43,7 @@ pub enum Idempotency {
 }
 
 impl Idempotency {
-    fn key(&self) -> Option<String> {
+    pub(super) fn key(&self) -> Option<String> {
         match self {
             Self::Own => Some(uuid::Uuid::new_v4().to_string()),
             Self::Key(key) => Some(key.clone()),

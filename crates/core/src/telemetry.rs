@@ -162,6 +162,12 @@ pub const GROUP_LAG: &str = "pilgrimage_group_lag";
 pub const QUEUE_MESSAGES: &str = "pilgrimage_queue_messages";
 /// Messages of a queue that were given up since it began.
 pub const QUEUE_DIED: &str = "pilgrimage_queue_died_total";
+/// Records that schedules have written at their due times.
+pub const SCHEDULE_RECORDS: &str = "pilgrimage_schedule_records_total";
+/// Missed times of schedules that got no record.
+pub const SCHEDULE_SKIPPED: &str = "pilgrimage_schedule_skipped_total";
+/// Schedules on this node that cannot write.
+pub const SCHEDULES_FAILING: &str = "pilgrimage_schedules_failing";
 /// Records that a subscription has not delivered.
 pub const SUBSCRIPTION_BACKLOG: &str = "pilgrimage_subscription_backlog";
 /// Records that a subscription has given up.

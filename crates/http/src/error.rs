@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::auth::gate::AuditDetail;
 use pilgrimage_api::v1::{PROBLEM, Problem};
 use pilgrimage_broker::budget::Exhausted;
+use pilgrimage_broker::schedules::ScheduleError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, ObjectStoreError, ProduceError,
@@ -210,6 +211,15 @@ impl From<GroupError> for ApiError {
                 Self::from(error).with_outcome(outcome)
             }
             error => Self::from_cause(error.code(), &error),
+        }
+    }
+}
+
+impl From<ScheduleError> for ApiError {
+    fn from(error: ScheduleError) -> Self {
+        match error {
+            ScheduleError::Auth(error) => error.into(),
+            ScheduleError::Failed(code, _) => Self::from_cause(code, &error),
         }
     }
 }

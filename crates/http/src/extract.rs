@@ -48,11 +48,11 @@ impl<S: Sync> FromRequestParts<S> for Group {
 /// The name of a group or queue that a client gave.
 pub(super) fn group_name(text: String) -> Result<GroupName, ApiError> {
     let name = GroupName::try_from(text)?;
-    match name.subscription() {
-        None => Ok(name),
-        Some(_) => Err(ApiError::new(
+    match name.is_reserved() {
+        false => Ok(name),
+        true => Err(ApiError::new(
             Code::InvalidName,
-            format!("the name {name} is reserved for push subscriptions"),
+            format!("the name {name} is reserved for push subscriptions and schedules"),
         )),
     }
 }

@@ -23,6 +23,7 @@ mod registry;
 mod responses;
 mod router;
 mod routes;
+mod schedules;
 mod schemas;
 pub mod serve;
 mod subscriptions;

@@ -21,6 +21,7 @@ use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
 use super::router::{Access, ApiRouter, On, Router};
+use super::schedules;
 use super::subscriptions;
 use pilgrimage_broker::Broker;
 use pilgrimage_core::auth::Operation;
@@ -43,6 +44,7 @@ use pilgrimage_core::auth::Operation;
         (name = "Groups", description = "Consumer groups: members share the partitions of topics"),
         (name = "Queues", description = "Topics consumed message by message: acquire, then accept, release or reject"),
         (name = "Subscriptions", description = "Records pushed to HTTP endpoints as signed webhooks"),
+        (name = "Schedules", description = "Records that the cluster writes on a timetable"),
         (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
         (name = "Cluster", description = "Nodes, partition leaders and reassignments"),
         (name = "Node", description = "The node, its health and its load"),
@@ -157,6 +159,13 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
             on(Alter, On::Any),
             routes!(subscriptions::redrive_subscription),
         )
+        .on_list(on(Describe, On::Any), routes!(schedules::list_schedules))
+        .on(on(Create, On::Any), routes!(schedules::put_schedule))
+        .on(on(Describe, On::Any), routes!(schedules::get_schedule))
+        .on(on(Delete, On::Any), routes!(schedules::delete_schedule))
+        .on(on(Alter, On::Any), routes!(schedules::pause_schedule))
+        .on(on(Alter, On::Any), routes!(schedules::resume_schedule))
+        .on(on(Alter, On::Any), routes!(schedules::run_schedule))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
         .on_list(
             on(Describe, On::Node),

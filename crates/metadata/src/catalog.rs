@@ -24,14 +24,20 @@ pub struct Catalog(pub(super) ChunkedMap<String, Arc<str>>);
 impl Catalog {
     /// The entry that every change of a push subscription replaces.
     pub const SUBSCRIPTIONS: &str = "subscription/revision";
+    /// The entry that every change of a schedule replaces.
+    pub const SCHEDULES: &str = "schedule/revision";
 
-    /// Whether subscriptions, users or ACLs differ. Only such changes of the catalog wake the watchers of the view.
+    /// Whether subscriptions, schedules, users or ACLs differ, or encryption was switched on. Only such changes of
+    /// the catalog wake the watchers of the view.
     pub(super) fn wakes_watchers(&self, before: &Self) -> bool {
         let keys = [
             Self::SUBSCRIPTIONS,
+            Self::SCHEDULES,
             pilgrimage_core::auth::directory::REVISION,
         ];
+        let is_encrypted = |catalog: &Self| catalog.get(super::data_keys::STATE).is_some();
         keys.iter().any(|key| self.get(key) != before.get(key))
+            || is_encrypted(self) != is_encrypted(before)
     }
 
     /// The key of an entry that is deleted with its topic, and cannot be written without it.

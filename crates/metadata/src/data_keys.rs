@@ -21,7 +21,7 @@ use pilgrimage_core::types::{Code, TopicId};
 pub const STATE: &str = "encryption/state";
 /// Signs session tokens once encryption is on.
 pub const SESSION_KEY: &str = "encryption/session-key";
-/// Encrypts the secrets of push subscriptions; created with the first of them.
+/// Encrypts the secrets of push subscriptions and the records of schedules; created with the first of them.
 pub const SUBSCRIPTION_KEY: &str = "encryption/subscription-key";
 /// Most secrets in one catalog edit.
 pub const EDIT_KEYS: usize = 500;

@@ -24,6 +24,7 @@ mod problem;
 mod producers;
 mod queues;
 mod records;
+mod schedules;
 mod schemas;
 #[doc(hidden)]
 pub mod size;
@@ -50,6 +51,7 @@ pub use problem::*;
 pub use producers::*;
 pub use queues::*;
 pub use records::*;
+pub use schedules::*;
 pub use schemas::*;
 pub use subscriptions::*;
 pub use topics::*;

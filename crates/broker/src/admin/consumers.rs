@@ -52,7 +52,7 @@ question!(
     Vec<(GroupName, Description)>,
     |asked, desk| {
         let groups = desk.groups().filter(|(name, _)| asked.0.has(name));
-        let groups = groups.filter(|(name, _)| name.subscription().is_none());
+        let groups = groups.filter(|(name, _)| !name.is_reserved());
         let groups = groups.filter_map(|(name, held)| match held {
             Held::Group(group) => Some((name.clone(), group.describe())),
             Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,

@@ -133,6 +133,8 @@ impl Broker {
             hears.extend(gossip.live().borrow().keys());
         }
         let uptime = local.now().0.saturating_sub(status.started_at.0);
+        let mut problems = status.problems_for_all();
+        problems.extend(self.parts.schedules.problem());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: uptime.max(0) as u64,
@@ -142,7 +144,7 @@ impl Broker {
             disk_free: status.disk_free,
             disk_total: status.disk_total,
             can_write: self.can_write(),
-            problems: status.problems_for_all(),
+            problems,
             hears,
             metadata: MetadataReport {
                 leader: raft.leader,

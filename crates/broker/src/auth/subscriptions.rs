@@ -1,4 +1,4 @@
-//! The owner of a push subscription, whose permissions are checked for as long as it runs.
+//! The owner of a push subscription or a schedule, whose permissions are checked for as long as it runs.
 
 use std::collections::BTreeSet;
 
@@ -167,6 +167,30 @@ impl Broker {
         name: &GroupName,
         topics: &BTreeSet<TopicName>,
     ) -> Result<(), String> {
+        self.check_as_owner(owner, name, |directory, subject| {
+            check_topics(directory, subject, topics)
+        })
+    }
+
+    /// Says why a schedule of this owner may not write this topic now.
+    pub(crate) fn check_writer(
+        &self,
+        owner: Option<&Owner>,
+        name: &GroupName,
+        topic: &TopicName,
+    ) -> Result<(), String> {
+        let topic = Resource::Topic(topic.clone());
+        self.check_as_owner(owner, name, |directory, subject| {
+            directory.rights.check(subject, Operation::Write, &topic)
+        })
+    }
+
+    fn check_as_owner(
+        &self,
+        owner: Option<&Owner>,
+        name: &GroupName,
+        check: impl FnOnce(&Directory, &Subject) -> Result<(), AuthError>,
+    ) -> Result<(), String> {
         if !self.requires_auth() {
             return Ok(());
         }
@@ -181,7 +205,7 @@ impl Broker {
         let subject = owner.subject(&directory, self.node().now())?;
         let name = Resource::Group(name.clone());
         let checked = directory.rights.check(&subject, Operation::Read, &name);
-        let checked = checked.and_then(|()| check_topics(&directory, &subject, topics));
+        let checked = checked.and_then(|()| check(&directory, &subject));
         checked.map_err(|error| format!("its owner lacks a permission: {error}"))
     }
 }

@@ -167,7 +167,7 @@ impl<'a> KafkaGroups<'a> {
             .map_err(|_| KafkaGroupError::CoordinatorLoading)?;
         let mut groups: Vec<_> = lists.into_iter().flatten().collect();
         groups.retain(|(name, _)| {
-            name.subscription().is_none() && self.may_describe(&Resource::Group(name.clone()))
+            !name.is_reserved() && self.may_describe(&Resource::Group(name.clone()))
         });
         groups.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(groups)
@@ -181,9 +181,9 @@ impl<'a> KafkaGroups<'a> {
     ) -> Result<GroupName, KafkaGroupError> {
         let name = kafka_group_name(group)
             .map_err(|error| KafkaGroupError::InvalidGroupId(error.to_string()))?;
-        if name.subscription().is_some() {
+        if name.is_reserved() {
             return Err(KafkaGroupError::InvalidGroupId(format!(
-                "{name} is reserved for a push subscription"
+                "{name} is reserved for a push subscription or a schedule"
             )));
         }
         if let Some(user) = self.user {

@@ -18,7 +18,7 @@ use pilgrimage_node::coordinator;
 
 /// The node that coordinates the subscription's queue. An embedded broker runs none, and leaves its share to the
 /// first live server.
-pub(super) fn runner_of(view: &View, queue: &GroupName) -> Option<NodeId> {
+pub(crate) fn runner_of(view: &View, queue: &GroupName) -> Option<NodeId> {
     let groups = view.topic(&TopicName::try_from(coordinator::TOPIC).ok()?)?;
     let partition = partition_for_key(queue.as_str().as_bytes(), groups.settings.partitions);
     let leader = view.partition(groups.id, Partition(partition))?.leader?;

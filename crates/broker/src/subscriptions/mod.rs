@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 
 pub use self::assignment::Assignment;
 pub use self::assignment::Definitions;
+pub(super) use self::assignment::runner_of;
 pub use self::endpoint::Endpoint;
 pub use self::operations::PutSubscription;
 pub use self::payload::is_event;

@@ -166,7 +166,7 @@ impl Broker {
     }
 
     /// Does nothing while encryption is off.
-    async fn create_secrets_key(&self) -> Result<(), SubscriptionError> {
+    pub(crate) async fn create_secrets_key(&self) -> Result<(), SubscriptionError> {
         let is_due = |catalog: &Catalog| {
             catalog.get(STATE).is_some() && catalog.get(SUBSCRIPTION_KEY).is_none()
         };
@@ -185,7 +185,7 @@ impl Broker {
         self.node().edit_catalog(STATE, edit).await
     }
 
-    fn secrets_key(&self, catalog: &Catalog) -> Option<MasterKeys> {
+    pub(crate) fn secrets_key(&self, catalog: &Catalog) -> Option<MasterKeys> {
         let masters = self.node().keyring().masters()?;
         let key = masters.open(catalog.get(SUBSCRIPTION_KEY)?, SUBSCRIPTION_KEY)?;
         Some(MasterKeys::from_bytes(key.as_slice().try_into().ok()?))

@@ -12,6 +12,7 @@
 //! is prepared first: see [`two_phase`].
 
 pub(super) mod requests;
+mod single;
 pub(super) mod two_phase;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -156,7 +156,7 @@ impl Rights {
                 }
                 self.grant(subject, AclResource::Topic, topic.as_str())
             }
-            Resource::Group(group) if group.subscription().is_some() => return false,
+            Resource::Group(group) if group.is_reserved() => return false,
             Resource::Group(group) => self.grant(subject, AclResource::Group, group.as_str()),
             Resource::Cluster | Resource::Broker(_) => {
                 self.grant(subject, AclResource::Cluster, "")

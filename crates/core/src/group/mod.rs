@@ -20,6 +20,7 @@ mod balance;
 pub mod classic;
 pub mod consumer;
 mod poll;
+mod schedule;
 mod share;
 mod state;
 mod subscription;
@@ -30,6 +31,7 @@ mod upkeep;
 use std::collections::BTreeMap;
 
 pub use poll::{Answer, Assigned, Poll, Refusal, Start};
+pub use schedule::{ScheduleFailure, ScheduleProgress};
 pub use state::{Change, Group, MemberId, Offsets};
 pub use subscription::Subscription;
 pub use upkeep::{Description, MemberDescription, Phase, RETENTION_MS};

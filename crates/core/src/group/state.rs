@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::classic::{self, Classic};
 use super::consumer::{Claims, Consumer};
-use super::{Start, Subscription};
+use super::{ScheduleProgress, Start, Subscription};
 use crate::types::{Offset, Partition, Timestamp, TopicId, TopicName};
 
 /// A member of a group. Written as 16 hexadecimal digits.
@@ -67,6 +67,9 @@ pub struct Group {
     /// Members in Kafka's classic protocol. A group has those or `members`, never both.
     #[serde(rename = "k", default, skip_serializing_if = "classic::is_unstored")]
     pub(super) classic: Option<Box<Classic>>,
+    /// Set only in the hidden group of a schedule.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub(super) schedule: Option<Box<ScheduleProgress>>,
     /// When the session of each member ends.
     #[serde(skip)]
     pub(super) sessions: BTreeMap<MemberId, u64>,
@@ -84,6 +87,7 @@ impl PartialEq for Group {
             && self.members == other.members
             && self.shared == other.shared
             && self.offsets == other.offsets
+            && self.schedule == other.schedule
             && self.stored_classic() == other.stored_classic()
     }
 }

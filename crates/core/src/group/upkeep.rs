@@ -185,7 +185,10 @@ impl Group {
 
     /// Whether there is nothing left to remember.
     pub fn is_unused(&self) -> bool {
-        self.members.is_empty() && self.offsets.is_empty() && !classic::needs_ticks(self)
+        self.members.is_empty()
+            && self.offsets.is_empty()
+            && self.schedule.is_none()
+            && !classic::needs_ticks(self)
     }
 
     /// Whether it has members in either of Kafka's protocols.

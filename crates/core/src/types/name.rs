@@ -121,6 +121,8 @@ name!(
 
 /// What the names of the queues behind push subscriptions start with.
 const BACKING_QUEUE: &str = "__subscription.";
+/// What the names of the groups that hold the progress of schedules start with.
+const SCHEDULE_GROUP: &str = "__schedule.";
 
 impl GroupName {
     /// The queue of the subscription with this name and id.
@@ -133,6 +135,24 @@ impl GroupName {
     #[doc(hidden)]
     pub fn subscription(&self) -> Option<&str> {
         Some(self.0.strip_prefix(BACKING_QUEUE)?.split_once('.')?.1)
+    }
+
+    /// The group that holds the progress of the schedule with this name.
+    #[doc(hidden)]
+    pub fn schedule_group(&self) -> Result<Self, InvalidName> {
+        format!("{SCHEDULE_GROUP}{self}").parse()
+    }
+
+    /// The name of the schedule whose group this is.
+    #[doc(hidden)]
+    pub fn schedule(&self) -> Option<&str> {
+        self.0.strip_prefix(SCHEDULE_GROUP)
+    }
+
+    /// Whether this belongs to a subscription or a schedule, and is hidden from clients.
+    #[doc(hidden)]
+    pub fn is_reserved(&self) -> bool {
+        self.subscription().is_some() || self.schedule().is_some()
     }
 }
 

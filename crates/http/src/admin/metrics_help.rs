@@ -109,6 +109,18 @@ const HELP: &[(&str, &str)] = &[
     ),
     (RETENTION_DELETED_BYTES, "Bytes deleted by retention."),
     (RETENTION_PAUSED, "1 while a clock jump pauses retention."),
+    (
+        SCHEDULES_FAILING,
+        "Schedules on this node that cannot write.",
+    ),
+    (
+        SCHEDULE_RECORDS,
+        "Records that schedules wrote at their due times.",
+    ),
+    (
+        SCHEDULE_SKIPPED,
+        "Missed times of schedules that got no record.",
+    ),
     (SCRUBBED_BYTES, "Batch bytes verified by the scrubber."),
     (
         SUBSCRIPTION_BACKLOG,

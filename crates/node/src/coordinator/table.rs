@@ -335,7 +335,9 @@ async fn empty(open: &mut SqliteConnection) -> Result<(), sqlx::Error> {
 /// string. Groups hold only offsets and members, and stay open to SQL.
 fn encode(subject: &str, held: &Held, masters: Option<&MasterKeys>) -> Result<String, sqlx::Error> {
     let json = serde_json::to_string(held).map_err(|error| sqlx::Error::Encode(error.into()))?;
-    match masters.filter(|_| !matches!(held, Held::Group(_))) {
+    // The error of a schedule may quote its record.
+    let is_open = matches!(held, Held::Group(group) if group.schedule().is_none());
+    match masters.filter(|_| !is_open) {
         None => Ok(json),
         Some(masters) => masters
             .wrap(None, json.as_bytes(), subject)

@@ -32,6 +32,7 @@ const ROWS: &[(&str, u8)] = &[
     ("history", TOP),
     ("lifecycle", TOP),
     ("peer_server", TOP),
+    ("schedules", TOP),
     ("subscriptions", TOP),
     ("topic_health", TOP),
 ];

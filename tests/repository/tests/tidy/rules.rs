@@ -70,6 +70,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/envelope.rs",
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
+    "crates/broker/src/schedules/timetable.rs",
     "crates/broker/src/subscriptions/address.rs",
     "crates/broker/src/subscriptions/payload.rs",
     "crates/broker/src/subscriptions/secrets.rs",

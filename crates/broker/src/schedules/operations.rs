@@ -1,0 +1,354 @@
+//! What callers do with schedules.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
+
+use super::progress::ReadProgress;
+use super::step::{check_owner, progress_for};
+use super::store::{self, Definition, StoredRecord};
+use super::timetable::Timing;
+use super::{Result, ScheduleError};
+use crate::subscriptions::runner_of;
+use crate::write::batching::{self, Spread};
+use crate::{Broker, Once, Page, Produce, Produced, UserBroker};
+use pilgrimage_api::v1::{
+    SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleFields, ScheduleList,
+    ScheduleListFields, ScheduleProblemFields, ScheduleSettings, ScheduleState,
+};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::record::hash_key;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Code, GroupName, Timestamp};
+use pilgrimage_metadata::Catalog;
+
+/// The cluster level that stores schedules.
+const LEVEL: u32 = 3;
+/// Most schedules of a cluster.
+const SCHEDULES: usize = 10_000;
+const NAME_BYTES: usize = 128;
+/// Longest record, as JSON. Every node holds all of them in memory.
+const RECORD_BYTES: usize = 16 * 1024;
+/// How long a description waits for coordinators.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Schedules that are described at once.
+const AT_ONCE: usize = 32;
+
+/// The schedules of a cluster, with the rights of one caller. ACLs treat a schedule's name as that of a group.
+#[derive(Clone, Copy)]
+pub struct Schedules<'a> {
+    pub broker: &'a Broker,
+    /// None on a node without authentication.
+    pub user: Option<&'a UserBroker>,
+}
+
+impl Schedules<'_> {
+    /// Creates or replaces a schedule, and says whether it is new. The caller becomes its owner.
+    #[boxed]
+    pub async fn put(
+        &self,
+        name: &GroupName,
+        settings: &ScheduleSettings,
+    ) -> Result<(Schedule, bool)> {
+        let (broker, node) = (self.broker, self.broker.node());
+        self.authorize(Operation::Read, Resource::Group(name.clone()))
+            .await?;
+        let draft = self.draft(name, settings)?;
+        self.authorize(Operation::Write, Resource::Topic(draft.topic.clone()))
+            .await?;
+        // Checked once before the topic is created, and again when it is stored.
+        self.replacing(&draft, &*node.latest_catalog().await)?;
+        if let Some(user) = self.user {
+            user.authorize_creation(broker, &draft.topic).await?;
+        }
+        self.check_record(&draft).await?;
+        broker.groups_topic().await?;
+        let stored = store::write(broker, name, |catalog| {
+            self.replacing(&draft, catalog).map(Some)
+        });
+        let stored = stored
+            .await?
+            .ok_or_else(|| store::unreadable(name.as_str()))?;
+        let is_new = stored.id == draft.id;
+        Ok((self.describe_one(stored).await?, is_new))
+    }
+
+    /// A new schedule with these settings.
+    fn draft(&self, name: &GroupName, settings: &ScheduleSettings) -> Result<Definition> {
+        if NAME_BYTES < name.as_str().len() || name.as_str().starts_with("__") {
+            let detail = format!(
+                "a schedule's name has at most {NAME_BYTES} characters, and does not start with \"__\""
+            );
+            return Err(ScheduleError::Failed(Code::InvalidName, detail));
+        }
+        let json = serde_json::to_string(&settings.record).unwrap_or_default();
+        if RECORD_BYTES < json.len() {
+            let detail = format!("a schedule's record has at most {RECORD_BYTES} bytes as JSON");
+            return Err(ScheduleError::Failed(Code::TooLarge, detail));
+        }
+        let now = self.broker.node().now();
+        let owner = self.user.map(|user| user.to_owner(name, None));
+        let draft = Definition {
+            name: name.clone(),
+            id: store::random_id(),
+            revision: 0,
+            topic: settings.topic.parse()?,
+            timing: Timing::of(settings, now).map_err(ScheduleError::invalid)?,
+            missed: settings.missed.unwrap_or_default(),
+            encode: settings.encode.unwrap_or_default(),
+            owner: owner.transpose()?,
+            created_at: now,
+            since: Some(now),
+            record: StoredRecord::Plain(json),
+        };
+        let (_, record) = draft.record_at(self.broker, now)?;
+        let own = [SCHEDULE_NAME, SCHEDULE_TIME, SCHEDULE_MANUAL];
+        let is_own = |name: &str| own.iter().any(|own| own.eq_ignore_ascii_case(name));
+        let own_headers = record.headers.iter().filter(|(name, _)| is_own(name));
+        if record.timestamp.is_some() || 2 < own_headers.count() {
+            return Err(ScheduleError::invalid(format!(
+                "the schedule sets the record's timestamp and its headers {}",
+                own.join(", ")
+            )));
+        }
+        Ok(draft)
+    }
+
+    /// Checks that the topic would take the record now. A missing topic is created.
+    async fn check_record(&self, draft: &Definition) -> Result<()> {
+        let (broker, now) = (self.broker, self.broker.node().now());
+        let records = vec![draft.record_at(broker, now)?];
+        let checked = broker
+            .check_records(&draft.topic, records, draft.encode)
+            .await?;
+        if let Some(refusal) = checked.refusal {
+            return Err(refusal.into());
+        }
+        if checked.was_missing {
+            let defaults = &broker.options().defaults;
+            crate::write::validate::for_new_topic(&draft.topic, defaults, &checked.records, now)?;
+        }
+        let topic = broker.topic_for_produce(&draft.topic).await?;
+        let marking = Once::No.marking(&checked.records, now, Spread::of(&topic));
+        batching::batches(&topic, &checked.records, now, &marking)?;
+        Ok(())
+    }
+
+    /// What to store for `draft`, if the caller may. A schedule whose timing stays keeps its pending times.
+    fn replacing(&self, draft: &Definition, catalog: &Catalog) -> Result<Definition> {
+        if catalog.level() < LEVEL {
+            let detail = format!(
+                "schedules need cluster level {LEVEL}: upgrade every node, then run `pilgrimage cluster finalize`"
+            );
+            return Err(ScheduleError::Failed(Code::Conflict, detail));
+        }
+        let mut new = draft.clone();
+        new.since = Some(self.broker.node().now());
+        match store::find(catalog, &draft.name)? {
+            Some(old) => {
+                self.check_managing(Operation::Alter, &old)?;
+                (new.id, new.created_at) = (old.id, old.created_at);
+                if old.since.is_none() || old.timing == new.timing {
+                    new.since = old.since;
+                }
+            }
+            None if SCHEDULES <= store::entries(catalog).count() => {
+                let detail = format!("a cluster holds at most {SCHEDULES} schedules");
+                return Err(ScheduleError::Failed(Code::LimitReached, detail));
+            }
+            None => {}
+        }
+        self.audit(&new);
+        Ok(new)
+    }
+
+    #[boxed]
+    pub async fn describe(&self, name: &GroupName) -> Result<Schedule> {
+        self.describe_one(self.definition(name).await?).await
+    }
+
+    /// A page of the schedules that the caller may describe.
+    #[boxed]
+    pub async fn list(&self, page: &Page) -> Result<ScheduleList> {
+        let catalog = self.broker.node().latest_catalog().await;
+        let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+        let (mut each, mut last, mut next_page_token) = (Vec::new(), None, None);
+        let after = page.after.as_ref().map_or("", GroupName::as_str);
+        for (name, _) in store::entries(&catalog) {
+            if name <= after {
+                continue;
+            }
+            let name: GroupName = name.parse()?;
+            if !self.may(Operation::Describe, Resource::Group(name.clone())) {
+                continue;
+            }
+            if page.limit == Some(each.len()) {
+                next_page_token = last.map(String::from);
+                break;
+            }
+            each.push(self.description(store::existing(&catalog, &name)?, deadline));
+            last = Some(name);
+        }
+        let described: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
+        Ok(ScheduleList::from(ScheduleListFields {
+            schedules: described.into_iter().collect::<Result<_>>()?,
+            next_page_token,
+        }))
+    }
+
+    /// Pauses or resumes a schedule. The times in between are not due.
+    #[boxed]
+    pub async fn set_paused(&self, name: &GroupName, is_paused: bool) -> Result<Schedule> {
+        self.authorize(Operation::Describe, Resource::Group(name.clone()))
+            .await?;
+        let stored = store::write(self.broker, name, |catalog| {
+            let mut definition = store::existing(catalog, name)?;
+            self.check_managing(Operation::Alter, &definition)?;
+            self.audit(&definition);
+            let since = definition.since.unwrap_or(self.broker.node().now());
+            definition.since = (!is_paused).then_some(since);
+            Ok(Some(definition))
+        });
+        let stored = stored
+            .await?
+            .ok_or_else(|| store::unreadable(name.as_str()))?;
+        self.describe_one(stored).await
+    }
+
+    /// Writes the record now, apart from the timetable. The caller and the owner must both be allowed to.
+    #[boxed]
+    pub async fn run_now(&self, name: &GroupName, once: Once) -> Result<Produced> {
+        let (broker, of) = (self.broker, self.definition(name).await?);
+        self.check_managing(Operation::Alter, &of)?;
+        self.authorize(Operation::Write, Resource::Topic(of.topic.clone()))
+            .await?;
+        self.audit(&of);
+        check_owner(broker, &of)?;
+        broker.node().existing_topic(&of.topic).await?;
+        let (partition, record) = of.record_at(broker, broker.node().now())?;
+        let records = vec![(partition, record.with_header(SCHEDULE_MANUAL, "true"))];
+        let mut checked = broker.check_records(&of.topic, records, of.encode).await?;
+        // A retry has another time in its header, and is still the same request.
+        checked.fingerprint = Some(hash_key(store::key_of(name.as_str()).as_bytes()));
+        let how = Produce {
+            once,
+            ..Produce::default()
+        };
+        Ok(broker
+            .produce_checked(&of.topic, checked, &how, None)
+            .await?)
+    }
+
+    #[boxed]
+    pub async fn delete(&self, name: &GroupName) -> Result<()> {
+        self.authorize(Operation::Describe, Resource::Group(name.clone()))
+            .await?;
+        let deleted = store::write(self.broker, name, |catalog| {
+            let definition = store::existing(catalog, name)?;
+            self.check_managing(Operation::Delete, &definition)?;
+            self.audit(&definition);
+            Ok(None)
+        });
+        deleted.await.map(drop)
+    }
+
+    /// The definition, for a caller who may describe it. Without a controller it may be outdated.
+    async fn definition(&self, name: &GroupName) -> Result<Definition> {
+        self.authorize(Operation::Describe, Resource::Group(name.clone()))
+            .await?;
+        match store::confirmed(self.broker).await {
+            Ok(catalog) => store::existing(&catalog, name),
+            Err(error) => store::find(&self.broker.node().store().catalog(), name)?.ok_or(error),
+        }
+    }
+
+    async fn describe_one(&self, of: Definition) -> Result<Schedule> {
+        self.description(of, Instant::now() + DESCRIBE_TIMEOUT)
+            .await
+    }
+
+    async fn description(&self, of: Definition, deadline: Instant) -> Result<Schedule> {
+        let (broker, node, group) = (self.broker, self.broker.node(), of.name.schedule_group()?);
+        let read = timeout_at(
+            deadline,
+            broker.consult(&group, ReadProgress(group.clone())),
+        );
+        let read = read.await.ok().and_then(|read| read.ok());
+        let progress = read.map(|(stored, _)| progress_for(&of, stored));
+        let progress = progress.as_ref();
+        let may_change = self.check_managing(Operation::Alter, &of).is_ok();
+        let error = progress.and_then(|it| it.failure.as_ref()).map(|failure| {
+            let detail = match may_change {
+                true => failure.detail.clone(),
+                false => failure.code.meaning().to_owned(),
+            };
+            let code = failure.code;
+            ScheduleProblemFields { code, detail }.into()
+        });
+        let record = may_change.then(|| of.record_json(broker)).transpose()?;
+        let from = node
+            .now()
+            .max(progress.map(|it| it.through).unwrap_or_default());
+        let next_time = of.since.and(of.timetable()?.after(from));
+        let runner = of.since.and(runner_of(&node.view(), &group));
+        let may_delete = self.check_managing(Operation::Delete, &of).is_ok();
+        let (cron, timezone, every_ms) = match of.timing {
+            Timing::EveryMs(ms) => (None, None, Some(ms as u64)),
+            Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
+        };
+        Ok(Schedule::from(ScheduleFields {
+            name: of.name.to_string(),
+            state: match (of.since, progress, &error) {
+                (None, ..) => ScheduleState::Paused,
+                (_, None, _) => ScheduleState::Unknown,
+                (_, _, Some(_)) => ScheduleState::Failing,
+                _ => ScheduleState::Active,
+            },
+            error,
+            topic: of.topic.to_string(),
+            record: record.and_then(|json| serde_json::from_str(&json).ok()),
+            cron,
+            timezone,
+            every_ms,
+            missed: of.missed,
+            encode: of.encode,
+            owner: of.owner.map(|owner| owner.name),
+            created_at: of.created_at.rfc3339(),
+            next_time: next_time.map(Timestamp::rfc3339),
+            last_time: progress.and_then(|it| it.last).map(Timestamp::rfc3339),
+            written: progress.map(|it| it.written),
+            skipped: progress.map(|it| it.skipped),
+            node: runner.map(|runner| node.name_of(runner)),
+            may_change,
+            may_run: may_change && self.may(Operation::Write, Resource::Topic(of.topic)),
+            may_delete,
+        }))
+    }
+
+    async fn authorize(&self, operation: Operation, resource: Resource) -> Result<()> {
+        if let Some(user) = self.user {
+            user.authorize(operation, &resource).await?;
+        }
+        Ok(())
+    }
+
+    fn may(&self, operation: Operation, resource: Resource) -> bool {
+        self.user.is_none_or(|user| user.may(operation, &resource))
+    }
+
+    /// Checks that the caller owns the schedule, or has `operation` on its name.
+    fn check_managing(&self, operation: Operation, of: &Definition) -> Result<()> {
+        if let Some(user) = self.user {
+            user.check_managing(operation, &of.name, of.owner.as_ref())?;
+        }
+        Ok(())
+    }
+
+    /// Names the topic in the audit event of the caller's request.
+    fn audit(&self, of: &Definition) {
+        if let Some(user) = self.user {
+            user.set_audit_detail(|| format!("topic {}", of.topic));
+        }
+    }
+}

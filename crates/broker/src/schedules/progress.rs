@@ -1,0 +1,119 @@
+//! Requests to the coordinator that holds a schedule's progress.
+
+use serde::{Deserialize, Serialize};
+
+use super::store;
+use crate::Broker;
+use crate::coordinators::question;
+use crate::transactions::requests::{Decide, Decided, Judge};
+use pilgrimage_core::group::{Group, ScheduleProgress};
+use pilgrimage_core::queue::Undecided;
+use pilgrimage_core::types::{GroupName, Partition};
+use pilgrimage_metadata::Catalog;
+use pilgrimage_node::coordinator::{Desk, Held, Subject};
+
+/// How long the progress of a deleted schedule is kept after its last time. A node whose clock is behind may create
+/// the schedule again, and must not repeat that time.
+const KEPT_MS: i64 = 3_600_000;
+
+fn progress_of(desk: &mut Desk<'_>, group: &GroupName) -> ScheduleProgress {
+    match desk.held(&Subject::Group(group.clone())) {
+        Some(Held::Group(group)) => group.schedule().cloned().unwrap_or_default(),
+        _ => ScheduleProgress::default(),
+    }
+}
+
+/// Returns the progress in a hidden group, and its last transaction if that is not complete.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadProgress(pub(super) GroupName);
+
+question!(
+    ReadProgress,
+    "/schedule/progress",
+    (ScheduleProgress, Option<Decided>),
+    |asked, desk| {
+        let progress = progress_of(desk, &asked.0);
+        let last = progress.transaction.map(Subject::Transaction);
+        let open = match last.and_then(|last| desk.held(&last)) {
+            Some(Held::Transaction(last)) if !last.is_over() => Some(Decided::of(last)),
+            _ => None,
+        };
+        Ok((progress, open))
+    }
+);
+
+/// Replaces the progress and decides a transaction in one commit. False if the progress is no longer `seen`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Advance {
+    pub(super) group: GroupName,
+    pub(super) seen: ScheduleProgress,
+    pub(super) progress: ScheduleProgress,
+    /// The transaction, and this coordinator's partition.
+    pub(super) write: Option<(Decided, Partition)>,
+}
+
+question!(Advance, "/schedule/advance", bool, |asked, desk| {
+    if progress_of(desk, &asked.group) != asked.seen {
+        return Ok(false);
+    }
+    if let Some((decided, decider)) = asked.write {
+        let transaction = Undecided {
+            key: decided.id,
+            fingerprint: decided.id,
+            decider,
+        };
+        let judge = Judge {
+            transaction,
+            commit: None,
+            acknowledge: None,
+        };
+        Decide { judge, decided }.answer(desk)?;
+    }
+    let group = Held::Group(Box::new(Group::of_schedule(asked.progress)));
+    desk.put(Subject::Group(asked.group), group);
+    Ok(true)
+});
+
+/// Ends a transaction whose record is appended. The progress prevents a retry, so its key need not be remembered.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Written(pub(super) u128);
+
+question!(Written, "/schedule/written", (), |asked, desk| {
+    desk.remove(Subject::Transaction(asked.0));
+    Ok(())
+});
+
+/// Deletes what the coordinators on this node still hold of deleted schedules.
+pub(super) async fn sweep(broker: &Broker) {
+    if broker
+        .node()
+        .store()
+        .catalog()
+        .get(Catalog::SCHEDULES)
+        .is_none()
+    {
+        return;
+    }
+    let hosted = broker.parts.coordinators.hosted();
+    for (_, coordinator) in hosted.values() {
+        // A schedule that is created after this has only recent times.
+        let before = broker.node().now().0 - KEPT_MS;
+        let Ok(catalog) = store::confirmed(broker).await else {
+            return;
+        };
+        let swept = coordinator.ask(move |desk| {
+            let orphans = desk.groups().filter_map(|(group, held)| {
+                let (name, Held::Group(held)) = (group.schedule()?, held) else {
+                    return None;
+                };
+                let is_old = held.schedule()?.through.0 < before;
+                (is_old && catalog.get(&store::key_of(name)).is_none()).then(|| group.clone())
+            });
+            for group in orphans.collect::<Vec<_>>() {
+                desk.remove(Subject::Group(group));
+            }
+        });
+        // The next sweep finds what this one could not delete.
+        let _ = swept.await;
+    }
+}

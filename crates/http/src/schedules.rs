@@ -1,0 +1,161 @@
+//! Schedules. Their permissions depend on who owns them, so the broker checks those, not the gate.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+
+use super::App;
+use super::auth::caller::Caller;
+use super::consume::groups::PageParams;
+use super::error::ApiError;
+use super::extract::{Json, Params, path_param};
+use super::produce::idempotency::{once, put_replayed};
+use super::produce::publish::position;
+use pilgrimage_api::v1::{Position, Problem, Schedule, ScheduleList, ScheduleSettings};
+use pilgrimage_broker::Once;
+use pilgrimage_broker::schedules::Schedules;
+use pilgrimage_core::types::{Code, GroupName, InvalidName};
+
+/// The schedule of the path.
+pub(super) struct Name(GroupName);
+
+impl<S: Sync> FromRequestParts<S> for Name {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let name = path_param(parts, "name").await?.unwrap_or_default();
+        let what = "schedule name";
+        let name = GroupName::try_from(name).map_err(|error| InvalidName { what, ..error })?;
+        Ok(Self(name))
+    }
+}
+
+fn schedules<'a>(app: &'a App, caller: &'a Caller) -> Schedules<'a> {
+    Schedules {
+        broker: &app.broker,
+        user: caller.user(),
+    }
+}
+
+/// Creates or replaces a schedule, which writes one record at each due time.
+///
+/// The caller becomes its owner, and needs `write` on the topic and `read` on the name as a group. To replace another
+/// owner's schedule needs `alter` on the name. Replacing keeps a pause, and pending times unless the timing changes.
+#[utoipa::path(put, path = "/v1/schedules/{name}", tag = "Schedules",
+    params(("name" = String, Path, description = "Name of the schedule")),
+    request_body = ScheduleSettings,
+    responses(
+        (status = 200, description = "The schedule is replaced", body = Schedule),
+        (status = 201, description = "The schedule is created", body = Schedule),
+        (status = 400, description = "The timing is not valid or never due, or the topic would refuse the record", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn put_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+    Json(settings): Json<ScheduleSettings>,
+) -> Result<(StatusCode, axum::Json<Schedule>), ApiError> {
+    let (schedule, is_new) = schedules(&app, &caller).put(&name, &settings).await?;
+    let status = match is_new {
+        true => StatusCode::CREATED,
+        false => StatusCode::OK,
+    };
+    Ok((status, axum::Json(schedule)))
+}
+
+/// Describes a schedule: its settings, its next and last times, and why it cannot write.
+#[utoipa::path(get, path = "/v1/schedules/{name}", tag = "Schedules",
+    params(("name" = String, Path, description = "Name of the schedule")),
+    responses((status = 200, body = Schedule)))]
+pub(super) async fn get_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Schedule>, ApiError> {
+    Ok(axum::Json(schedules(&app, &caller).describe(&name).await?))
+}
+
+/// Lists schedules by name, page by page.
+#[utoipa::path(get, path = "/v1/schedules", tag = "Schedules", params(PageParams),
+    responses((status = 200, body = ScheduleList)))]
+pub(super) async fn list_schedules(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    Params(params): Params<PageParams>,
+) -> Result<axum::Json<ScheduleList>, ApiError> {
+    let page = params.page()?;
+    Ok(axum::Json(schedules(&app, &caller).list(&page).await?))
+}
+
+/// Deletes a schedule. Its topic and its records are kept.
+#[utoipa::path(delete, path = "/v1/schedules/{name}", tag = "Schedules",
+    params(("name" = String, Path, description = "Name of the schedule")),
+    responses((status = 204, description = "The schedule is deleted")))]
+pub(super) async fn delete_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<StatusCode, ApiError> {
+    schedules(&app, &caller).delete(&name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Pauses a schedule. No time after the response is written until it is resumed.
+#[utoipa::path(post, path = "/v1/schedules/{name}/pause", tag = "Schedules",
+    params(("name" = String, Path, description = "Name of the schedule")),
+    responses((status = 200, body = Schedule)))]
+pub(super) async fn pause_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Schedule>, ApiError> {
+    Ok(axum::Json(
+        schedules(&app, &caller).set_paused(&name, true).await?,
+    ))
+}
+
+/// Resumes a schedule with its next due time. The times of the pause are not written.
+#[utoipa::path(post, path = "/v1/schedules/{name}/resume", tag = "Schedules",
+    params(("name" = String, Path, description = "Name of the schedule")),
+    responses((status = 200, body = Schedule)))]
+pub(super) async fn resume_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+) -> Result<axum::Json<Schedule>, ApiError> {
+    Ok(axum::Json(
+        schedules(&app, &caller).set_paused(&name, false).await?,
+    ))
+}
+
+/// Writes a schedule's record now, even if it is paused. Its timetable does not change.
+///
+/// The record also has the header `schedule-manual: true`. The caller and the owner need `write` on the topic.
+#[utoipa::path(post, path = "/v1/schedules/{name}/run", tag = "Schedules",
+    params(
+        ("name" = String, Path, description = "Name of the schedule"),
+        ("Idempotency-Key" = Option<String>, Header, description = "A retry with the same key writes no second record"),
+    ),
+    responses((status = 200, description = "The record is written", body = Position)))]
+pub(super) async fn run_schedule(
+    State(app): State<Arc<App>>,
+    Name(name): Name,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let once = once(&headers, None)?;
+    if matches!(once, Once::Sequence(_)) {
+        return Err(ApiError::invalid(
+            "a run has an idempotency key, not a sequence",
+        ));
+    }
+    let produced = schedules(&app, &caller).run_now(&name, once).await?;
+    let placed = produced.places.first();
+    let placed = placed.ok_or_else(|| ApiError::new(Code::Internal, "the record has no offset"))?;
+    let mut response = axum::Json(position(placed)).into_response();
+    put_replayed(&mut response, produced.replayed);
+    Ok(response)
+}
