@@ -36,6 +36,7 @@ mod prompt;
 mod queues;
 mod recover;
 mod registry;
+mod schedules;
 mod schemas;
 mod start;
 mod subscriptions;
@@ -94,6 +95,7 @@ enum Command {
     Group(groups::GroupArgs),
     Queue(Box<queues::QueueArgs>),
     Subscription(Box<subscriptions::SubscriptionArgs>),
+    Schedule(Box<schedules::ScheduleArgs>),
     Schema(schemas::SchemaArgs),
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
@@ -142,6 +144,7 @@ impl Cli {
             Command::Group(args) => groups::run(args, &target, output).await,
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
+            Command::Schedule(args) => schedules::run(*args, &target, output).await,
             Command::Schema(args) => schemas::run(args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,
@@ -253,6 +256,7 @@ mod tests {
             "queue delete q",
             "subscription create s http://x:1 -t a -t b --key-ordered --start -1h -H @headers",
             "subscription set s --endpoint http://x:1 --no-headers --no-filter",
+            "schedule set s tick -t t --cron @daily --timezone UTC --missed all -k k -H a=b",
             "consume --topic t --from earliest --partition 0 --limit 5 --format raw",
             "consume --topic t --from timestamp:1700000000000 --follow --format ndjson",
             "consume --topic t --filter-key k --filter-header a=b --filter-json /id=7",
@@ -348,6 +352,8 @@ mod tests {
             "queue set",
             "subscription create s http://x:1",
             "subscription set s --no-filter --filter-key k",
+            "schedule set s tick -t t",
+            "schedule set s tick -t t --cron @daily --every 1s",
             "consume --topic t --from newest",
             "topic create orders --partitions 0",
             "topic create orders --retention soon",
