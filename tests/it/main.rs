@@ -67,6 +67,7 @@ mod redrive;
 mod registry;
 mod registry_clients;
 mod release_packages;
+mod schedules;
 mod sdk_python;
 mod sdk_typescript;
 mod sharing;

@@ -40,6 +40,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /metrics", &[], OK),
     ("GET /v1/groups", &[], OK),
     ("GET /v1/queues", &[], OK),
+    ("GET /v1/schedules", &[], OK),
     ("GET /v1/subscriptions", &[], OK),
     ("GET /v1/topic-health", &[], OK),
     ("GET /v1/topics", &[], OK),
@@ -89,6 +90,14 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
     ("PUT /v1/queues/{group}/offsets", &["alter group", "read topic"], OK),
+
+    // What depends on a schedule's owner is tested in `schedules::access`.
+    ("PUT /v1/schedules/{name}", &["read group"], 400),
+    ("GET /v1/schedules/{name}", &["describe group"], 404),
+    ("DELETE /v1/schedules/{name}", &["describe group"], 404),
+    ("POST /v1/schedules/{name}/pause", &["describe group"], 404),
+    ("POST /v1/schedules/{name}/resume", &["describe group"], 404),
+    ("POST /v1/schedules/{name}/run", &["describe group"], 404),
 
     // What depends on a subscription's owner is tested in `push::access`.
     ("PUT /v1/subscriptions/{name}", &["read group"], 400),
@@ -294,6 +303,9 @@ fn body(route: &str) -> Value {
         _ if template.starts_with("/config") => json!({"compatibility": "BACKWARD"}),
         _ if template.starts_with("/mode") => json!({"mode": "READWRITE"}),
         _ if template.contains("/subjects/") => json!({"schemaType": "JSON", "schema": "{}"}),
+        ("PUT", _) if template.starts_with("/v1/schedules") => {
+            json!({"topic": "orders", "record": records[0]})
+        }
         (_, "records") => json!({"records": records}),
         (_, "transactions") => json!({"records": {"orders": records}}),
         (_, "schema") => json!({"value": {"subject": "missing"}}),

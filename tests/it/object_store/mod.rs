@@ -11,6 +11,7 @@ mod kill;
 mod minio;
 mod readers;
 mod restore;
+mod schedules;
 mod settings;
 mod site;
 mod start;

@@ -1,8 +1,10 @@
 //! A cluster of the previous release stays at its level until an operator finalizes the upgrade.
 
 use futures_util::future::join_all;
+use serde_json::json;
 
 use super::{Api, extract, reserve_peers};
+use crate::auth::caller::Caller;
 use crate::console_cluster::shows;
 use crate::support::{Node, command, free_port};
 use crate::webdriver::Browser;
@@ -45,6 +47,10 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
         said.contains("2; all nodes support 3: run `pilgrimage cluster finalize`"),
         "{said}"
     );
+
+    let caller = Caller::anonymous(&nodes[0]);
+    let refused = caller.schedule("ticks", json!({})).await.expect(409);
+    assert!(refused.field("detail").contains("cluster finalize"));
 
     assert!(nodes[2].terminate().success());
     let (done, said) = cluster("finalize");
