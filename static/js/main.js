@@ -15,6 +15,8 @@ import { node } from "./node.js";
 import { overview } from "./overview.js";
 import { queue } from "./queue.js";
 import { queues } from "./queues.js";
+import { schedule } from "./schedule.js";
+import { schedules } from "./schedules.js";
 import { schemas } from "./schemas.js";
 import { isAdmin, isAnonymous, setUser, user } from "./session.js";
 import { subject } from "./subject.js";
@@ -60,6 +62,8 @@ function route() {
   if (page === "queues" && names.length === 2) return { title: `Queue ${name}`, page, show: (root, signal) => queue(root, signal, name) };
   if (page === "subscriptions" && name === undefined) return { title: "Subscriptions", page, show: subscriptions };
   if (page === "subscriptions" && names.length === 2) return { title: `Subscription ${name}`, page, show: (root, signal) => subscription(root, signal, name) };
+  if (page === "schedules" && name === undefined) return { title: "Schedules", page, show: schedules };
+  if (page === "schedules" && names.length === 2) return { title: `Schedule ${name}`, page, show: (root, signal) => schedule(root, signal, name) };
   if (page === "schemas" && name === undefined) return { title: "Schemas", page, show: schemas };
   if (page === "schemas" && names.length <= 3) return { title: name, page, show: (root, signal) => subject(root, signal, name, tab ?? "latest") };
   if (page === "cluster" && name === undefined) return { title: "Cluster", page: "cluster", show: cluster };

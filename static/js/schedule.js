@@ -1,0 +1,101 @@
+// One schedule: its times, why it cannot write, and its settings.
+
+import { json, request } from "./api.js";
+import { deletionDialog } from "./dialog.js";
+import { single } from "./directory.js";
+import { button, h, notice, tile, toast } from "./dom.js";
+import { findingsList } from "./findings.js";
+import { amount } from "./format.js";
+import { members } from "./json.js";
+import { stateOf, timingOf, when } from "./schedules.js";
+import { facts } from "./settings.js";
+
+/** @type {Record<string, string>} */
+const MISSED = { latest: "The newest is written", all: "The newest 1,000 are written", skip: "None is written" };
+
+/**
+ * Fills the page of the schedule `name`.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ * @param {string} name
+ */
+export function schedule(root, signal, name) {
+  const path = `/v1/schedules/${encodeURIComponent(name)}`;
+  const outcome = h("div", { class: "outcome", "aria-live": "polite" });
+  const health = findingsList({ quiet: true });
+  const [next, last, written, skipped] = ["Next", "Last", "Written", "Skipped"].map((label) => tile(label));
+  const settings = h("div", {});
+
+  /** @type {(label: string, icon: string, route: string, done?: string) => HTMLButtonElement} A button whose failure the page shows. */
+  const action = (label, icon, route, done) => {
+    const control = button(label, {
+      icon,
+      async onclick() {
+        control.disabled = true;
+        outcome.replaceChildren();
+        await json("POST", `${path}/${route}`).then(
+          () => done && toast(done),
+          (error) => outcome.replaceChildren(notice("error", error.denied ? "Not allowed" : "The request failed", error.message)));
+        await load();
+        control.disabled = false;
+        // A disabled or hidden button loses the keyboard focus.
+        if (document.activeElement === document.body) [control, pause, resume].find((one) => !one.hidden)?.focus();
+      },
+    });
+    return control;
+  };
+  const pause = action("Pause", "pause", "pause");
+  const resume = action("Resume", "play", "resume");
+  const run = action("Run now", "send", "run", "The record was written.");
+  const remove = button("Delete", {
+    icon: "trash",
+    kind: "quiet-danger",
+    title: "Delete this schedule",
+    onclick: () => deletionDialog({ noun: "schedule", name, intro: "It writes no more records. Its topic is kept.", remove: () => json("DELETE", path) }),
+  });
+
+  /**
+   * @param {import("./schedules.js").Schedule} one
+   * @param {string | undefined} record As JSON text.
+   */
+  function paint(one, record) {
+    pause.hidden = !one.may_change || one.state === "paused";
+    resume.hidden = !one.may_change || one.state !== "paused";
+    run.hidden = !one.may_run;
+    remove.hidden = !one.may_delete;
+    health.update(one.error ? [{ severity: "critical", text: `the schedule cannot write: ${one.error.detail.replace(/\.$/, "")}` }] : []);
+    next.set(when(one.next_time), "in your time zone");
+    last.set(when(one.last_time), "due time of the last record");
+    written.set(one.written === undefined ? "?" : amount(one.written), "due times with a record");
+    skipped.set(one.skipped === undefined ? "?" : amount(one.skipped), "missed times without one");
+    const list = facts([
+      ["Timing", timingOf(one), one.cron === undefined ? "every" : "cron, timezone"],
+      ["Topic", one.topic, "topic"],
+      ["Record", record ?? "Hidden", "record"],
+      ["Encoded by the schema", one.encode ? "Yes" : "No", "encode"],
+      ["Missed times", MISSED[one.missed] ?? one.missed, "missed"],
+      ["Owner", one.owner ?? "None", "owner"],
+      ["Node", one.node ?? "None", "node"],
+    ]);
+    if (list.textContent !== settings.textContent) settings.replaceChildren(list);
+  }
+
+  const load = single(root, signal, {
+    title: "Schedules",
+    noun: "schedule",
+    name,
+    stateOf,
+    buttons: [pause, resume, run, remove],
+    body: h("div", {},
+      outcome, health.element,
+      h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),
+      h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings")), settings)),
+    async load() {
+      const text = await (await request("GET", path, { signal })).text();
+      const one = JSON.parse(text);
+      // JSON.parse would round the numbers in the record.
+      paint(one, members(text).get("record"));
+      return one;
+    },
+  });
+}
