@@ -7,6 +7,7 @@ import { append, Producer, type ProducerOptions } from "./producer.js";
 import { Queue } from "./queue.js";
 import { read, type ReadOptions } from "./reader.js";
 import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
+import { Schedules } from "./schedules.js";
 import { Topics } from "./topics.js";
 import { type ClientOptions, Transport } from "./transport.js";
 
@@ -29,12 +30,14 @@ export interface LookupOptions {
 /** A client for one cluster. It holds no connection of its own, and needs no closing. */
 export class Client {
   readonly topics: Topics;
+  readonly schedules: Schedules;
   readonly #transport: Transport;
 
   /** `urls` are nodes of the cluster: a list, or a text with commas. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, options);
     this.topics = new Topics(this.#transport);
+    this.schedules = new Schedules(this.#transport);
   }
 
   /** Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON. */

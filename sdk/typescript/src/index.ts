@@ -9,6 +9,7 @@ export type { DeadLetterOptions, Queue, QueueInfo, QueueSettings } from "./queue
 export type { ReadOptions } from "./reader.js";
 export { TOMBSTONE } from "./records.js";
 export type { HeaderValue, Position, RecordOptions, StoredRecord } from "./records.js";
+export type { ScheduleInfo, ScheduleOptions, Schedules } from "./schedules.js";
 export type { Duration } from "./time.js";
 export type { TopicInfo, Topics, TopicSettings, TopicSummary } from "./topics.js";
 export { Reject, Retry } from "./worker.js";

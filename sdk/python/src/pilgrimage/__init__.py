@@ -15,9 +15,10 @@ from ._producer import AsyncProducer, Delivery
 from ._push import verify_push
 from ._queue import AsyncQueue, Reject, Retry
 from ._records import TOMBSTONE, Message, Position, Record, RecordOptions
-from ._sync import Client, Group, Producer, Queue, Topics
+from ._schedules import AsyncSchedules
+from ._sync import Client, Group, Producer, Queue, Schedules, Topics
 from ._time import Duration
-from ._wire import QueuePatch, QueueSettings, Topic, TopicPatch
+from ._wire import QueuePatch, QueueSettings, Schedule, Topic, TopicPatch
 
 __all__ = [
     "TOMBSTONE",
@@ -25,6 +26,7 @@ __all__ = [
     "AsyncGroup",
     "AsyncProducer",
     "AsyncQueue",
+    "AsyncSchedules",
     "AsyncTopics",
     "AuthError",
     "Client",
@@ -45,6 +47,8 @@ __all__ = [
     "RecordOptions",
     "Reject",
     "Retry",
+    "Schedule",
+    "Schedules",
     "SignatureError",
     "Topic",
     "TopicPatch",

@@ -12,6 +12,7 @@ from ._group import AsyncGroup
 from ._producer import AsyncProducer, Sender, append
 from ._queue import AsyncQueue
 from ._records import Position, Record, RecordOptions, decode_position, encode_record
+from ._schedules import AsyncSchedules
 from ._time import Duration, Start
 from ._transport import Transport, path
 
@@ -76,6 +77,7 @@ class AsyncClient:
         self._transport = Transport(urls, token, user, password, timeout, retry_for, tls)
         self._senders: set[Sender] = set()
         self.topics = AsyncTopics(self._transport)
+        self.schedules = AsyncSchedules(self._transport)
 
     async def publish(
         self, topic: str, value: object, *, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]

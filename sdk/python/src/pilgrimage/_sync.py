@@ -13,6 +13,7 @@ from ._loop import LoopThread
 from ._producer import Delivery, Sender
 from ._queue import AsyncQueue
 from ._records import Message, Position, Record, RecordOptions, encode_record
+from ._schedules import AsyncSchedules
 from ._time import Duration, Start
 
 
@@ -41,6 +42,55 @@ class Topics:
     def list(self, prefix: str | None = None) -> list[_wire.Topic]:
         """All topics, or those whose names start with `prefix`."""
         return self._loop.run(self._topics.list(prefix))
+
+
+class Schedules:
+    """Schedule administration."""
+
+    def __init__(self, loop: LoopThread, schedules: AsyncSchedules) -> None:
+        self._loop, self._schedules = loop, schedules
+
+    def set(
+        self,
+        name: str,
+        topic: str,
+        value: object,
+        *,
+        cron: str | None = None,
+        timezone: str | None = None,
+        every: Duration | None = None,
+        missed: _wire.MissedTimes = "latest",
+        encode: bool = False,
+        **options: Unpack[RecordOptions],
+    ) -> _wire.Schedule:
+        """Creates or replaces a schedule with either `cron` or `every`. It is safe to call at every start of a program."""
+        return self._loop.run(
+            self._schedules.set(name, topic, value, cron=cron, timezone=timezone, every=every, missed=missed, encode=encode, **options)
+        )
+
+    def describe(self, name: str) -> _wire.Schedule:
+        """The schedule's settings, its next and last times, and why it cannot write."""
+        return self._loop.run(self._schedules.describe(name))
+
+    def pause(self, name: str) -> _wire.Schedule:
+        """Stops the schedule until it is resumed."""
+        return self._loop.run(self._schedules.pause(name))
+
+    def resume(self, name: str) -> _wire.Schedule:
+        """Resumes the schedule with its next due time."""
+        return self._loop.run(self._schedules.resume(name))
+
+    def run(self, name: str) -> Position:
+        """Writes the schedule's record now, once."""
+        return self._loop.run(self._schedules.run(name))
+
+    def delete(self, name: str) -> None:
+        """Deletes a schedule. Its records are kept."""
+        self._loop.run(self._schedules.delete(name))
+
+    def list(self) -> list[_wire.Schedule]:
+        """All schedules, by name."""
+        return self._loop.run(self._schedules.list())
 
 
 class Producer:
@@ -138,6 +188,7 @@ class Client:
         self._client = AsyncClient(urls, token=token, user=user, password=password, timeout=timeout, retry_for=retry_for, tls=tls)
         self._loop = LoopThread()
         self.topics = Topics(self._loop, self._client.topics)
+        self.schedules = Schedules(self._loop, self._client.schedules)
 
     def publish(
         self, topic: str, value: object, *, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]

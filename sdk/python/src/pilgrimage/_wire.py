@@ -223,3 +223,39 @@ class Topic(TypedDict):
 class TopicList(TypedDict):
     topics: list[Topic]
     next_page_token: NotRequired[str | None]
+
+
+MissedTimes = Literal["latest", "all", "skip"]
+
+
+class ScheduleProblem(TypedDict):
+    code: str
+    detail: str
+
+
+class Schedule(TypedDict):
+    name: str
+    state: Literal["active", "failing", "paused", "unknown"]
+    error: NotRequired[ScheduleProblem | None]
+    topic: str
+    record: NotRequired[NewRecord | None]
+    cron: NotRequired[str | None]
+    timezone: NotRequired[str | None]
+    every_ms: NotRequired[int | None]
+    missed: MissedTimes
+    encode: bool
+    owner: NotRequired[str | None]
+    created_at: str
+    next_time: NotRequired[str | None]
+    last_time: NotRequired[str | None]
+    written: NotRequired[int | None]
+    skipped: NotRequired[int | None]
+    node: NotRequired[str | None]
+    may_change: bool
+    may_run: bool
+    may_delete: bool
+
+
+class ScheduleList(TypedDict):
+    schedules: list[Schedule]
+    next_page_token: NotRequired[str | None]

@@ -1,0 +1,74 @@
+"""Schedules: records that the cluster writes on a timetable."""
+
+import uuid
+from typing import Unpack
+
+from . import _wire
+from ._errors import NotFoundError
+from ._records import Position, RecordOptions, decode_position, encode_record, to_json
+from ._time import Duration, duration_text
+from ._transport import Transport, path
+
+
+class AsyncSchedules:
+    """Schedule administration."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def set(
+        self,
+        name: str,
+        topic: str,
+        value: object,
+        *,
+        cron: str | None = None,
+        timezone: str | None = None,
+        every: Duration | None = None,
+        missed: _wire.MissedTimes = "latest",
+        encode: bool = False,
+        **options: Unpack[RecordOptions],
+    ) -> _wire.Schedule:
+        """Creates or replaces a schedule with either `cron` or `every`. It is safe to call at every start of a program."""
+        interval = None if every is None else duration_text(every)
+        settings = to_json({"topic": topic, "cron": cron, "timezone": timezone, "every": interval, "missed": missed, "encode": encode})
+        body = b'{"record":' + encode_record(value, options, encode) + b"," + settings[1:]
+        schedule: _wire.Schedule = await self._transport.json("PUT", path("schedules", name), body)
+        return schedule
+
+    async def describe(self, name: str) -> _wire.Schedule:
+        """The schedule's settings, its next and last times, and why it cannot write."""
+        schedule: _wire.Schedule = await self._transport.json("GET", path("schedules", name))
+        return schedule
+
+    async def pause(self, name: str) -> _wire.Schedule:
+        """Stops the schedule until it is resumed."""
+        schedule: _wire.Schedule = await self._transport.json("POST", path("schedules", name, "/pause"))
+        return schedule
+
+    async def resume(self, name: str) -> _wire.Schedule:
+        """Resumes the schedule with its next due time."""
+        schedule: _wire.Schedule = await self._transport.json("POST", path("schedules", name, "/resume"))
+        return schedule
+
+    async def run(self, name: str) -> Position:
+        """Writes the schedule's record now, once."""
+        return decode_position(await self._transport.json("POST", path("schedules", name, "/run"), idempotency_key=uuid.uuid4().hex))
+
+    async def delete(self, name: str) -> None:
+        """Deletes a schedule. Its records are kept."""
+        try:
+            await self._transport.json("DELETE", path("schedules", name))
+        except NotFoundError as error:
+            # With an unknown outcome, an earlier attempt has deleted it.
+            if error.outcome == "refused":
+                raise
+
+    async def list(self) -> list[_wire.Schedule]:
+        """All schedules, by name."""
+        schedules, token = [], None
+        while True:
+            page: _wire.ScheduleList = await self._transport.json("GET", "/v1/schedules", query={"page_token": token})
+            schedules += page["schedules"]
+            if not (token := page.get("next_page_token")):
+                return schedules
