@@ -34,6 +34,9 @@ pub mod transactions {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("push.md"))]
 pub mod push {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("schedules.md"))]
+pub mod schedules {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("compaction.md"))]
 pub mod compaction {}
 
