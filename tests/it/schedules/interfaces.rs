@@ -71,7 +71,8 @@ async fn schedules_are_listed_in_pages_and_their_groups_are_hidden() {
     assert_eq!(caller.get(&rest).await.each("schedules", "name"), ["c"]);
     caller.due_times("a", 0).await;
     assert_eq!(caller.get("/v1/groups").await.json()["groups"], json!([]));
-    caller.delete("/v1/groups/__schedule.a").await.expect(400);
+    let hidden = "/v1/groups/__schedule-7c1f9be04a52d863.a";
+    caller.delete(hidden).await.expect(400);
 }
 
 #[tokio::test]

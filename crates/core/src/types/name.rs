@@ -121,8 +121,9 @@ name!(
 
 /// What the names of the queues behind push subscriptions start with.
 const BACKING_QUEUE: &str = "__subscription.";
-/// What the names of the groups that hold the progress of schedules start with.
-const SCHEDULE_GROUP: &str = "__schedule.";
+/// What the names of the groups that hold the progress of schedules start with. Earlier releases let users choose any
+/// such name, so it has a random part that none of their groups has.
+const SCHEDULE_GROUP: &str = "__schedule-7c1f9be04a52d863.";
 
 impl GroupName {
     /// The queue of the subscription with this name and id.
