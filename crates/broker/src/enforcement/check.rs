@@ -13,7 +13,7 @@ use super::{Part, headers_of};
 use crate::schemas::Stored;
 use crate::{Broker, ProduceError};
 use pilgrimage_api::v1::Addressed;
-use pilgrimage_core::record::{Batch, Fingerprint, Format, InvalidRecord, Record};
+use pilgrimage_core::record::{Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext};
 use pilgrimage_core::types::{Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::TopicEntry;
 use pilgrimage_node::node::{Topic, TopicError};
@@ -38,9 +38,16 @@ pub struct Checked {
     pub refusal: Option<ProduceError>,
     /// The topic did not exist at the check. Another request may create it as a compacted topic.
     pub(crate) was_missing: bool,
+    pub(crate) trace: Option<TraceContext>,
 }
 
 impl Checked {
+    /// Stores the records with their request's trace context.
+    #[must_use]
+    pub fn traced(self, trace: Option<TraceContext>) -> Self {
+        Self { trace, ..self }
+    }
+
     /// Records that need no check.
     pub(crate) fn exempt(records: Vec<Addressed>) -> Self {
         Self {
@@ -48,6 +55,7 @@ impl Checked {
             fingerprint: None,
             refusal: None,
             was_missing: false,
+            trace: None,
         }
     }
 }
@@ -245,6 +253,7 @@ fn assemble(mut records: Vec<Addressed>, keys: Keys, values: Encoded, encode: bo
         fingerprint,
         refusal,
         was_missing: false,
+        trace: None,
     }
 }
 

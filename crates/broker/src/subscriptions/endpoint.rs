@@ -17,7 +17,7 @@ use super::store::{Definition, unreadable};
 use crate::render::filter::Filter;
 use crate::{Broker, Decoded, Message};
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
-use pilgrimage_core::record::Record;
+use pilgrimage_core::record::{Record, TRACEPARENT};
 use pilgrimage_core::types::{GroupName, Secret, Timestamp};
 
 /// The longest wait for the response to a test, whose caller waits too.
@@ -70,10 +70,14 @@ impl Endpoint {
 
     /// Sends one request with these messages.
     pub async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
-        let payload = match messages {
+        let mut payload = match messages {
             [message] if !self.is_batched => Payload::single(&self.queue, message),
             _ => Payload::batch(&self.queue, messages),
         };
+        // Two of them would make each other invalid.
+        if !self.headers.contains_key(TRACEPARENT) {
+            payload.continue_trace(messages);
+        }
         self.send(payload, messages, self.timeout).await
     }
 

@@ -14,7 +14,7 @@ use pilgrimage_api::v1::{
     CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
     HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
 };
-use pilgrimage_core::record::{Format, Record, hash_key};
+use pilgrimage_core::record::{Format, Record, TRACEPARENT, TraceContext, hash_key};
 use pilgrimage_core::types::GroupName;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -53,6 +53,23 @@ impl Payload {
         headers.extend(kind.map(|kind| (CONTENT_TYPE, kind)));
         headers.insert(HEADER_ATTEMPT, attempt.into());
         Self { id, headers, body }
+    }
+
+    /// Continues the trace of the records, if they all have the same context.
+    pub(super) fn continue_trace(&mut self, messages: &[Message]) {
+        let mut traces = messages
+            .iter()
+            .map(|it| TraceContext::of(&it.record.record));
+        let Some(Some(first)) = traces.next() else {
+            return;
+        };
+        if traces.all(|trace| trace.as_ref() == Some(&first)) {
+            for (name, value) in first.headers() {
+                if let Ok(value) = HeaderValue::from_bytes(value) {
+                    self.headers.insert(*name, value);
+                }
+            }
+        }
     }
 
     /// One record's value. What is not valid in an HTTP header is percent-encoded or left out.
@@ -139,7 +156,13 @@ fn put_event(out: &mut Vec<u8>, record: &Record) {
         };
         (!matches!(name, "data" | "data_base64")).then(|| (name, String::from_utf8_lossy(value)))
     });
-    put(out, &attributes.collect::<BTreeMap<_, _>>());
+    let mut attributes: BTreeMap<_, _> = attributes.collect();
+    // The events of a batch have no headers: their context goes into the distributed tracing extension.
+    let trace = TraceContext::of(record).filter(|_| !attributes.contains_key(TRACEPARENT));
+    for (name, value) in trace.iter().flat_map(TraceContext::headers) {
+        attributes.insert(*name, String::from_utf8_lossy(value));
+    }
+    put(out, &attributes);
     let Some(data) = record.value.as_deref().filter(|data| !data.is_empty()) else {
         return;
     };

@@ -33,7 +33,7 @@ use super::write::batching::{self, Spread};
 use super::write::{owned, validate};
 use super::{Broker, FinishedOffsets, GroupError, Once, Placed, ProduceError, WeakBroker};
 use pilgrimage_core::queue::{Action, Token, Undecided};
-use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, hash_key};
+use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, TraceContext, hash_key};
 use pilgrimage_core::types::{
     Acks, GroupName, Offset, Partition, Timestamp, TopicId, TopicName, limits,
 };
@@ -83,7 +83,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn transact(&self, request: &TransactionRequest) -> Result<Transacted, GroupError> {
-        self.transact_with(request, false).await
+        self.transact_with(request, false, None).await
     }
 
     /// As [`transact`](Self::transact), and encodes the records as [`produce_encoded`](Self::produce_encoded) does.
@@ -94,13 +94,16 @@ impl Broker {
         &self,
         request: &TransactionRequest,
     ) -> Result<Transacted, GroupError> {
-        self.transact_with(request, true).await
+        self.transact_with(request, true, None).await
     }
 
-    async fn transact_with(
+    /// As [`transact`](Self::transact), and stores the records with their request's trace context.
+    #[doc(hidden)]
+    pub async fn transact_with(
         &self,
         request: &TransactionRequest,
         encode: bool,
+        trace: Option<&TraceContext>,
     ) -> Result<Transacted, GroupError> {
         self.check_space().map_err(GroupError::Produce)?;
         if let Some(key) = request.key.clone() {
@@ -215,7 +218,13 @@ impl Broker {
         if let (None, Some(refusal)) = (&judged, refusal) {
             return Err(GroupError::Produce(refusal));
         }
-        let draft = |id| self.draft(id, &topics, &once, now, decides);
+        let attempt = |id, trace| self.draft(id, &topics, (&once, trace), now, decides);
+        let draft = |id| async move {
+            match attempt(id, trace).await {
+                Err(GroupError::TransactionTooLarge) if trace.is_some() => attempt(id, None).await,
+                drafted => drafted,
+            }
+        };
         let decided = match (judged, held) {
             (Some(known), _) => known,
             (None, None) => match draft(Uuid::new_v4().as_u128()).await {
@@ -306,7 +315,7 @@ impl Broker {
         &self,
         id: u128,
         topics: &BTreeMap<&TopicName, OfTopic>,
-        once: &Once,
+        (once, trace): (&Once, Option<&TraceContext>),
         now: Timestamp,
         decides: Partition,
     ) -> Result<Decided, GroupError> {
@@ -321,6 +330,7 @@ impl Broker {
                 return Err(refusal.in_request(indexes).into());
             }
             let mut marking = once.marking(records, now, Spread::of(&topic));
+            marking.trace = trace.cloned();
             if let Some(key) = &mut marking.extension.key {
                 key.hash = id.to_le_bytes();
             }

@@ -31,7 +31,13 @@ impl Broker {
         let id = u128::from_le_bytes(std::array::from_fn(|index| digest[index]));
         let topics = BTreeMap::from([(topic, (Vec::from_iter(0..records.len()), records))]);
         self.node().existing_topic(topic).await?;
-        self.draft(id, &topics, &Once::Key(key), self.node().now(), decides)
-            .await
+        self.draft(
+            id,
+            &topics,
+            (&Once::Key(key), None),
+            self.node().now(),
+            decides,
+        )
+        .await
     }
 }

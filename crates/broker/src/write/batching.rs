@@ -101,6 +101,27 @@ pub(super) fn checked_place(
     })
 }
 
+/// Most bytes that a trace context adds to the records of one request.
+const TRACE_BYTES: usize = 8 * 1024 * 1024;
+
+/// Encodes a checked record, with the request's trace context. `traced` counts the bytes that this has added.
+fn push(
+    builder: &mut BatchBuilder,
+    (topic, marking): (&Topic, &Marking),
+    record: &Record,
+    now: Timestamp,
+    traced: &mut usize,
+) {
+    let Some(trace) = &marking.trace else {
+        builder.push(record, now);
+        return;
+    };
+    let (size, max) = (record.size(), topic.entry.settings.max_record_bytes);
+    let record = trace.added_to(record, (size + TRACE_BYTES - *traced).min(max as usize));
+    *traced += record.size() - size;
+    builder.push(&record, now);
+}
+
 fn build(
     topic: &Topic,
     pending: Vec<Pending>,
@@ -129,7 +150,14 @@ pub(crate) fn batches(
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Vec<Built>, ProduceError> {
-    build(topic, distribute(topic, records, now, marking)?, marking)
+    match build(topic, distribute(topic, records, now, marking)?, marking) {
+        Err(ProduceError::TooLarge { .. }) if marking.trace.is_some() => {
+            let mut untraced = marking.clone();
+            untraced.trace = None;
+            batches(topic, records, now, &untraced)
+        }
+        built => built,
+    }
 }
 
 fn distribute(
@@ -138,7 +166,7 @@ fn distribute(
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Vec<Pending>, ProduceError> {
-    let mut keyless = None;
+    let (mut keyless, mut traced) = (None, 0);
     let mut pending: Vec<Pending> = Vec::new();
     for (index, addressed) in records.iter().enumerate() {
         let (_, record) = addressed;
@@ -166,7 +194,8 @@ fn distribute(
             });
             pending.len() - 1
         });
-        pending[group].builder.push(record, now);
+        let builder = &mut pending[group].builder;
+        push(builder, (topic, marking), record, now, &mut traced);
         pending[group].indexes.push(index);
     }
     Ok(pending)

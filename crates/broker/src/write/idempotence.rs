@@ -8,7 +8,9 @@ use tokio::sync::oneshot;
 use super::batching::Spread;
 use crate::{Broker, ProduceError};
 use pilgrimage_core::auth::Scope;
-use pilgrimage_core::record::{Extension, Fingerprint, Key, Producer, Record, Sent, hash_key};
+use pilgrimage_core::record::{
+    Extension, Fingerprint, Key, Producer, Record, Sent, TraceContext, hash_key,
+};
 use pilgrimage_core::types::{
     Acks, Offset, Outcome, Partition, Timestamp, TopicName, TopicPartition, limits,
 };
@@ -55,6 +57,8 @@ pub(crate) struct Marking {
     pub(crate) partitions: u32,
     /// Replaces the topic's limit on the size of a record.
     pub(super) max_record_bytes: Option<u32>,
+    /// Added to the records as they are encoded, so that it is no part of their fingerprint (PROTOCOL P7).
+    pub(crate) trace: Option<TraceContext>,
 }
 
 impl Once {
@@ -150,6 +154,7 @@ impl Once {
             keyless: None,
             partitions: spread.partitions,
             max_record_bytes: None,
+            trace: None,
         };
         match self {
             Self::No => {}

@@ -142,6 +142,7 @@ impl Broker {
             fingerprint,
             refusal,
             was_missing,
+            trace,
         } = checked;
         let may_be_retry = how.once != Once::No && acks != Acks::None;
         if let Some(refusal) = refusal.as_ref().filter(|_| !may_be_retry) {
@@ -179,7 +180,7 @@ impl Broker {
         };
         let spread = self.spread_of(&topic, &records, &how.once, now, mark);
         let mut marking = mark(spread.await?);
-        marking.max_record_bytes = max_record_bytes;
+        (marking.max_record_bytes, marking.trace) = (max_record_bytes, trace);
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
         let built = batching::batches(&topic, &records, now, &marking)?;

@@ -19,6 +19,7 @@ pub mod seal;
 mod seamless;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod varint;
 
 pub use batch::Unpacked;
@@ -41,6 +42,7 @@ pub use payload::{RecordRef, Records};
 pub use redriven::{RedrivenCopy, without_redriven};
 pub use rewrite::Span;
 pub use seamless::seamless;
+pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

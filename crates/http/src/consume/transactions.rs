@@ -22,7 +22,7 @@ use crate::codec::json_in::{Listed, record_of_line, too_many};
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse};
 use crate::produce::copies::place_by_key;
-use crate::produce::headers::CommonHeaders;
+use crate::produce::headers::{CommonHeaders, TraceHeaders, trace};
 use crate::produce::idempotency::{once, put_replayed};
 use pilgrimage_api::v1::{
     Ack, AcknowledgeRequest, Position, Problem, Transacted, TransactionGroup, TransactionQueue,
@@ -90,7 +90,7 @@ fn each_once<'de, D: Deserializer<'de>>(
 /// unknown: retry with the same key. The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at`
 /// are added to every record.
 #[utoipa::path(post, path = "/v1/transactions", tag = "Records",
-    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's idempotency key, 1 to 255 characters"), TransactionParams),
+    params(("Idempotency-Key" = Option<String>, Header, description = "The transaction's idempotency key, 1 to 255 characters"), TransactionParams, TraceHeaders),
     request_body(content = TransactionRequest),
     responses(
         (status = 200, description = "The transaction is committed", body = Transacted),
@@ -147,11 +147,11 @@ pub(crate) async fn transact(
     }
     let mut records = BTreeMap::<String, Vec<Position>>::new();
     let mut durability = Ack::Fsync;
-    let done = match params.encode {
-        true => app.broker.transact_encoded(&asked).await,
-        false => app.broker.transact(&asked).await,
-    };
-    let done = done.map_err(|error| refusal(error, &asked.records))?;
+    let trace = trace(&parts.headers);
+    let done = app
+        .broker
+        .transact_with(&asked, params.encode, trace.as_ref());
+    let done = done.await.map_err(|error| refusal(error, &asked.records))?;
     for (topic, placed) in done.places {
         // The weakest of the topics is what holds for all of it.
         if !records.contains_key(topic.as_str())

@@ -1,12 +1,13 @@
 //! The request headers that become headers of every record of the request.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
+use utoipa::IntoParams;
 
 use crate::codec::cloudevents;
 use crate::error::ApiError;
 use pilgrimage_api::v1::HEADER_PREFIX;
-use pilgrimage_core::record::{Record, says_when};
+use pilgrimage_core::record::{Record, TRACEPARENT, TRACESTATE, TraceContext, says_when};
 use pilgrimage_core::types::{Code, limits};
 
 /// The memory of a record's header besides its name and value.
@@ -73,4 +74,25 @@ impl CommonHeaders {
     pub(crate) fn add_to(&self, record: &mut Record) {
         record.headers.extend_from_slice(&self.0);
     }
+}
+
+/// The W3C Trace Context.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "describes headers that `trace` reads")]
+pub(crate) struct TraceHeaders {
+    /// Stored as a header of each record that has none, except in binary batches. It is ignored if it is invalid,
+    /// and may differ in a retry.
+    traceparent: Option<String>,
+    /// Stored with `traceparent`, up to 512 bytes.
+    tracestate: Option<String>,
+}
+
+/// The request's trace context. Unlike [`CommonHeaders`] it is no part of what identifies a retry.
+pub(crate) fn trace(headers: &HeaderMap) -> Option<TraceContext> {
+    let values = |name: HeaderName| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
+    let mut parents = values(const { HeaderName::from_static(TRACEPARENT) }).peekable();
+    parents.peek()?;
+    let states = values(const { HeaderName::from_static(TRACESTATE) });
+    TraceContext::parse(parents, states)
 }

@@ -18,7 +18,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 
 use super::copies::place_by_key;
-use super::headers::CommonHeaders;
+use super::headers::{CommonHeaders, trace};
 use super::idempotency::put_replayed;
 use super::publish::{acknowledge, position, proof};
 use super::records::{ProduceParams, address};
@@ -31,6 +31,7 @@ use crate::error::ApiError;
 use pilgrimage_api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Once, Produce, ProduceError, Produced};
+use pilgrimage_core::record::TraceContext;
 use pilgrimage_core::types::{Acks, Code, Offset, Outcome, TopicName, limits};
 
 /// Bytes of lines after which a group is full.
@@ -154,6 +155,7 @@ struct Intake {
     topic: TopicName,
     params: ProduceParams,
     common: CommonHeaders,
+    trace: Option<TraceContext>,
     is_compacted: bool,
     /// The idempotency key.
     key: Option<String>,
@@ -337,6 +339,7 @@ impl Intake {
             // No later line may be appended.
             self.at_once = 1;
         }
+        let checked = checked.map(|checked| checked.traced(self.trace.clone()));
         let first_line = lines.first().copied().unwrap_or_default();
         let how = Produce {
             acks: self.params.acks.acks(),
@@ -433,6 +436,7 @@ pub(crate) async fn produce(
     let lines = Lines::new(Pieces::of_text(headers, body)?);
     let mut intake = Intake {
         common: CommonHeaders::without_event(headers)?,
+        trace: trace(headers),
         is_compacted: app.broker.is_compacted(&topic).await?,
         app,
         topic,

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
-use super::headers::CommonHeaders;
+use super::headers::{CommonHeaders, TraceHeaders, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::App;
 use crate::codec::body::read_admitted;
@@ -75,8 +75,10 @@ pub(crate) async fn append(
     records: Vec<Addressed>,
     how: &Produce,
     encode: bool,
+    headers: &HeaderMap,
 ) -> Result<Produced, ApiError> {
     let checked = app.broker.check_records(topic, records, encode).await?;
+    let checked = checked.traced(trace(headers));
     let produced = app.broker.produce_checked(topic, checked, how, None);
     Ok(produced.await?)
 }
@@ -148,7 +150,7 @@ pub(crate) struct PublishParams {
 /// CloudEvents are accepted in binary, structured and batch mode. The response to a batch has the position
 /// of its first event.
 #[utoipa::path(post, path = "/v1/topics/{topic}/publish", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders),
+    params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders, TraceHeaders),
     request_body(content(
         (String = "text/plain"),
         ("application/json"),
@@ -218,7 +220,7 @@ pub(crate) async fn publish(
         expected: params.expected_offset.map(Offset),
         once,
     };
-    let produced = append(&app, &topic, records, &how, params.encode).await?;
+    let produced = append(&app, &topic, records, &how, params.encode, &parts.headers).await?;
     let durability = proof(&app, &topic, params.acks)?;
     let published = Published {
         position: produced.places.first().map(position),

@@ -13,7 +13,7 @@ use utoipa::IntoParams;
 
 use super::copies::place_list_by_key;
 use super::forward::{Unnamed, pass_on};
-use super::headers::CommonHeaders;
+use super::headers::{CommonHeaders, TraceHeaders, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, append, position, proof};
@@ -29,7 +29,7 @@ use crate::redirect::Direct;
 use crate::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
 use pilgrimage_api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
-    ProduceRequest, Produced, ProducedBatches, StreamAck,
+    ProduceRequest, Produced, ProducedBatches, ProducerStamp, StreamAck,
 };
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{self as broker, Once, Produce, ProduceError};
@@ -74,7 +74,7 @@ pub(crate) struct ProduceParams {
 /// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
 /// appended before.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders),
+    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders, TraceHeaders),
     request_body(content(
         (ProduceRequest = "application/json"),
         (pilgrimage_api::v1::NewRecord = "application/x-ndjson"),
@@ -149,8 +149,7 @@ pub(crate) async fn produce(
             let (bytes, _share) = whole(&app, headers, body).await?;
             let mut record = cloudevents::event_of(&bytes)?;
             CommonHeaders::of(headers, false)?.add_to(&mut record);
-            let once = once(headers, None)?;
-            produce_records(&app, &topic, &params, vec![(None, record)], once).await
+            produce_records(&app, &topic, &params, vec![(None, record)], headers, None).await
         }
         Some(CLOUDEVENT_BATCH) => {
             produce_list(&app, &topic, &params, Form::Events, headers, body).await
@@ -205,6 +204,7 @@ async fn produce_list(
     };
     if may_be_long(headers)
         && common.is_empty()
+        && trace(headers).is_none()
         && !params.encode
         && let Some(mut list) = app.broker.record_list(topic, &once(headers, None)?)
     {
@@ -225,7 +225,7 @@ async fn produce_list(
     for (_, record) in &mut records {
         common.add_to(record);
     }
-    produce_records(app, topic, params, records, once(headers, stamp)?).await
+    produce_records(app, topic, params, records, headers, stamp).await
 }
 
 async fn produce_records(
@@ -233,12 +233,13 @@ async fn produce_records(
     topic: &TopicName,
     params: &ProduceParams,
     mut records: Vec<Addressed>,
-    once: Once,
+    headers: &HeaderMap,
+    stamp: Option<ProducerStamp>,
 ) -> Result<Response, ApiError> {
     let rising = rising_partitions(&records);
     address(&mut records, params);
-    let how = params.how(once);
-    let produced = append(app, topic, records, &how, params.encode).await;
+    let how = params.how(once(headers, stamp)?);
+    let produced = append(app, topic, records, &how, params.encode, headers).await;
     let produced = produced.map_err(|error| {
         let unknown = error.problem().partition.map(Partition);
         let named = rising.iter().find(|(_, named)| Some(*named) == unknown);
