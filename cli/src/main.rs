@@ -25,6 +25,7 @@ mod keys;
 mod local_cluster;
 mod log;
 mod login;
+mod messages;
 mod moving;
 mod node;
 mod object_storage;

@@ -1,14 +1,15 @@
-//! Queues: `queue list|describe|set|dead-letters|redrive|reset|delete`.
+//! Queues: the `queue` command.
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
-    self, GroupOffset, Queue, QueueList, QueuePatch, QueueSummary, RedriveRequest,
+    self, DeadLetterId, GroupOffset, Queue, QueueList, QueuePatch, QueueSummary, RedriveRequest,
 };
 use pilgrimage::types::{GroupName, TopicName};
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::groups::{ResetArgs, moved};
+use crate::messages::{self, MessageAction};
 use crate::output::{self, Output, millis};
 use crate::target::Target;
 
@@ -50,7 +51,12 @@ enum Action {
         /// Maximum number of dead letters.
         #[arg(long, short = 'n')]
         limit: Option<usize>,
+        /// Redrive only this dead letter, as `dead-letters` shows it under LETTER; may be repeated.
+        #[arg(long = "letter", value_name = "PARTITION:OFFSET", value_parser = messages::letter, conflicts_with = "limit")]
+        letters: Vec<DeadLetterId>,
     },
+    #[command(flatten)]
+    Message(MessageAction),
     /// Move a queue to another position. The tokens of in-flight messages become invalid.
     Reset {
         /// The queue's name.
@@ -157,10 +163,22 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             offsets.retain(|at| at.topic == topic);
             output.many(&letters, || list_letters(&letters, &offsets))
         }
-        Action::Redrive { queue, limit } => {
-            let redriven = client
-                .redrive(&queue, &RedriveRequest { max: limit })
-                .await?;
+        Action::Message(action) => {
+            messages::run(action, |queue| client.queue_messages(queue), output).await
+        }
+        Action::Redrive {
+            queue,
+            limit,
+            letters,
+        } => {
+            let redriven = match letters.is_empty() {
+                true => {
+                    client
+                        .redrive(&queue, &RedriveRequest { max: limit })
+                        .await?
+                }
+                false => client.queue_messages(&queue).redrive(&letters).await?,
+            };
             output.one(&redriven, || {
                 format!("{} dead letters redriven", redriven.redriven)
             })
@@ -207,11 +225,19 @@ fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
             source_of(letter),
             header(letter, "dead-letter-attempts").to_owned(),
             if is_back(letter) { "yes" } else { "no" }.to_owned(),
+            format!("{}:{}", letter.partition, letter.offset),
             crate::printer::shown(header(letter, "dead-letter-reason").as_bytes()).into_owned(),
         ]
     });
     output::table(
-        &["TIME", "FROM", "DELIVERIES>", "REDRIVEN", "REASON"],
+        &[
+            "TIME",
+            "FROM",
+            "DELIVERIES>",
+            "REDRIVEN",
+            "LETTER",
+            "REASON",
+        ],
         rows.collect(),
     )
 }

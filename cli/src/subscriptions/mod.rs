@@ -4,12 +4,13 @@ mod settings;
 mod tables;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{RedriveRequest, RotateSecretRequest, Subscription};
+use pilgrimage::api::v1::{DeadLetterId, RedriveRequest, RotateSecretRequest, Subscription};
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Code, GroupName, TopicName};
 use serde_json::json;
 
 use crate::failure::Failure;
+use crate::messages::{self, MessageAction};
 use crate::output::{self, Output};
 use crate::target::Target;
 use settings::Settings;
@@ -105,7 +106,12 @@ enum Action {
         /// Maximum number of dead letters. Default: 1000.
         #[arg(long, short = 'n')]
         limit: Option<usize>,
+        /// Redrive only this dead letter, as `dead-letters` shows it under LETTER; may be repeated.
+        #[arg(long = "letter", value_name = "PARTITION:OFFSET", value_parser = messages::letter, conflicts_with = "limit")]
+        letters: Vec<DeadLetterId>,
     },
+    #[command(flatten)]
+    Message(MessageAction),
     /// Delete a subscription. Its topics and dead letters are kept.
     Delete {
         /// The subscription's name.
@@ -186,9 +192,19 @@ pub(crate) async fn run(
             let letters = found.map_err(failure)?.records;
             output.many(&letters, || tables::dead_letters(&letters))
         }
-        Action::Redrive { name, limit } => {
+        Action::Message(action) => {
+            messages::run(action, |name| client.subscription_messages(name), output).await
+        }
+        Action::Redrive {
+            name,
+            limit,
+            letters,
+        } => {
             let request = RedriveRequest { max: limit };
-            let done = client.redrive_subscription(&name, &request).await;
+            let done = match letters.is_empty() {
+                true => client.redrive_subscription(&name, &request).await,
+                false => client.subscription_messages(&name).redrive(&letters).await,
+            };
             let done = done.map_err(failure)?;
             output.one(&done, || format!("{} dead letters redriven", done.redriven))
         }

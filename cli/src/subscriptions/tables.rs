@@ -146,8 +146,12 @@ pub(super) fn dead_letters(letters: &[Record]) -> String {
             output::time(letter.timestamp),
             shown(&source_of(letter)),
             shown(header(letter, "dead-letter-attempts")),
+            format!("{}:{}", letter.partition, letter.offset),
             shown(header(letter, "dead-letter-reason")),
         ]
     });
-    output::table(&["TIME", "FROM", "DELIVERIES>", "REASON"], rows.collect())
+    output::table(
+        &["TIME", "FROM", "DELIVERIES>", "LETTER", "REASON"],
+        rows.collect(),
+    )
 }

@@ -76,6 +76,7 @@ pub use pilgrimage_node::replica::{DamageState, DamagedRange};
 pub use pilgrimage_node::tier::{Backup, RestoredBackup};
 pub use pilgrimage_tier::{ObjectStoreError, ObjectStoreOptions, ObjectStoreUrl};
 pub use queues::feed::Feed;
+pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition, Worker};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 #[doc(hidden)]

@@ -168,6 +168,12 @@ pub const SCHEDULE_RECORDS: &str = "pilgrimage_schedule_records_total";
 pub const SCHEDULE_SKIPPED: &str = "pilgrimage_schedule_skipped_total";
 /// Schedules on this node that cannot write.
 pub const SCHEDULES_FAILING: &str = "pilgrimage_schedules_failing";
+/// Messages of queues and subscriptions that were cancelled through this node.
+pub const QUEUE_CANCELLED: &str = "pilgrimage_queue_cancelled_total";
+/// Dead letters that were discarded through this node.
+pub const QUEUE_DISCARDED: &str = "pilgrimage_queue_discarded_total";
+/// Dead letters that were redriven through this node.
+pub const QUEUE_REDRIVEN: &str = "pilgrimage_queue_redriven_total";
 /// Records that a subscription has not delivered.
 pub const SUBSCRIPTION_BACKLOG: &str = "pilgrimage_subscription_backlog";
 /// Records that a subscription has given up.

@@ -15,8 +15,8 @@ use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::schedules::ScheduleError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
-    AccessError, AuthError, ClusterError, FetchError, GroupError, ObjectStoreError, ProduceError,
-    TopicError,
+    AccessError, AuthError, ClusterError, FetchError, GroupError, MessageError, ObjectStoreError,
+    ProduceError, TopicError,
 };
 use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
@@ -220,6 +220,15 @@ impl From<ScheduleError> for ApiError {
         match error {
             ScheduleError::Auth(error) => error.into(),
             ScheduleError::Failed(code, _) => Self::from_cause(code, &error),
+        }
+    }
+}
+
+impl From<MessageError> for ApiError {
+    fn from(error: MessageError) -> Self {
+        match error {
+            MessageError::Queue(error) => error.into(),
+            error => Self::from_cause(error.code(), &error),
         }
     }
 }

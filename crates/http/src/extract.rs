@@ -87,7 +87,10 @@ fn path_is_not_utf8() -> ApiError {
     ApiError::invalid("the path is not percent-encoded UTF-8")
 }
 
-async fn number_param<T: std::str::FromStr>(parts: &mut Parts, name: &str) -> Result<T, ApiError> {
+pub(super) async fn number_param<T: std::str::FromStr>(
+    parts: &mut Parts,
+    name: &str,
+) -> Result<T, ApiError> {
     let text = path_param(parts, name).await?.unwrap_or_default();
     plain_number(&text).ok_or_else(|| {
         ApiError::invalid(format!("{name} {:?} is not a number in range", cut(&text)))

@@ -16,7 +16,7 @@ use super::admin::{
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
-use super::consume::{group_sse, groups, offsets, queues, transactions};
+use super::consume::{group_sse, groups, messages, offsets, queues, transactions};
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::registry;
@@ -119,6 +119,14 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Read, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
+        .on(on(Read, On::Group), routes!(messages::list_delayed))
+        .on(on(Alter, On::Group), routes!(messages::cancel_message))
+        .on(on(Alter, On::Group), routes!(messages::redrive_letters))
+        .on(on(Alter, On::Group), routes!(messages::discard_letters))
+        .on(on(Read, On::Any), routes!(messages::list_push_delayed))
+        .on(on(Alter, On::Any), routes!(messages::cancel_push_message))
+        .on(on(Alter, On::Any), routes!(messages::redrive_push_letters))
+        .on(on(Alter, On::Any), routes!(messages::discard_push_letters))
         .on_list(
             on(Describe, On::Any),
             routes!(subscriptions::list_subscriptions),

@@ -33,7 +33,7 @@ use pilgrimage_core::telemetry::{
 use pilgrimage_core::types::{GroupName, InvalidName, Secret, Timestamp, limits};
 
 /// The subscription of the path.
-pub(super) struct Name(GroupName);
+pub(super) struct Name(pub(super) GroupName);
 
 impl<S: Sync> FromRequestParts<S> for Name {
     type Rejection = ApiError;

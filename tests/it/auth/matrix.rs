@@ -89,6 +89,11 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/acknowledge", &["read group"], OK),
     ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
+    ("GET /v1/queues/{group}/delayed", &["read group", "read topic"], OK),
+    // What these need on topics is tested in `messages`.
+    ("DELETE /v1/queues/{group}/messages/{topic}/{partition}/{offset}", &["alter group"], 404),
+    ("POST /v1/queues/{group}/dead-letters/redrive", &["alter group"], 404),
+    ("POST /v1/queues/{group}/dead-letters/discard", &["alter group"], 404),
     ("PUT /v1/queues/{group}/offsets", &["alter group", "read topic"], OK),
 
     // What depends on a schedule's owner is tested in `schedules::access`.
@@ -109,6 +114,10 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/subscriptions/{name}/rotate-secret", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/test", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/redrive", &["describe group"], 404),
+    ("GET /v1/subscriptions/{name}/delayed", &["read group"], 404),
+    ("DELETE /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/dead-letters/redrive", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/dead-letters/discard", &["describe group"], 404),
 
     ("GET /subjects", &[], OK),
     ("GET /schemas", &[], OK),
@@ -305,6 +314,9 @@ fn body(route: &str) -> Value {
         _ if template.contains("/subjects/") => json!({"schemaType": "JSON", "schema": "{}"}),
         ("PUT", _) if template.starts_with("/v1/schedules") => {
             json!({"topic": "orders", "record": records[0]})
+        }
+        _ if template.contains("/dead-letters/") => {
+            json!({"letters": [{"partition": 0, "offset": 0}]})
         }
         (_, "records") => json!({"records": records}),
         (_, "transactions") => json!({"records": {"orders": records}}),

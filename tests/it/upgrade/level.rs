@@ -51,6 +51,9 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     let caller = Caller::anonymous(&nodes[0]);
     let refused = caller.schedule("ticks", json!({})).await.expect(409);
     assert!(refused.field("detail").contains("cluster finalize"));
+    let jobs = nodes[0].client().queue_messages(&"jobs".parse().unwrap());
+    let refused = jobs.delayed(1).await.unwrap_err().to_string();
+    assert!(refused.contains("need cluster level 3"), "{refused}");
 
     assert!(nodes[2].terminate().success());
     let (done, said) = cluster("finalize");

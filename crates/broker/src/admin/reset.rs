@@ -7,7 +7,7 @@ use crate::coordinators::error::Denial;
 use crate::groups::requests::Reset;
 use crate::queues::{CutQueue, ResetQueue};
 use crate::{Broker, FetchError, From, GroupDescription, GroupError, Place};
-use pilgrimage_core::group::Offsets;
+use pilgrimage_core::group::{Offsets, REDRIVE};
 use pilgrimage_core::queue::Position;
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, epoch_hint,
@@ -236,11 +236,15 @@ impl Broker {
             })
         };
         let groups = groups.all.into_iter().filter_map(|(group, described)| {
-            let mut offsets = Offsets::new();
+            let (mut offsets, is_redrive) = (Offsets::new(), group.as_str().ends_with(REDRIVE));
             for (topic, partitions) in &described.offsets {
-                let ends = partitions
-                    .iter()
-                    .filter_map(|(partition, at)| end_before(*topic, *partition, *at));
+                let ends = partitions.iter().filter_map(|(partition, at)| {
+                    // Q10: letters may be removed beyond the offset, and new ones will take their places.
+                    let seen = if is_redrive { Offset(u64::MAX) } else { *at };
+                    let end = end_before(*topic, *partition, seen)?;
+                    let offset = end.offset.min(*at);
+                    Some(Position { offset, ..end })
+                });
                 for end in ends {
                     offsets
                         .entry(*topic)

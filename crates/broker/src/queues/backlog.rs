@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,13 +14,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::acquire::deliver_at;
+use super::messages::LEVEL;
 use super::{QueuePartition, find};
 use crate::Broker;
 use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
-use pilgrimage_core::queue::{Position, Standing};
+use pilgrimage_core::queue::{Position, Ranges, Standing};
 use pilgrimage_core::record::{Batch, RedrivenCopy};
-use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
@@ -50,8 +52,22 @@ question!(
     }
 );
 
+/// The offsets of a partition that count as unseen. From cluster level 3.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindUnseen(GroupName, TopicId, Partition);
+
+question!(
+    FindUnseen,
+    "/queue/unseen",
+    Option<Ranges>,
+    |asked, desk| {
+        let wall = desk.wall;
+        Ok(find(desk, &asked.0)?.unseen(asked.1, asked.2, wall))
+    }
+);
+
 /// Counts the records among `offsets` that are not due yet, within the first `max_bytes`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountScheduled {
     key: PartitionKey,
     offsets: Range<Offset>,
@@ -59,6 +75,9 @@ pub(crate) struct CountScheduled {
     /// With it, records that were redriven for others count as compacted.
     #[serde(default)]
     queue: Option<GroupName>,
+    /// With it, only these offsets count. From cluster level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    only: Option<Ranges>,
 }
 
 ask!(
@@ -131,7 +150,10 @@ impl Broker {
         let mut unseen = Vec::new();
         for backlog in backlogs.iter_mut() {
             for at in &mut backlog.partitions {
-                if let Some(end) = at.end.filter(|end| at.standing.seen < *end) {
+                if let Some(end) = at
+                    .end
+                    .filter(|end| at.standing.seen < *end || has_gaps(&at.standing))
+                {
                     unseen.push((&backlog.queue, at, end));
                 }
             }
@@ -170,21 +192,35 @@ impl Broker {
         let Some(topic) = self.node().find_topic(&at.topic) else {
             return;
         };
-        let from = at.standing.seen;
+        let (standing, mut only) = (at.standing, None);
+        if has_gaps(&standing) && LEVEL <= self.node().store().catalog().level() {
+            let request = FindUnseen(queue.clone(), standing.topic, standing.partition);
+            only = self.consult(queue, request).await.ok().flatten();
+        }
+        let from = only.as_ref().map_or(standing.seen, |_| standing.done);
+        let key = PartitionKey {
+            topic: standing.topic,
+            partition: standing.partition,
+        };
+        let request = CountScheduled {
+            key,
+            offsets: from..end,
+            max_bytes,
+            queue: Some(queue.clone()),
+            only,
+        };
+        let request = &request;
         // The leader counts, so that no records cross the network or count as read.
         let counted = self.node().at_leader(
             &topic,
             at.standing.partition,
             |key| CountScheduled {
                 key,
-                offsets: from..end,
-                max_bytes,
-                queue: Some(queue.clone()),
+                ..request.clone()
             },
             &[],
             |handle| async move {
-                let (queue, now) = (Some(queue.clone()), self.node().now());
-                let count = scheduled(&handle, queue, from..end, max_bytes, now).await;
+                let count = scheduled(&handle, request.clone(), self.node().now()).await;
                 Ok((count, Bytes::new()))
             },
         );
@@ -211,16 +247,13 @@ impl Broker {
         ask: CountScheduled,
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node().led_partition(ask.key)?;
-        let max_bytes = ask.max_bytes.min(SCAN_BYTES);
-        Ok(scheduled(
-            &handle,
-            ask.queue,
-            ask.offsets,
-            max_bytes,
-            self.node().now(),
-        )
-        .await)
+        Ok(scheduled(&handle, ask, self.node().now()).await)
     }
+}
+
+/// Whether some messages before `seen` are unseen too, as they are before one that was cancelled.
+fn has_gaps(standing: &Standing) -> bool {
+    standing.done.0 + standing.counts.known() < standing.seen.0
 }
 
 async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
@@ -230,21 +263,21 @@ async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
 
 /// Counts the records that are due after `now`, and the offsets without a record for `queue`. It stops at records that cannot
 /// be read.
-async fn scheduled(
-    handle: &PartitionHandle,
-    queue: Option<GroupName>,
-    offsets: Range<Offset>,
-    max_bytes: usize,
-    now: Timestamp,
-) -> Counted {
+async fn scheduled(handle: &PartitionHandle, ask: CountScheduled, now: Timestamp) -> Counted {
     let mut scan = Scan {
-        queue,
-        offsets,
-        bytes_left: max_bytes,
+        queue: ask.queue,
+        offsets: ask.offsets,
+        only: Arc::new(ask.only.unwrap_or_else(|| vec![0].into())),
+        bytes_left: ask.max_bytes.min(SCAN_BYTES),
         count: 0,
         compacted: 0,
     };
     while !scan.is_over() {
+        let rest = scan.offsets.start.0..scan.offsets.end.0;
+        let Some(next) = scan.only.within(rest).next() else {
+            break;
+        };
+        scan.offsets.start = Offset(next.start);
         let bytes = scan.bytes_left.min(READ_BYTES);
         let Ok(batches) = handle.read(scan.offsets.start, bytes).await else {
             break;
@@ -269,6 +302,8 @@ struct Scan {
     queue: Option<GroupName>,
     /// What is still to be read.
     offsets: Range<Offset>,
+    /// The offsets that count.
+    only: Arc<Ranges>,
     bytes_left: usize,
     count: u64,
     compacted: u64,
@@ -284,14 +319,16 @@ impl Scan {
         while !batches.is_empty() && !self.is_over() {
             let batch = Batch::take(&mut batches).ok()?;
             let end = batch.header.end_offset().min(self.offsets.end);
-            self.compacted += end.0.saturating_sub(self.offsets.start.0);
+            let counted = self.only.within(self.offsets.start.0..end.0);
+            self.compacted += counted.map(|part| part.end - part.start).sum::<u64>();
             for record in batch.unpack().ok()?.records() {
                 let record = record.ok()?;
                 let copy = RedrivenCopy::of(&batch.header, &record);
                 let is_skipped = copy
                     .zip(self.queue.as_ref())
                     .is_some_and(|(copy, queue)| copy.replaces.is_none() && !copy.is_for(queue));
-                if self.offsets.contains(&record.offset) && !is_skipped {
+                let counts = self.only.contains(record.offset.0);
+                if counts && self.offsets.contains(&record.offset) && !is_skipped {
                     self.compacted -= 1;
                     self.count += u64::from(deliver_at(&record).is_some_and(|at| now < at));
                 }

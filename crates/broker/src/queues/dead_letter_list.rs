@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::dead_letters::DEAD_LETTER_HEADERS;
+use super::dead_letters::is_letter_of;
 use crate::{Broker, FetchError, GroupError};
 use pilgrimage_core::queue::Standing;
 use pilgrimage_core::record::StoredRecord;
@@ -28,7 +28,7 @@ impl Broker {
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
     /// partition in the dead-letter topic; none if the queue keeps none. Where several queues have one topic
     /// for them, no more than the newest 100,000 of each partition are looked at. It first waits for the
-    /// letters of messages that have just died.
+    /// letters of messages that have just died. Letters that were discarded or redriven one by one are left out.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -42,17 +42,20 @@ impl Broker {
         };
         let mut letters = Vec::new();
         // None has died until there is one.
-        let partitions = match self.node().known_topic(&topic).await? {
-            Some(_) => self.partition_count(&topic)?,
-            None => 0,
-        };
-        for partition in (0..partitions).map(Partition) {
+        if self.node().known_topic(&topic).await?.is_none() {
+            return Ok(Some(letters));
+        }
+        let removed = self.queue_messages(queue.clone()).removed(&topic).await?;
+        for partition in (0..self.partition_count(&topic)?).map(Partition) {
+            let is_listed = |letter: &StoredRecord| {
+                is_letter_of(queue, letter) && !removed.contains(partition, letter.offset)
+            };
             let (start, end) = self.bounds(&topic, partition).await?;
             let oldest = Offset(end.0.saturating_sub(LOOKED_AT)).max(start);
             let (mut to, mut back, mut found) = (end, limit.max(1) as u64, Vec::new());
             while oldest < to && found.len() < limit {
                 let from = Offset(to.0.saturating_sub(back)).max(oldest);
-                let older = self.letters_in(queue, &topic, partition, from..to, limit);
+                let older = self.letters_in(&is_listed, &topic, partition, from..to, limit);
                 let (older, cut) = older.await?;
                 found.splice(..0, older);
                 // What is older than one that is left out is left out, too.
@@ -100,25 +103,20 @@ impl Broker {
     /// The newest letters between these offsets, and whether others were left out.
     async fn letters_in(
         &self,
-        queue: &GroupName,
+        is_listed: &(dyn Fn(&StoredRecord) -> bool + Sync),
         topic: &TopicName,
         partition: Partition,
         offsets: Range<Offset>,
         limit: usize,
     ) -> Result<(Vec<(Partition, StoredRecord)>, bool), FetchError> {
         let (mut letters, mut cut, mut at) = (Vec::new(), false, offsets.start);
-        let is_of_queue = |letter: &StoredRecord| {
-            let mut headers = letter.record.headers.iter();
-            let of = headers.find(|(name, _)| name == DEAD_LETTER_HEADERS[0]);
-            of.is_some_and(|(_, of)| of == queue.as_str().as_bytes())
-        };
         while at < offsets.end {
             let read = self.records_from(topic, partition, at.into(), READ_BYTES);
             match read.await {
                 Ok((_, next)) if next.offset <= at => break,
                 Ok((mut records, next)) => {
                     at = next.offset;
-                    records.retain(|letter| letter.offset < offsets.end && is_of_queue(letter));
+                    records.retain(|letter| letter.offset < offsets.end && is_listed(letter));
                     letters.extend(records.into_iter().map(|letter| (partition, letter)));
                     cut |= keep_newest(&mut letters, limit);
                 }

@@ -15,6 +15,7 @@ use pilgrimage_core::queue::{Cause, DeadLetter, Token};
 use pilgrimage_core::record::{
     Batch, Format, Record, RedrivenCopy, StoredRecord, hash_key, says_when,
 };
+use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::types::{
     Code, GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, TopicPatch, limits,
 };
@@ -71,6 +72,13 @@ const FIRST: &str = "dead-letter-first";
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
     told || [CUT, FIRST].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
+}
+
+/// Whether `queue` has given this letter up. Several queues may share a dead-letter topic.
+pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
+    let mut headers = letter.record.headers.iter();
+    let of = headers.find(|(name, _)| name == DEAD_LETTER_HEADERS[0]);
+    of.is_some_and(|(_, of)| of == queue.as_str().as_bytes())
 }
 
 /// The partition that it is a message of.
@@ -336,7 +344,9 @@ impl Broker {
         may_write: &(dyn Fn(&TopicName) -> bool + Sync),
     ) -> Result<usize, GroupError> {
         let mut sent = 0;
-        match self.send_all_back(queue, max, may_write, &mut sent).await {
+        let outcome = self.send_all_back(queue, max, may_write, &mut sent).await;
+        metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
+        match outcome {
             Err(error) if sent == 0 => Err(error),
             _ => Ok(sent),
         }
@@ -363,6 +373,8 @@ impl Broker {
             Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
             Err(error) => return Err(error),
         };
+        let messages = self.queue_messages(queue.clone());
+        let mut removed = messages.removed(&from).await?;
         let (mut gone, mut why) = (None, None);
         for partition in (0..self.partition_count(&from)?).map(Partition) {
             let known = known
@@ -382,6 +394,7 @@ impl Broker {
             while at < end && *sent < max && homeless.len() < HOMELESS {
                 let mut next = Offset(at.0 + 1);
                 let sent_back = match self.record_at(&from, partition, at).await {
+                    Ok(Some(_)) if removed.contains(partition, at) => Ok(false),
                     Ok(Some(stored)) => {
                         self.send_back(queue, &from, partition, stored, may_write)
                             .await
@@ -414,6 +427,7 @@ impl Broker {
                     kept = at;
                     self.commit(&group, None, &[place(&from, partition, at)])
                         .await?;
+                    removed = messages.removed(&from).await?;
                 }
             }
             // Where no others are left, they stay where they are.
@@ -453,7 +467,7 @@ impl Broker {
     }
 
     /// Whether the letter is one of this queue's and was neither sent back before nor superseded.
-    async fn send_back(
+    pub(super) async fn send_back(
         &self,
         queue: &GroupName,
         from: &TopicName,

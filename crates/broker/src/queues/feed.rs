@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -29,6 +30,8 @@ pub struct Feed {
     /// either way, but one could then follow a later message of its key.
     is_early: bool,
     progress: Vec<watch::Receiver<u64>>,
+    /// Word from the coordinator, while a message that waits for a timer may hold back others of its key.
+    stirred: Option<watch::Receiver<u64>>,
     /// Whether the queue may not know the ends of its partitions.
     is_stale: bool,
     /// Whether the ends of some partitions could not be learned.
@@ -45,6 +48,7 @@ impl Feed {
             topics,
             is_early: !key_ordered,
             progress: Vec::new(),
+            stirred: None,
             is_stale: true,
             is_incomplete: false,
             due: Instant::now(),
@@ -55,6 +59,9 @@ impl Feed {
     pub async fn acquire(&mut self, max: usize) -> Result<Vec<Message>, GroupError> {
         let (mut ends, mut is_refreshed) = (Vec::new(), false);
         loop {
+            let stirred = (!self.is_early).then(|| self.broker.stirred(&self.queue));
+            let mut stirred = stirred.flatten();
+            stirred.iter_mut().for_each(watch::Receiver::mark_unchanged);
             let reserve = Reserve {
                 queue: self.queue.clone(),
                 max,
@@ -85,6 +92,8 @@ impl Feed {
                         true => POLL_INTERVAL,
                         false => IDLE_INTERVAL,
                     };
+                    // That message may be cancelled.
+                    self.stirred = stirred.filter(|_| nothing.due_in_ms.is_some());
                     let timer = nothing.due_in_ms.map_or(longest, Duration::from_millis);
                     self.due = Instant::now() + timer.clamp(TIMER_MIN, longest);
                     return Ok(Vec::new());
@@ -118,7 +127,11 @@ impl Feed {
 
     /// After an empty [`acquire`](Self::acquire), returns when there may be messages. Safe to cancel.
     pub async fn changed(&mut self) {
-        let _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)).await;
+        let stirred = OptionFuture::from(self.stirred.as_mut().map(watch::Receiver::changed));
+        tokio::select! {
+            _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)) => {}
+            Some(Ok(())) = stirred => {}
+        }
         self.is_stale = true;
     }
 }

@@ -2,9 +2,11 @@
 
 mod acquire;
 pub(super) mod backlog;
+pub(super) mod chosen_letters;
 mod dead_letter_list;
 pub(super) mod dead_letters;
 pub(super) mod feed;
+pub(super) mod messages;
 pub(super) mod read_cache;
 pub(super) mod retention_floor;
 pub(super) mod waiters;

@@ -1,7 +1,7 @@
 //! What callers do with subscriptions. `user` is none on a node without authentication.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use reqwest::Url;
@@ -12,7 +12,10 @@ use super::sender::{parse_url, shown};
 use super::settings::{Settings, compile_filter, extra_headers, millis};
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, signature};
-use crate::{Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, TopicError, UserBroker};
+use crate::{
+    Broker, DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages, TopicError,
+    UserBroker,
+};
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::REDRIVE;
@@ -455,6 +458,32 @@ impl Broker {
             source.is_some_and(|(_, topic)| topics.contains(&*String::from_utf8_lossy(topic)))
         });
         Ok((definition.dead_letter_topic(), letters))
+    }
+
+    /// The single messages of a subscription, and its topics. The caller must be able to read those, and with
+    /// `Operation::Alter` to change the subscription.
+    #[doc(hidden)]
+    pub async fn subscription_messages(
+        &self,
+        user: Option<&UserBroker>,
+        name: &GroupName,
+        operation: Operation,
+    ) -> Result<(QueueMessages, BTreeSet<TopicName>)> {
+        let is_change = operation == Operation::Alter;
+        let first = if is_change {
+            Operation::Describe
+        } else {
+            operation
+        };
+        let definition = self.definition(user, first, name).await?;
+        if is_change {
+            check_managing(user, operation, &definition)?;
+        }
+        if let Some(user) = user {
+            user.check_reads(&definition.settings.topics)?;
+        }
+        let messages = self.queue_messages(definition.queue);
+        Ok((messages, definition.settings.topics))
     }
 
     /// For each partition of the dead-letter topic, the offset below which all letters are redriven.

@@ -20,6 +20,7 @@ mod balance;
 pub mod classic;
 pub mod consumer;
 mod poll;
+mod removed;
 mod schedule;
 mod share;
 mod state;
@@ -31,6 +32,7 @@ mod upkeep;
 use std::collections::BTreeMap;
 
 pub use poll::{Answer, Assigned, Poll, Refusal, Start};
+pub use removed::{REMOVED_RUNS, Removed};
 pub use schedule::{ScheduleFailure, ScheduleProgress};
 pub use state::{Change, Group, MemberId, Offsets};
 pub use subscription::Subscription;

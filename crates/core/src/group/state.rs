@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::classic::{self, Classic};
 use super::consumer::{Claims, Consumer};
-use super::{ScheduleProgress, Start, Subscription};
+use super::{Removed, ScheduleProgress, Start, Subscription};
 use crate::types::{Offset, Partition, Timestamp, TopicId, TopicName};
 
 /// A member of a group. Written as 16 hexadecimal digits.
@@ -175,6 +175,9 @@ pub(super) struct Finished {
     /// What Kafka clients committed with these offsets.
     #[serde(rename = "m", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) metadata: BTreeMap<Partition, String>,
+    /// In the group of a queue's redrives, the letters that were handled one by one. From cluster level 3.
+    #[serde(rename = "r", default, skip_serializing_if = "Removed::is_empty")]
+    pub(super) removed: Removed,
     /// Since when nobody reads it.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(super) unused: Option<Timestamp>,
@@ -294,7 +297,10 @@ impl Group {
             } => {
                 self.generation = *generation;
                 for (topic, partitions) in offsets {
-                    for partition in partitions.keys() {
+                    for (partition, offset) in partitions {
+                        if let Some(finished) = self.offsets.get_mut(topic) {
+                            finished.removed.forget(*partition, offset.0..u64::MAX);
+                        }
                         let shared = self.shared.get_mut(topic);
                         let slot = shared.and_then(|s| s.slots.get_mut(partition.0 as usize));
                         if let Some(slot) = slot {

@@ -200,14 +200,16 @@ impl Queue {
             let Some(mut bench) = self.bench(slot) else {
                 continue;
             };
-            let live = &mut bench.share.live;
+            let live = &bench.share.live;
             let Some(free) = live.free.first().cloned() else {
                 continue;
             };
             let wanted = window.saturating_sub(live.leased).min(*left).min(room) as u64;
             let most = wanted + u64::from(live.ahead);
-            let end = free.end.min(live.end.unwrap_or(u64::MAX));
-            let offsets = free.start..end.min(free.start.saturating_add(most));
+            let limit = free.start.saturating_add(most);
+            let limit = limit.min(live.end.unwrap_or(u64::MAX));
+            let offsets = free.start..bench.share.free_end(limit);
+            let live = &mut bench.share.live;
             // Where nobody knows what there is, nothing is counted on.
             if live.end.is_some() {
                 *left -= wanted.min(offsets.end - offsets.start) as usize;
@@ -425,13 +427,14 @@ impl Bench<'_> {
             false => live.end.max(Some(found.end.0)),
         };
         // A stretch that is all gap continues behind those that others have reserved. Otherwise concurrent
-        // consumers would cross a long gap a few offsets at a time.
+        // consumers would cross a long gap a few offsets at a time. Where keys are ordered, nothing may be left out.
         let first = found
             .messages
             .first()
             .map_or(found.to, |first| first.offset);
         let rest = live.free.last().map_or(u64::MAX, |rest| rest.start);
-        let gap = match look.offsets.end <= first.0.min(rest) && rest < found.to.0 {
+        let is_gap = look.offsets.end <= first.0.min(rest) && rest < found.to.0;
+        let gap = match is_gap && !self.settings.key_ordered {
             true => std::mem::replace(&mut look.offsets, rest..rest),
             false => 0..0,
         };
@@ -460,6 +463,9 @@ impl Bench<'_> {
             }
             if end <= offset {
                 break;
+            }
+            if self.share.is_finished(offset..offset + 1) {
+                continue;
             }
             let key = message.key.filter(|_| self.settings.key_ordered);
             let key = key.map_or(0, |key| key.max(1));
@@ -498,6 +504,13 @@ impl Bench<'_> {
         if !stopped && next < end {
             step(Step::Expired, next..end);
             next = end;
+        }
+        if let Some(missing) = steps.get_mut(&Step::Expired) {
+            // Finished messages were skipped like missing ones.
+            for range in std::mem::take(missing).iter() {
+                let unseen = self.share.unseen.within(range.clone());
+                unseen.for_each(|part| missing.insert(part));
+            }
         }
         look.offsets = next..look.offsets.end.max(next);
         self.share.live.ahead = match &passed {

@@ -415,7 +415,7 @@ impl Bench<'_> {
             }
         } else {
             self.share.live.looking -= 1;
-            self.share.live.free.insert(look.offsets.clone());
+            self.share.free_unseen(look.offsets.clone());
         }
         self.settle();
     }

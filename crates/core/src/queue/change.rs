@@ -47,7 +47,7 @@ pub enum Step {
     Released,
     /// It was given back for so many milliseconds. With the time of the wall clock at which they are over.
     Paused(u64, Timestamp),
-    /// It is finished: a consumer accepted it, or compaction removed it.
+    /// It is finished: a consumer accepted it, it was cancelled, or compaction removed it.
     Accepted,
     /// It is not delivered again.
     Died(Cause),

@@ -14,10 +14,10 @@
 mod acknowledge;
 mod acquire;
 mod agenda;
+mod cancel;
 mod change;
 mod describe;
 mod prepared;
-mod ranges;
 mod settings;
 mod share;
 mod state;
@@ -25,12 +25,13 @@ mod state;
 mod tests;
 mod token;
 
+pub use crate::types::Ranges;
 pub use acknowledge::{Action, DeadLetter, LockLost};
 pub use acquire::{Candidate, Found, Lease, Read, Reservation};
+pub use cancel::{Cancellation, Outlook};
 pub use change::{Cause, Change, Step};
 pub use describe::{Counts, Standing};
 pub use prepared::{Prepared, Undecided};
-pub use ranges::Ranges;
 pub use settings::Settings;
 pub use state::Queue;
 pub use token::{InvalidToken, Slot, Token};

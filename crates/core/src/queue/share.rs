@@ -1,6 +1,7 @@
 //! What a queue knows of one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -204,6 +205,33 @@ impl Share {
         let end = self.live.end.unwrap_or(u64::MAX);
         let first = self.live.free.first();
         first.is_some_and(|range| range.start < end)
+    }
+
+    /// Whether none of these messages is still to be delivered.
+    pub(super) fn is_finished(&self, offsets: Range<u64>) -> bool {
+        self.unseen.within(offsets.clone()).next().is_none()
+            && self.open.range(offsets).next().is_none()
+    }
+
+    /// Where the first free stretch ends, at `limit` at the latest. It leads across finished messages, so that
+    /// cancelled ones do not break a backlog into small reads.
+    pub(super) fn free_end(&self, limit: u64) -> u64 {
+        let mut free = self.live.free.within(0..limit);
+        let mut end = free.next().map_or(limit, |first| first.end);
+        for next in free {
+            if !self.is_finished(end..next.start) {
+                break;
+            }
+            end = next.end;
+        }
+        end
+    }
+
+    /// Offers those of the offsets to consumers that are still unseen.
+    pub(super) fn free_unseen(&mut self, offsets: Range<u64>) {
+        for range in self.unseen.within(offsets) {
+            self.live.free.insert(range);
+        }
     }
 
     /// Whether no unfinished message of that key stands before this one.

@@ -399,11 +399,7 @@ impl Queue {
         {
             self.agenda.passed.pop_first();
             if let Some(mut bench) = self.bench(slot) {
-                let unseen = bench.share.unseen.iter();
-                let within = unseen.map(|range| range.start.max(start)..range.end.min(end));
-                for range in within.filter(|range| !range.is_empty()) {
-                    bench.share.live.free.insert(range);
-                }
+                bench.share.free_unseen(start..end);
                 bench.settle();
             }
         }

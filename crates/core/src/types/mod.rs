@@ -12,6 +12,7 @@ mod human;
 pub mod limits;
 mod name;
 mod position;
+mod ranges;
 mod secret;
 mod settings;
 mod tier;
@@ -35,6 +36,7 @@ pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
 };
+pub use ranges::Ranges;
 pub use secret::Secret;
 pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,

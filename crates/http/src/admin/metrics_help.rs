@@ -88,8 +88,11 @@ const HELP: &[(&str, &str)] = &[
     ),
     (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
     (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
+    (QUEUE_CANCELLED, "Messages cancelled through this node."),
     (QUEUE_DIED, "Messages that became dead letters."),
+    (QUEUE_DISCARDED, "Dead letters discarded through this node."),
     (QUEUE_MESSAGES, "Messages of a queue, by state."),
+    (QUEUE_REDRIVEN, "Dead letters redriven through this node."),
     (RECORDS_IN, "Records appended."),
     (RECORDS_OUT, "Records returned to readers."),
     (

@@ -3,6 +3,7 @@
 mod event_id;
 pub(super) mod group_sse;
 pub(super) mod groups;
+pub(super) mod messages;
 pub(super) mod offsets;
 pub(super) mod queues;
 pub(super) mod transactions;

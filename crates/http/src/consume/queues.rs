@@ -317,7 +317,7 @@ pub(crate) async fn acquire(
     Ok(json_response(body.unwrap_or_else(|_| out.into())))
 }
 
-fn json_response(body: Body) -> Response {
+pub(super) fn json_response(body: Body) -> Response {
     let mut response = Response::new(body);
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
@@ -423,7 +423,7 @@ pub(crate) struct LettersParams {
 ///
 /// The `dead-letter-*` headers give each one's source, delivery count and reason. If several queues share a
 /// dead-letter topic, the newest 100,000 records of each partition are searched. The list includes
-/// the messages whose reject has returned.
+/// the messages whose reject has returned, and leaves out letters that were discarded or redriven one by one.
 #[utoipa::path(get, path = "/v1/queues/{group}/dead-letters", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), LettersParams, ValuesHeader),
     responses(

@@ -2,6 +2,7 @@
 
 mod acknowledging;
 mod acquiring;
+mod cancelling;
 mod gaps;
 mod keeping;
 mod preparing;

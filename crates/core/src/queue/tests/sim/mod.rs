@@ -87,7 +87,7 @@ const PATHS: [&str; 19] = [
 
 /// Random numbers from a seed (SplitMix64).
 #[derive(Debug, Clone)]
-struct Rng(u64);
+pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
     fn next(&mut self) -> u64 {
@@ -98,16 +98,16 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    fn below(&mut self, n: u64) -> u64 {
+    pub(super) fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
-    fn percent(&mut self, chance: u64) -> bool {
+    pub(super) fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 
     /// One of them, taken out.
-    fn draw<T>(&mut self, from: &mut Vec<T>) -> Option<T> {
+    pub(super) fn draw<T>(&mut self, from: &mut Vec<T>) -> Option<T> {
         let count = from.len() as u64;
         (0 < count).then(|| from.swap_remove(self.below(count) as usize))
     }

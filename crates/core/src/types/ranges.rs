@@ -12,13 +12,13 @@ pub struct Ranges(Vec<Range<u64>>);
 
 impl Ranges {
     /// Every offset from `start` on.
-    pub(super) fn from(start: u64) -> Self {
+    pub(crate) fn from(start: u64) -> Self {
         let mut all = Self::default();
         all.insert(start..u64::MAX);
         all
     }
 
-    pub(super) fn insert(&mut self, range: Range<u64>) {
+    pub(crate) fn insert(&mut self, range: Range<u64>) {
         if range.is_empty() {
             return;
         }
@@ -32,7 +32,7 @@ impl Ranges {
     }
 
     /// Returns how many offsets of the range were there.
-    pub(super) fn remove(&mut self, range: Range<u64>) -> u64 {
+    pub(crate) fn remove(&mut self, range: Range<u64>) -> u64 {
         let first = self.0.partition_point(|known| known.end <= range.start);
         let last = self.0.partition_point(|known| known.start < range.end);
         if range.is_empty() || last <= first {
@@ -49,31 +49,48 @@ impl Ranges {
         removed
     }
 
-    pub(super) fn contains(&self, offset: u64) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, offset: u64) -> bool {
         let at = self.0.partition_point(|known| known.end <= offset);
         self.0.get(at).is_some_and(|known| known.start <= offset)
     }
 
-    pub(super) fn first(&self) -> Option<&Range<u64>> {
+    /// Whether removing the offset would make two ranges of one.
+    pub(crate) fn is_split_by(&self, offset: u64) -> bool {
+        let around = offset.saturating_sub(1)..offset.saturating_add(2);
+        let first = self.within(around).next();
+        first.is_some_and(|range| length(&range) == 3)
+    }
+
+    /// The parts that lie within `range`.
+    #[doc(hidden)]
+    pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let first = self.0.partition_point(|known| known.end <= range.start);
+        let parts = self.0[first..].iter();
+        let parts = parts.map(move |known| known.start.max(range.start)..known.end.min(range.end));
+        parts.take_while(|part| !part.is_empty())
+    }
+
+    pub(crate) fn first(&self) -> Option<&Range<u64>> {
         self.0.first()
     }
 
-    pub(super) fn last(&self) -> Option<&Range<u64>> {
+    pub(crate) fn last(&self) -> Option<&Range<u64>> {
         self.0.last()
     }
 
     /// The range that begins there.
-    pub(super) fn beginning_at(&self, start: u64) -> Option<&Range<u64>> {
+    pub(crate) fn beginning_at(&self, start: u64) -> Option<&Range<u64>> {
         let at = self.0.partition_point(|known| known.start < start);
         self.0.get(at).filter(|known| known.start == start)
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Range<u64>> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Range<u64>> {
         self.0.iter()
     }
 
     /// Number of offsets.
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.0.iter().map(length).sum()
     }
 }

@@ -1,0 +1,296 @@
+//! Single messages of a queue: cancelling one, and listing those that are delayed.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{find, keep};
+use crate::coordinators::question;
+use crate::{Broker, FetchError, GroupError};
+use pilgrimage_core::queue::{Cancellation, Outlook, Position};
+use pilgrimage_core::record::{StoredRecord, due};
+use pilgrimage_core::telemetry::QUEUE_CANCELLED;
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+
+/// The cluster level that has the requests and the stored state of single messages.
+pub(super) const LEVEL: u32 = 3;
+/// Bytes of records that one page of delayed messages reads, and of one read.
+const PAGE_BYTES: usize = 8 * 1024 * 1024;
+const READ_BYTES: usize = 256 * 1024;
+/// Most requests of one page to the coordinator.
+const PAGE_STEPS: usize = 256;
+/// Most delayed messages, and most unseen ranges, in one of its responses.
+const STRETCH: usize = 1_000;
+
+/// Why an operation on single messages failed.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum MessageError {
+    /// There is no such message or dead letter, or the message is finished.
+    #[error("{0}")]
+    NotFound(String),
+    /// A consumer has the message.
+    #[error(
+        "message {0} is in flight; it can be cancelled once it is released or its lock expires"
+    )]
+    InFlight(String),
+    /// The queue cannot remember more cancelled messages or removed dead letters.
+    #[error("{0}")]
+    Full(String),
+    /// The cluster's upgrade is not finalized.
+    #[error(
+        "operations on single messages need cluster level 3: run `pilgrimage cluster finalize`"
+    )]
+    NotFinalized,
+    /// The queue or a topic failed.
+    #[error(transparent)]
+    Queue(#[from] GroupError),
+}
+
+impl MessageError {
+    /// The code on the wire.
+    pub fn code(&self) -> Code {
+        match self {
+            Self::NotFound(_) => Code::RecordNotFound,
+            Self::InFlight(_) | Self::NotFinalized => Code::Conflict,
+            Self::Full(_) => Code::LimitReached,
+            Self::Queue(error) => error.code(),
+        }
+    }
+}
+
+impl From<FetchError> for MessageError {
+    fn from(error: FetchError) -> Self {
+        Self::Queue(error.into())
+    }
+}
+
+/// A message that is due later.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DelayedMessage {
+    /// The topic.
+    pub topic: TopicName,
+    /// The partition.
+    pub partition: Partition,
+    /// The message.
+    pub record: StoredRecord,
+    /// When it is due.
+    pub due: Timestamp,
+    /// Its deliveries so far.
+    pub attempts: u32,
+}
+
+/// Delayed messages by topic, partition and offset. A page may be short or empty although there are more.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DelayedPage {
+    /// The messages.
+    pub messages: Vec<DelayedMessage>,
+    /// Where the next page begins; none after the last.
+    pub next: Option<(TopicName, Partition, Offset)>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Cancel(GroupName, Position);
+
+question!(
+    Cancel,
+    "/queue/cancel",
+    Cancellation,
+    |asked, desk| {
+        let now = desk.now;
+        let queue = find(desk, &asked.0)?;
+        let (outcome, changes) = queue.cancel(asked.1, now)?;
+        // The next message of its key may be free now.
+        let stirs = queue.settings().key_ordered && !changes.is_empty();
+        keep(desk, asked.0, changes, stirs);
+        Ok(outcome)
+    },
+    confirmed
+);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindDelayed(GroupName, Position);
+
+question!(
+    FindDelayed,
+    "/queue/delayed",
+    Option<Outlook>,
+    |asked, desk| {
+        let (now, wall) = (desk.now, desk.wall);
+        Ok(find(desk, &asked.0)?.outlook(asked.1, STRETCH, now, wall))
+    }
+);
+
+/// The single messages and dead letters of one queue.
+#[derive(Debug, Clone)]
+pub struct QueueMessages {
+    pub(super) broker: Broker,
+    pub(super) queue: GroupName,
+}
+
+impl Broker {
+    /// The operations on single messages of a queue.
+    pub fn queue_messages(&self, queue: GroupName) -> QueueMessages {
+        let broker = self.clone();
+        QueueMessages { broker, queue }
+    }
+}
+
+impl QueueMessages {
+    pub(super) async fn is_finalized(&self) -> bool {
+        let node = self.broker.node();
+        LEVEL <= node.store().catalog().level() || LEVEL <= node.latest_catalog().await.level()
+    }
+
+    pub(super) async fn check_level(&self) -> Result<(), MessageError> {
+        match self.is_finalized().await {
+            true => Ok(()),
+            false => Err(MessageError::NotFinalized),
+        }
+    }
+
+    /// The partitions that the queue consumes, with the ids of their topics.
+    async fn partitions(&self) -> Result<BTreeMap<(TopicName, Partition), TopicId>, MessageError> {
+        self.check_level().await?;
+        let mut partitions = BTreeMap::new();
+        for name in self.broker.queue_settings(&self.queue).await?.topics {
+            let topic = self.broker.node().known_topic(&name).await;
+            if let Some(topic) = topic.map_err(GroupError::from)? {
+                let all = (0..topic.entry.settings.partitions).map(Partition);
+                partitions.extend(all.map(|at| ((name.clone(), at), topic.entry.id)));
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Cancels a waiting or delayed message, so that this queue never delivers it. The record stays in its topic.
+    ///
+    /// # Errors
+    /// [`MessageError::InFlight`]; [`MessageError::NotFound`], also if it was cancelled before.
+    pub async fn cancel(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<(), MessageError> {
+        let name = format!("{topic}/{partition}:{offset}");
+        let missing = |why| MessageError::NotFound(format!("cannot cancel message {name}: {why}"));
+        let id = self.partitions().await?.remove(&(topic.clone(), partition));
+        let id = id.ok_or_else(|| missing("no such partition is consumed"))?;
+        // Otherwise a later record would be cancelled before it is written.
+        let (start, end) = self.broker.confirmed_bounds(topic, partition).await?;
+        if !(start..end).contains(&offset) {
+            return Err(missing("the partition has no such offset"));
+        }
+        let position = Position {
+            topic: id,
+            partition,
+            offset,
+        };
+        let cancel = Cancel(self.queue.clone(), position);
+        match self.broker.consult(&self.queue, cancel).await? {
+            Cancellation::Cancelled => {
+                metrics::counter!(QUEUE_CANCELLED).increment(1);
+                Ok(())
+            }
+            Cancellation::InFlight => Err(MessageError::InFlight(name)),
+            Cancellation::Finished => Err(missing("it is already accepted, dead or cancelled")),
+            Cancellation::TooScattered => Err(MessageError::Full(format!(
+                "cannot cancel message {name}: too many in its partition are cancelled ahead of the consumers"
+            ))),
+        }
+    }
+
+    /// Up to `limit` messages that are scheduled for later or were released with a delay, from the start or from the
+    /// [`next`](DelayedPage::next) of a page.
+    ///
+    /// # Errors
+    /// See [`MessageError`].
+    pub async fn delayed(
+        &self,
+        from: Option<(TopicName, Partition, Offset)>,
+        limit: usize,
+    ) -> Result<DelayedPage, MessageError> {
+        let (mut partitions, mut first) = (self.partitions().await?, Offset::ZERO);
+        if let Some((topic, partition, offset)) = from {
+            let key = (topic, partition);
+            partitions = partitions.split_off(&key);
+            if partitions.contains_key(&key) {
+                first = offset;
+            }
+        }
+        let (mut page, mut steps, mut bytes) = (DelayedPage::default(), 0, 0);
+        for ((topic, partition), id) in partitions {
+            let mut at = std::mem::replace(&mut first, Offset::ZERO);
+            let (start, end) = self.broker.bounds(&topic, partition).await?;
+            loop {
+                at = at.max(start);
+                if limit.max(1) <= page.messages.len() || PAGE_STEPS <= steps || PAGE_BYTES <= bytes
+                {
+                    page.next = Some((topic, partition, at));
+                    return Ok(page);
+                }
+                steps += 1;
+                let position = Position {
+                    topic: id,
+                    partition,
+                    offset: at,
+                };
+                let room = limit.max(1) - page.messages.len();
+                let step = self.read_delayed(&topic, position, end, room, &mut page);
+                let (next, read) = step.await?;
+                bytes += read;
+                if end <= next || next <= at {
+                    break;
+                }
+                at = next;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Adds up to `room` messages of one read to the page. Returns where to go on, and the bytes that were read.
+    async fn read_delayed(
+        &self,
+        topic: &TopicName,
+        from: Position,
+        end: Offset,
+        mut room: usize,
+        page: &mut DelayedPage,
+    ) -> Result<(Offset, usize), MessageError> {
+        let (broker, request) = (&self.broker, FindDelayed(self.queue.clone(), from));
+        let outlook = broker.consult(&self.queue, request).await?;
+        let first = outlook.as_ref().and_then(Outlook::first);
+        let Some((outlook, first)) = outlook.zip(first.filter(|first| *first < end)) else {
+            return Ok((end, 0));
+        };
+        let read = broker.records_from(topic, from.partition, first.into(), READ_BYTES);
+        let (records, next) = match read.await {
+            Ok(read) => read,
+            Err(error) => return Ok((error.goes_on().ok_or(error)?, 0)),
+        };
+        let bytes = records.iter().map(|it| it.record.size() + 64).sum();
+        let (now, next) = (broker.node().now(), next.offset.min(outlook.until));
+        for record in records.into_iter().take_while(|it| it.offset < next) {
+            let headers = record.record.headers.iter();
+            let times = headers.filter_map(|(name, value)| due(name, value, record.timestamp));
+            let Some((due, attempts)) = outlook.delay(record.offset, times.max(), now) else {
+                continue;
+            };
+            if room == 0 {
+                return Ok((record.offset, bytes));
+            }
+            room -= 1;
+            page.messages.push(DelayedMessage {
+                topic: topic.clone(),
+                partition: from.partition,
+                record,
+                due,
+                attempts,
+            });
+        }
+        Ok((next, bytes))
+    }
+}

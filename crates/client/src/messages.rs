@@ -1,0 +1,125 @@
+//! Single messages and dead letters of a queue or a subscription.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+
+use super::{Client, ClientError};
+use pilgrimage_api::v1::{
+    ChosenLetters, ChosenLettersFields, DeadLetterId, DelayedMessages, Discarded, HEADER_VALUES,
+    Redriven,
+};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, limits};
+
+/// The additional time for each dead letter of a request: they are redriven one after another.
+const LETTER_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The single messages and dead letters of one queue or subscription.
+#[derive(Debug, Clone)]
+pub struct Messages {
+    client: Client,
+    path: String,
+}
+
+impl Client {
+    /// The operations on single messages of a queue.
+    pub fn queue_messages(&self, queue: &GroupName) -> Messages {
+        let (client, path) = (self.clone(), format!("/v1/queues/{queue}"));
+        Messages { client, path }
+    }
+
+    /// The operations on single messages of a push subscription.
+    pub fn subscription_messages(&self, name: &GroupName) -> Messages {
+        let (client, path) = (self.clone(), format!("/v1/subscriptions/{name}"));
+        Messages { client, path }
+    }
+}
+
+impl Messages {
+    /// Cancels a waiting or delayed message. Its record stays in the topic.
+    ///
+    /// # Errors
+    /// `conflict` while it is in flight; `record_not_found` if it is finished, also by an earlier cancellation; any
+    /// [`ClientError`].
+    pub async fn cancel(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<(), ClientError> {
+        let path = format!("{}/messages/{topic}/{partition}/{offset}", self.path);
+        let call = self.client.request(Method::DELETE, &path);
+        call.answer().await.map(drop)
+    }
+
+    /// The first `limit` delayed messages by topic, partition and offset, with their due times.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn delayed(&self, limit: usize) -> Result<DelayedMessages, ClientError> {
+        let mut all = self.delayed_page(limit, None).await?;
+        while all.messages.len() < limit
+            && let Some(token) = all.next_page_token.take()
+        {
+            let page = self.delayed_page(limit - all.messages.len(), Some(&token));
+            let page = page.await?;
+            all.messages.extend(page.messages);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all)
+    }
+
+    /// One page of delayed messages, which may be short although there are more.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn delayed_page(
+        &self,
+        limit: usize,
+        token: Option<&str>,
+    ) -> Result<DelayedMessages, ClientError> {
+        let (path, limit) = (
+            format!("{}/delayed", self.path),
+            limit.min(limits::PAGE_MAX),
+        );
+        let call = self.client.request(Method::GET, &path).with(|mut call| {
+            if self.client.exact_values {
+                call = call.header(HEADER_VALUES, "exact");
+            }
+            call.query(&[("limit", limit)])
+                .query(&[("page_token", token)])
+        });
+        call.json().await
+    }
+
+    /// Sends up to 1,000 chosen dead letters back to their topics, each once.
+    ///
+    /// # Errors
+    /// `record_not_found` if one is not a dead letter of this queue or subscription; any [`ClientError`]. A retry is
+    /// safe.
+    pub async fn redrive(&self, letters: &[DeadLetterId]) -> Result<Redriven, ClientError> {
+        self.on_letters("redrive", letters).await
+    }
+
+    /// Discards up to 1,000 chosen dead letters, which are then no longer listed or redriven.
+    ///
+    /// # Errors
+    /// As [`redrive`](Self::redrive).
+    pub async fn discard(&self, letters: &[DeadLetterId]) -> Result<Discarded, ClientError> {
+        self.on_letters("discard", letters).await
+    }
+
+    async fn on_letters<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        letters: &[DeadLetterId],
+    ) -> Result<T, ClientError> {
+        let path = format!("{}/dead-letters/{action}", self.path);
+        let wait = LETTER_TIMEOUT.saturating_mul(letters.len() as u32);
+        let letters = letters.to_vec();
+        let body = ChosenLetters::from(ChosenLettersFields { letters });
+        let call = self.client.request(Method::POST, &path).waiting(wait);
+        call.with(|call| call.json(&body)).json().await
+    }
+}

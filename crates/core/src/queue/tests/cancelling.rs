@@ -1,0 +1,198 @@
+//! Cancelling single messages, and finding the delayed ones.
+
+use super::sim::Rng;
+use super::*;
+use Cancellation::{Cancelled, Finished, InFlight, TooScattered};
+
+const LATER: Timestamp = Timestamp(NOON.0 + 60_000);
+
+fn position(offset: u64) -> Position {
+    Position {
+        topic: TOPIC,
+        partition: P0,
+        offset: Offset(offset),
+    }
+}
+
+impl Bed {
+    fn cancel(&mut self, offset: u64) -> Cancellation {
+        let (outcome, changes) = self.queue.cancel(position(offset), self.now).unwrap();
+        self.write(changes);
+        outcome
+    }
+
+    /// The delayed messages, found in stretches of one.
+    fn delayed(&self) -> Vec<(u64, Timestamp, u32)> {
+        let (mut found, mut from) = (Vec::new(), 0);
+        while from < self.logs[0].end {
+            let outlook = self.queue.outlook(position(from), 1, self.now, self.wall);
+            let outlook = outlook.unwrap();
+            for (offset, message) in self.logs[0].messages.range(from..outlook.until.0) {
+                let delay = outlook.delay(message.offset, message.deliver_at, self.wall);
+                assert!(delay.is_none() || outlook.first().unwrap() <= message.offset);
+                found.extend(delay.map(|(due, attempt)| (*offset, due, attempt)));
+            }
+            from = outlook.until.0;
+        }
+        found
+    }
+}
+
+#[test]
+fn a_message_is_cancelled_unless_it_is_in_flight_or_finished() {
+    let mut bed = Bed::with(settings(), 7);
+    let leases = bed.take(4);
+    bed.say(leases[0].token, Action::Accept).unwrap();
+    bed.say(leases[1].token, reject("no")).unwrap();
+    bed.say(leases[2].token, release(Some(5))).unwrap();
+    assert_eq!(
+        [0, 1, 2, 3, 5, 5].map(|offset| bed.cancel(offset)),
+        [Finished, Finished, Cancelled, InFlight, Cancelled, Finished]
+    );
+    assert_eq!(bed.taken(10), [(4, 1), (6, 1)]);
+
+    bed.pass(bed.queue.settings().lock_ms.into());
+    assert_eq!(bed.cancel(3), Cancelled);
+    assert_eq!(bed.say(leases[3].token, release(None)), Err(LockLost));
+}
+
+#[test]
+fn a_message_that_a_transaction_holds_is_in_flight_beyond_its_lock() {
+    let mut bed = Bed::with(settings(), 1);
+    let requests = [(bed.take(1)[0].token, Action::Accept)];
+    let changes = bed.queue.prepare(1, undecided(1), &requests, 0, NOON);
+    bed.write(changes);
+    bed.pass(3_600_000);
+    assert_eq!(bed.cancel(0), InFlight);
+}
+
+#[test]
+fn a_message_that_is_cancelled_while_a_consumer_reads_it_is_not_delivered() {
+    let mut bed = Bed::with(settings(), 3);
+    let reserved = bed.reserve(3).unwrap();
+    assert_eq!(bed.cancel(1), Cancelled);
+    let offsets: Vec<u64> = bed
+        .acquire(&reserved)
+        .iter()
+        .map(|it| it.offset.0)
+        .collect();
+    assert_eq!(offsets, [0, 2]);
+    assert_eq!(bed.counts(), json!({"in_flight": 2, "finished_ahead": 1}));
+}
+
+#[test]
+fn delayed_messages_are_found_before_and_after_a_consumer_has_reached_them() {
+    let mut bed = Bed::with(settings(), 1);
+    for _ in 0..4 {
+        bed.logs[0].append(None, Some(LATER));
+    }
+    bed.cancel(2);
+    let scheduled = [(1, LATER, 0), (3, LATER, 0), (4, LATER, 0)];
+    assert_eq!(bed.delayed(), scheduled);
+    let token = bed.take(10)[0].token;
+    assert_eq!(bed.delayed(), scheduled);
+    bed.say(token, release(Some(5))).unwrap();
+    assert_eq!(bed.delayed()[0], (0, Timestamp(NOON.0 + 5), 1));
+    bed.pass(60_000);
+    assert_eq!(bed.delayed(), []);
+}
+
+#[test]
+fn the_gaps_among_unseen_messages_are_bounded() {
+    let mut queue = Queue::new(7, settings(), &shapes(TOPIC, 1_000), &[]).unwrap();
+    let mut cancel = |offset| queue.cancel(position(offset), 0).unwrap().0;
+    assert!((1..100).all(|gap| cancel(10 * gap) == Cancelled));
+    assert_eq!([5, 11].map(cancel), [TooScattered, Cancelled]);
+}
+
+/// What may become of the messages of one partition.
+#[derive(Default)]
+struct Model {
+    unfinished: BTreeMap<u64, Option<u64>>,
+    in_flight: Vec<Lease>,
+}
+
+impl Model {
+    fn delivered(&mut self, leases: Vec<Lease>, key_ordered: bool, seed: u64) {
+        for lease in leases {
+            let key = self.unfinished.get(&lease.offset.0);
+            assert!(key.is_some(), "seed {seed}: {lease:?} is finished");
+            let mut earlier = self.unfinished.range(..lease.offset.0);
+            let is_first = earlier.all(|(_, other)| Some(other) != key);
+            assert!(is_first || !key_ordered, "seed {seed}: {lease:?} overtakes");
+            self.in_flight.push(lease);
+        }
+    }
+}
+
+#[test]
+fn exactly_the_messages_that_were_not_cancelled_are_delivered_whatever_happens() {
+    for seed in 0..300 {
+        let (mut rng, key_ordered) = (Rng(seed), seed % 2 == 0);
+        let settings = Settings {
+            key_ordered,
+            max_deliveries: 1_000,
+            ..settings()
+        };
+        let (mut bed, mut model) = (Bed::new(settings, 1), Model::default());
+        for _ in 0..40 {
+            let key = Some(1 + rng.below(8));
+            let offset = bed.logs[0].append(key, rng.percent(20).then_some(LATER));
+            if rng.percent(15) {
+                bed.logs[0].messages.remove(&offset);
+            } else {
+                model.unfinished.insert(offset, key);
+            }
+        }
+        let mut reserved = Vec::new();
+        for _ in 0..100 {
+            match rng.below(10) {
+                0..3 => {
+                    let offset = rng.below(40);
+                    let expected = match model.in_flight.iter().any(|it| it.offset.0 == offset) {
+                        true => InFlight,
+                        false if !bed.logs[0].messages.contains_key(&offset) => continue,
+                        false => model
+                            .unfinished
+                            .remove(&offset)
+                            .map_or(Finished, |_| Cancelled),
+                    };
+                    assert_eq!(bed.cancel(offset), expected, "seed {seed}");
+                }
+                3..5 => reserved.extend(bed.reserve(1 + rng.below(6) as usize)),
+                5..7 => match rng.draw(&mut reserved) {
+                    Some(one) if rng.percent(20) => bed.queue.abandon(&one.0),
+                    Some(one) => model.delivered(bed.acquire(&one), key_ordered, seed),
+                    None => {}
+                },
+                7..9 => {
+                    if let Some(lease) = rng.draw(&mut model.in_flight) {
+                        let mut action = release(Some(0));
+                        if rng.percent(70) {
+                            model.unfinished.remove(&lease.offset.0);
+                            action = Action::Accept;
+                        }
+                        bed.say(lease.token, action).unwrap();
+                    }
+                }
+                _ => {
+                    bed.queue = serde_json::from_value(durable(&bed.shadow)).unwrap();
+                    bed.queue.resume(bed.now, bed.wall);
+                    reserved.clear();
+                }
+            }
+        }
+        loop {
+            for lease in std::mem::take(&mut model.in_flight) {
+                model.unfinished.remove(&lease.offset.0);
+                bed.say(lease.token, Action::Accept).unwrap();
+            }
+            bed.pass(60_000);
+            model.delivered(bed.take(5), key_ordered, seed);
+            if model.in_flight.is_empty() {
+                break;
+            }
+        }
+        assert_eq!(model.unfinished, BTreeMap::new(), "seed {seed}");
+    }
+}
