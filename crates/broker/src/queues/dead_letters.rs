@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{find, keep};
 use crate::coordinators::error::Denial;
@@ -60,7 +60,7 @@ pub(crate) async fn run(broker: WeakBroker, coordinator: Coordinator) {
         tokio::select! {
             () = stop.cancelled() => return,
             changed = stirred.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(LOOK).then(|()| coordinator.chores()) => {}
         }
     }
 }

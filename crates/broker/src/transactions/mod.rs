@@ -537,7 +537,7 @@ pub(super) async fn run(broker: WeakBroker, coordinator: Coordinator) {
                 before.insert(key);
                 continue;
             }
-            _ = looks.tick() => {}
+            _ = async { coordinator.chores().await; looks.tick().await } => {}
         }
         // The partition went to another node.
         if stirred.has_changed().is_err() {

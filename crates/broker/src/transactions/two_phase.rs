@@ -212,7 +212,7 @@ pub(crate) async fn run(broker: WeakBroker, coordinator: Coordinator) {
         drop(broker);
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK) => {}
+            () = async { tokio::time::sleep(LOOK).await; coordinator.chores().await } => {}
         }
     }
 }

@@ -354,6 +354,12 @@ impl Queue {
         [timer, scheduled, reserved].into_iter().flatten().min()
     }
 
+    /// Whether messages are dying, or held for a transaction.
+    #[doc(hidden)]
+    pub fn has_chores(&self) -> bool {
+        !self.agenda.dying.is_empty() || !self.prepared.is_empty()
+    }
+
     /// Moves the clocks.
     pub(super) fn pass(&mut self, now: u64, wall: Timestamp) {
         self.agenda.now = now;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -37,6 +38,11 @@ impl Waiters {
             active: active.collect(),
             ..Self::default()
         }
+    }
+
+    /// Classic groups do not say when their next timeout is.
+    pub(super) fn due_in(&self) -> Option<Duration> {
+        (!self.active.is_empty()).then_some(Duration::ZERO)
     }
 
     /// Sends the decided replies when it is called with success; none if there are none.

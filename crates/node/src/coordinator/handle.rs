@@ -61,6 +61,7 @@ impl Keeping {
 pub struct Coordinator {
     pub(super) mailbox: mpsc::Sender<Work>,
     pub(super) stirred: watch::Receiver<u64>,
+    pub(super) chores: watch::Receiver<bool>,
 }
 
 impl Coordinator {
@@ -121,6 +122,13 @@ impl Coordinator {
     /// come or gone.
     pub fn stirred(&self) -> watch::Receiver<u64> {
         self.stirred.clone()
+    }
+
+    /// Returns when there is work for its background tasks: unfinished transactions, messages that are held for
+    /// one, or dead messages to copy. Also returns when the coordinator has ended. Safe to cancel.
+    #[doc(hidden)]
+    pub async fn chores(&self) {
+        let _ = self.chores.clone().wait_for(|has| *has).await;
     }
 
     /// Whether both are handles of one task.

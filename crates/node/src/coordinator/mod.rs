@@ -10,6 +10,7 @@
 //! The log stays short without compaction by key: now and then the task writes whole states again
 //! and trims what stands before the oldest one that is needed.
 
+mod alarm;
 mod audit;
 mod classic;
 mod desk;

@@ -83,9 +83,17 @@ impl Notes {
             }
             self.sent = None;
         }
-        let anew = self.file != Some(self.table.file());
-        let new = anew || !self.began || !fold.changed.is_empty();
-        new && self.due <= Instant::now()
+        self.has_news(fold) && self.due <= Instant::now()
+    }
+
+    fn has_news(&self, fold: &Fold) -> bool {
+        self.file != Some(self.table.file()) || !self.began || !fold.changed.is_empty()
+    }
+
+    /// How soon a note may be due, if nothing else changes.
+    pub(super) fn due_in(&self, fold: &Fold) -> Option<Duration> {
+        let is_open = self.sent.is_some() || self.has_news(fold);
+        is_open.then(|| self.due.saturating_duration_since(Instant::now()))
     }
 
     /// Whether requests have to wait for a note.

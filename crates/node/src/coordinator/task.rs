@@ -8,6 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::alarm::Alarm;
 use super::audit::{Audit, Folded};
 use super::classic::Waiters;
 use super::desk::Desk;
@@ -39,6 +40,7 @@ pub fn spawn(
 ) -> Coordinator {
     let (mailbox, requests) = mpsc::channel(limits::COORDINATOR_WAITING);
     let (stirring, stirred) = watch::channel(0);
+    let (has_chores, chores) = watch::channel(false);
     let restored_at = views.borrow().catalog.restored_at();
     let owner = Owner {
         restored_at,
@@ -51,6 +53,7 @@ pub fn spawn(
         stopwatch: Stopwatch::start(Instant::now()),
         requests,
         stirring,
+        has_chores,
         notes: Notes::new(table),
         shortened_to: 0,
     };
@@ -61,7 +64,11 @@ pub fn spawn(
             () = owner.run() => {}
         }
     });
-    Coordinator { mailbox, stirred }
+    Coordinator {
+        mailbox,
+        stirred,
+        chores,
+    }
 }
 
 struct Owner {
@@ -75,6 +82,7 @@ struct Owner {
     stopwatch: Stopwatch,
     requests: mpsc::Receiver<Work>,
     stirring: watch::Sender<u64>,
+    has_chores: watch::Sender<bool>,
     notes: Notes,
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
     shortened_to: u64,
@@ -100,8 +108,6 @@ struct Flight {
     stirs: bool,
 }
 
-/// How often time is looked at.
-const TICK: Duration = Duration::from_millis(100);
 /// Bytes that are read at a time from the log.
 pub(super) const READ_BYTES: usize = 4 * 1024 * 1024;
 /// How long it is waited between two looks at what is committed.
@@ -248,6 +254,7 @@ impl Owner {
                     if !self.serve(fold, end, role.epoch, &mut roles).await {
                         return;
                     }
+                    self.has_chores.send_replace(false);
                     self.notes.end(&self.partition).await;
                 }
                 Err(reason) => {
@@ -305,8 +312,7 @@ impl Owner {
         let mut waiters = Waiters::new(&fold);
         let mut is_to_shorten = false;
         let (mut audit, mut audited) = (Audit::begin(), None);
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut alarm = Alarm::new();
         // Read after the lead was taken: a topic that an older view lacks would count as deleted.
         gathered.take_each(self.look_at_topics(&mut fold, true));
         // Whoever waits has been turned away, or waits for news of the old leader's time.
@@ -389,7 +395,7 @@ impl Owner {
                     gathered.take_each(entries);
                 }
                 // Before requests, of which there may always be one more: those who died are missed in time.
-                _ = ticks.tick() => {
+                () = alarm.rings() => {
                     let seen = self.seen.clone();
                     let kept = |id| match seen.topic_by_id(id) {
                         Some(topic) => topic.settings.kept_ms(),
@@ -404,6 +410,11 @@ impl Owner {
                     gathered.take_each(desk.entries);
                     gathered.hold(waiters.take_replies(), &mut flight);
                     is_to_shorten = true;
+                    let chores = fold.has_chores();
+                    self.has_chores.send_if_modified(|had| std::mem::replace(had, chores) != chores);
+                    let note = self.notes.due_in(&fold).filter(|_| end != Offset::ZERO);
+                    alarm.set([fold.due_in(self.now()), waiters.due_in(), note]);
+                    continue;
                 }
                 work = self.requests.recv(), if !gathered.is_full() && !self.notes.are_late(&fold) => {
                     let Some(work) = work else { return false };
@@ -415,6 +426,7 @@ impl Owner {
                 }
                 folded = audit.folded(&self.partition), if audited.is_none() => audited = folded,
             }
+            alarm.hasten();
         }
     }
 
