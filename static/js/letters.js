@@ -6,6 +6,7 @@ import { button, field, gauge, h, painted, table, toast } from "./dom.js";
 import { count, plural, shortTime } from "./format.js";
 import { redriveGroup } from "./groups.js";
 import { pages } from "./read.js";
+import { removals, withoutRemoved } from "./single_messages.js";
 import { recordHead, recordLine, valueCell } from "./record.js";
 
 /** The newest letters of each partition that are looked at. */
@@ -68,7 +69,8 @@ export function letterBox() {
     const redriven = isKnown ? await api.group(redriveGroup(queue), signal) : { offsets: [] };
     const back = new Map(redriven.offsets.filter((at) => at.topic === topic).map((at) => [at.partition, at.offset]));
     const now = JSON.stringify([topic, partitions.map((p) => [p.log_start, p.high_watermark]), ...back]);
-    if (now === seen) return box;
+    const version = `${now} ${removals()}`;
+    if (version === seen) return box;
     const read = await Promise.all(partitions.map(async ({ partition, log_start: start, high_watermark: end }) => {
       const from = Math.max(start, end - MOST);
       const more = Math.max(start, back.get(partition) ?? 0) < from;
@@ -76,10 +78,11 @@ export function letterBox() {
       const { found } = await pages(topic, { partition, filter: { header: `dead-letter-queue:${queue}` }, signal }, String(from), end - from, end);
       return { found, more };
     }));
-    const letters = read.flatMap(({ found }) => found).map((record) => letterOf(record, back));
+    const records = read.flatMap(({ found }) => found);
+    const letters = (isKnown ? await withoutRemoved(queue, records, signal) : records).map((record) => letterOf(record, back));
     letters.sort((a, b) => b.record.timestamp - a.record.timestamp || Number(b.record.offset) - Number(a.record.offset));
     box = { letters, waiting: letters.filter((letter) => !letter.back), more: read.some(({ more }) => more) };
-    seen = now;
+    seen = version;
     return box;
   }
   return async (queue, signal) => {

@@ -11,6 +11,8 @@ import { placeOf } from "./groups.js";
 import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js";
 import { follow, queueFindings, queueSettings, queueStateOf, settingsDialog } from "./queues.js";
 import { resetDialog } from "./reset.js";
+import { may } from "./session.js";
+import { delayedCard, letterChooser } from "./single_messages.js";
 import { topicHref } from "./topics.js";
 
 
@@ -47,14 +49,17 @@ export function queue(root, signal, name) {
   const reasons = reasonsCard();
   const lettersHead = h("h2", {}, "Dead letters");
   const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
+  const chooser = letterChooser("queues", name, () => load());
+  const later = delayedCard("queues", name, signal, () => load());
   const all = h("a", { class: "button quiet" }, "Open the dead-letter topic");
   const lettersPart = h("section", { class: "section" },
-    h("div", { class: "card-head wrap" }, lettersHead, h("div", { class: "row" }, all, sendBack)), letters.element);
+    h("div", { class: "card-head wrap" }, lettersHead, h("div", { class: "row" }, all, chooser.element, sendBack)), letters.element);
   const settings = h("div", {});
   const body = h("div", {},
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
+    later.element,
     lettersPart,
     h("section", { class: "section" }, h("h2", {}, "Partitions"), partitions.element),
     h("section", { class: "card section" },
@@ -86,6 +91,8 @@ export function queue(root, signal, name) {
     letters.update(box);
     reasons.update(box);
     reasons.element.hidden = box.waiting.length === 0;
+    chooser.update({ topics: now.topics, letters: box.waiting, mayAlter: may("alter", "group", name) });
+    later.update({ topics: now.topics, delayed: now.counts.delayed, mayAlter: may("alter", "group", name) });
     partitions.update(now.partitions);
     const { counts, partitions: _, ...told } = now;
     if (settled !== JSON.stringify(told)) settings.replaceChildren(queueSettings(now));

@@ -24,6 +24,12 @@ export const isAnonymous = () => anonymous;
 /** Whether admin operations are offered. The node decides; this only hides what it would deny. */
 export const isAdmin = () => current === null || current.roles.includes("admin");
 
+/**
+ * Whether to offer an operation, as far as the user's roles tell.
+ * @type {(operation: "read" | "write" | "alter", resource: "topic" | "group", name: string) => boolean}
+ */
+export const may = (operation) => operation === "read" || isAdmin() || current?.roles.includes("operator") === true;
+
 /** Whether the user authenticated with a password, and not with a certificate or a token. */
 export const usesPassword = () => current?.method === "session" || current?.method === "password";
 

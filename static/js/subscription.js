@@ -7,6 +7,7 @@ import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, shortTime } from "./format.js";
 import { letterList, letterOf } from "./letters.js";
 import * as api from "./subscription_api.js";
+import { delayedCard, letterChooser } from "./single_messages.js";
 import { rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
 import { stateOf } from "./subscriptions.js";
 
@@ -67,10 +68,14 @@ function attemptsCard() {
  */
 function lettersCard(name, signal, reload) {
   const list = letterList();
+  const chooser = letterChooser("subscriptions", name, () => {
+    readAt = -Infinity;
+    reload();
+  });
   const heading = h("h2", {}, "Dead letters");
   const errors = h("div", {});
   const element = h("section", { class: "section", hidden: true },
-    h("div", { class: "card-head wrap" }, heading, button("Redrive", { icon: "refresh", onclick: redrive })), errors, list.element);
+    h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, button("Redrive", { icon: "refresh", onclick: redrive }))), errors, list.element);
   let [dead, diedAt, readAt, shown] = [0, -Infinity, -Infinity, ""];
 
   function redrive() {
@@ -98,8 +103,10 @@ function lettersCard(name, signal, reload) {
       // A later read has started, perhaps after a redrive.
       if (readAt !== now) return;
       const offsets = records.map(({ partition, offset }) => `${partition}:${offset}`).join();
+      const letters = records.map((record) => letterOf(record, new Map()));
       // Open lines stay open while the letters are the same.
-      if (offsets !== shown) list.update({ letters: records.map((record) => letterOf(record, new Map())) });
+      if (offsets !== shown) list.update({ letters });
+      chooser.update({ topics: subscription.topics, letters, mayAlter: !subscription.redacted });
       shown = offsets;
       setText(heading, `Dead letters (${count(records.length)}${records.length === LETTERS_SHOWN ? "+" : ""})`);
       errors.replaceChildren();
@@ -130,6 +137,7 @@ export function subscription(root, signal, name) {
   const lastErrorCard = h("section", { class: "card section last-error" }, lastErrorHeading, lastError);
   const attempts = attemptsCard();
   const letters = lettersCard(name, signal, () => load());
+  const later = delayedCard("subscriptions", name, signal, () => load());
   const settings = h("div", {});
 
   /** @type {(label: string, icon: string, work: () => Promise<unknown>) => HTMLButtonElement} A button whose failure the page shows. */
@@ -193,13 +201,14 @@ export function subscription(root, signal, name) {
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
-      lastErrorCard, letters.element, attempts.element,
+      lastErrorCard, later.element, letters.element, attempts.element,
       h("section", { class: "card section" },
         h("div", { class: "card-head" }, h("h2", {}, "Settings"), button("Change", { icon: "edit", onclick: () => settingsDialog(current, load) })),
         settings)),
     async load() {
       current = await api.get(name, signal);
       paint();
+      later.update({ topics: current.topics, delayed: current.counts?.delayed ?? 0, mayAlter: !current.redacted });
       await letters.update(current);
       return current;
     },

@@ -1,0 +1,173 @@
+// Single messages of a queue or a subscription: the delayed ones, and chosen dead letters.
+
+import { json, request } from "./api.js";
+import { FormError, formDialog } from "./dialog.js";
+import { button, failure, field, h, table, toast } from "./dom.js";
+import { count, plural, shortTime } from "./format.js";
+import { elements, members } from "./json.js";
+import { decode, valueCell } from "./record.js";
+import { may } from "./session.js";
+
+/**
+ * @typedef {"queues" | "subscriptions"} Kind
+ * @typedef {{ partition: number, offset: string, timestamp: number, key: string | null }} Stored
+ * @typedef {{ topic: string, due: number, record: Stored }} Delayed
+ * @typedef {{ record: Stored, topic: string, partition: string, offset: string, reason: string }} Letter
+ */
+
+const DELAYED_SHOWN = 25;
+/** A page may be empty although there are more, and each reads the log. */
+const PAGES = 4;
+const DELAYED_POLL_MS = 10_000;
+/** A list of dead letters of this size may have been cut short. */
+const LONG_LIST_BYTES = 1024 * 1024;
+
+const pathOf = (/** @type {Kind} */ kind, /** @type {string} */ name) => `/v1/${kind}/${encodeURIComponent(name)}`;
+const idOf = (/** @type {Stored} */ { partition, offset }) => `${partition}:${offset}`;
+const placeOf = (/** @type {Delayed} */ { topic, record }) => `${topic}/${idOf(record)}`;
+
+let removalCount = 0;
+
+/** Changes when this page has redriven or discarded chosen letters, which changes no offset. */
+export const removals = () => removalCount;
+
+/**
+ * Leaves out the records of a dead-letter topic that were redriven or discarded one by one.
+ * @template {Stored} T
+ * @param {string} queue
+ * @param {T[]} records
+ * @param {AbortSignal} signal
+ */
+export async function withoutRemoved(queue, records, signal) {
+  if (records.length === 0) return records;
+  const response = await request("GET", `${pathOf("queues", queue)}/dead-letters`, { query: { limit: records.length }, signal });
+  const text = await response.text();
+  /** @type {Stored[]} */
+  const listed = JSON.parse(text).records;
+  const ids = new Set(listed.map(idOf));
+  const knownFrom = listed.length === records.length || LONG_LIST_BYTES < text.length ? listed[0].timestamp : -Infinity;
+  return records.filter((record) => ids.has(idOf(record)) || record.timestamp < knownFrom);
+}
+
+/**
+ * @param {string} path
+ * @param {AbortSignal} signal
+ */
+async function firstDelayed(path, signal) {
+  /** @type {Delayed[]} */
+  const found = [];
+  /** @type {string | null | undefined} */
+  let token;
+  for (let page = 0; page < PAGES && token !== null && found.length < DELAYED_SHOWN; page++) {
+    const query = { limit: DELAYED_SHOWN - found.length, page_token: token };
+    // JSON.parse would round the numbers in their values.
+    const body = members(await (await request("GET", `${path}/delayed`, { query, signal })).text());
+    for (const message of elements(body.get("messages") ?? "[]").map((/** @type {string} */ raw) => members(raw))) {
+      found.push({ topic: JSON.parse(message.get("topic")), due: Number(message.get("due")), record: /** @type {any} */ (decode(message.get("record"))) });
+    }
+    token = JSON.parse(body.get("next_page_token") ?? "null");
+  }
+  return found;
+}
+
+/**
+ * The first delayed messages, which a user who may change the queue or subscription can cancel.
+ * @param {Kind} kind
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @param {() => void} reload Loads the page's data again.
+ */
+export function delayedCard(kind, name, signal, reload) {
+  let [total, readAt, mayCancel] = [0, -Infinity, false];
+  const list = table("Delayed messages", [
+    { label: "Message", align: "main", text: placeOf },
+    { label: "Due", text: (/** @type {Delayed} */ { due }) => shortTime(due) },
+    { label: "Key", align: "wrap", text: (/** @type {Delayed} */ { record }) => record.key ?? "" },
+    { label: "Value", align: "wrap", node: (/** @type {Delayed} */ { record }) => valueCell(record) },
+    { label: "Actions", align: "end", node: (/** @type {Delayed} */ message) => button("Cancel", /** @type {any} */ ({
+      kind: "quiet-danger", "aria-label": `Cancel ${placeOf(message)}`, hidden: !mayCancel, onclick: () => cancel(message),
+    })) },
+  ], placeOf);
+  const notes = h("div", {});
+  const element = h("section", { class: "section delayed", hidden: true }, h("h2", {}, "Delayed messages"), h("div", { class: "card flush" }, list.element), notes);
+
+  /** @param {Delayed} message */
+  function cancel(message) {
+    const { topic, record } = message;
+    formDialog({
+      title: `Cancel message ${placeOf(message)}?`,
+      intro: `${name} will not deliver it. The record stays in its topic, and other consumers still get it.`,
+      content: [],
+      action: "Cancel message",
+      kind: "danger",
+      async submit() {
+        await request("DELETE", `${pathOf(kind, name)}/messages/${encodeURIComponent(topic)}/${record.partition}/${record.offset}`);
+        toast("Message cancelled.");
+        readAt = -Infinity;
+        reload();
+      },
+    });
+  }
+
+  /** @param {{ topics: string[], delayed: number, mayAlter: boolean }} state */
+  async function update({ topics, delayed, mayAlter }) {
+    mayCancel = mayAlter;
+    element.hidden = delayed === 0 || !may("read", "group", name) || !topics.every((topic) => may("read", "topic", topic));
+    const now = performance.now();
+    if (element.hidden || (delayed === total && now - readAt < DELAYED_POLL_MS)) return;
+    [total, readAt] = [delayed, now];
+    try {
+      const found = await firstDelayed(pathOf(kind, name), signal);
+      // A later read has started.
+      if (readAt !== now) return;
+      list.update(found);
+      notes.replaceChildren(found.length < delayed ? h("p", { class: "hint" }, `The first ${count(found.length)} of ${count(delayed)}, by partition and offset.`) : "");
+    } catch (error) {
+      notes.replaceChildren(failure("The delayed messages could not be read", error));
+    }
+  }
+  return { element, update };
+}
+
+/**
+ * A button that asks which dead letters to redrive or discard. It shows once `update` has letters for a user who may
+ * change the queue or subscription.
+ * @param {Kind} kind
+ * @param {string} name
+ * @param {() => void} reload Loads the dead letters again.
+ */
+export function letterChooser(kind, name, reload) {
+  /** @type {{ topics: string[], letters: Letter[] }} */
+  let known = { topics: [], letters: [] };
+  const element = button("Choose letters", /** @type {any} */ ({ hidden: true, onclick: choose }));
+
+  function choose() {
+    const boxes = known.letters.map((letter) => ({ letter, box: h("input", { type: "checkbox", name: idOf(letter.record) }) }));
+    const mayRedrive = known.topics.every((topic) => may("write", "topic", topic));
+    const action = h("select", { name: "action" }, mayRedrive && h("option", { value: "redrive" }, "Redrive"), h("option", { value: "discard" }, "Discard"));
+    formDialog({
+      title: `Dead letters of ${name}`,
+      intro: "Redriven letters are delivered again. Discarded ones are no longer listed, and cannot be redriven.",
+      content: [
+        field("Action", action),
+        ...boxes.map(({ letter: { topic, partition, offset, reason }, box }) => h("label", { class: "check" }, box, `${topic}/${partition}:${offset}, ${reason}`)),
+      ],
+      action: "Apply",
+      async submit() {
+        const chosen = boxes.filter(({ box }) => box.checked).map(({ letter: { record } }) => `{"partition":${record.partition},"offset":${record.offset}}`);
+        if (chosen.length === 0) throw new FormError("Choose at least one dead letter.", boxes[0].box);
+        const { body } = await json("POST", `${pathOf(kind, name)}/dead-letters/${action.value}`, { body: `{"letters":[${chosen}]}` });
+        toast(`${plural(body.redriven ?? body.discarded, "dead letter")} ${"redriven" in body ? "redriven" : "discarded"}.`);
+        removalCount++;
+        reload();
+      },
+    });
+  }
+
+  /** @param {{ topics: string[], letters: Letter[], mayAlter: boolean }} state */
+  function update(state) {
+    known = state;
+    element.hidden = !state.mayAlter || state.letters.length === 0;
+  }
+  return { element, update };
+}
