@@ -70,7 +70,7 @@ def test_a_body_agrees_with_the_openapi_document(name):
             assert all(map(any, pairs if name in REQUESTS else zip(*pairs, strict=True))), field
 
 
-@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Producer", "Queue", "Group"])
+@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Producer", "Messages", "Queue", "Group"])
 def test_both_clients_have_the_same_methods(name):
     def methods(kind):
         found = {name: method for name, method in vars(kind).items() if name[0] != "_" or (name == "__init__" and "Client" in kind.__name__)}

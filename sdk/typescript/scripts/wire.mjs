@@ -8,7 +8,8 @@ const { schemas } = JSON.parse(readFileSync(document, "utf8")).components;
 // The types that these refer to are added while the set is iterated.
 const names = new Set(
   `AcknowledgeRequest Acknowledged AcquireRequest Acquired CommitRequest DeadLetters LeaveRequest NewRecord PollRequest Polled Problem
-  Produced Queue QueuePatch RecordPage RedriveRequest Redriven ScheduleList Topic TopicList TopicPatch TransactionGroup`.split(/\s+/),
+  Produced Queue QueuePatch RecordPage RedriveRequest Redriven ScheduleList Topic TopicList TopicPatch TransactionGroup
+  ChosenLetters DelayedMessages Discarded`.split(/\s+/),
 );
 
 /**

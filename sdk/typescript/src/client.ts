@@ -2,6 +2,7 @@ import { randomId, toBytes, toText } from "./bytes.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
 import { parse } from "./json.js";
+import { Messages } from "./messages.js";
 import { onlyOptions, pathOf } from "./options.js";
 import { append, Producer, type ProducerOptions } from "./producer.js";
 import { Queue } from "./queue.js";
@@ -9,6 +10,7 @@ import { read, type ReadOptions } from "./reader.js";
 import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
 import { Schedules } from "./schedules.js";
 import { Topics } from "./topics.js";
+import { currentTrace } from "./trace.js";
 import { type ClientOptions, Transport } from "./transport.js";
 
 export type { ClientOptions };
@@ -45,7 +47,9 @@ export class Client {
     onlyOptions(options, [...RECORD_OPTIONS, "encode", "idempotencyKey"]);
     const { encode = false, idempotencyKey = randomId() } = options;
     if (!/^[ -~]{1,255}$/.test(idempotencyKey)) throw new TypeError("idempotencyKey must have 1 to 255 printable ASCII characters");
-    const positions = await append(this.#transport, pathOf("topics", topic), [serialise(value, options, encode)], idempotencyKey, encode);
+    // In the request's headers, the trace context may differ when the call is repeated under the same key.
+    const records = [serialise(value, options, encode, {})];
+    const positions = await append(this.#transport, pathOf("topics", topic), records, idempotencyKey, encode, currentTrace());
     return positions[0]!;
   }
 
@@ -75,6 +79,11 @@ export class Client {
   /** A queue. Unless it is configured otherwise, it consumes the topic of the same name. */
   queue(name: string): Queue {
     return new Queue(this.#transport, name);
+  }
+
+  /** The single messages and dead letters of a push subscription. */
+  subscription(name: string): Messages {
+    return new Messages(this.#transport, pathOf("subscriptions", name));
   }
 
   /** A consumer group. `topics` are names, or patterns such as `orders.*`. */

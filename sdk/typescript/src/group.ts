@@ -2,6 +2,7 @@ import { byteLength } from "./bytes.js";
 import { CONSUME_OPTIONS, type ConsumeOptions, Member } from "./member.js";
 import { onlyOptions } from "./options.js";
 import { deserialise, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
+import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -55,7 +56,8 @@ export class Group {
       try {
         for (const record of page.records) {
           if (options.signal?.aborted || member.expelled) break;
-          await handler(deserialise(record.topic, record));
+          const stored = deserialise<T>(record.topic, record);
+          await inTraceOf(stored, () => handler(stored));
           count++;
         }
       } finally {
@@ -78,7 +80,8 @@ export class Group {
       try {
         for (const record of page.records) {
           if (options.signal?.aborted || member.expelled || bytes >= TRANSACTION_BYTES) break;
-          for (const [topic, text] of await outputOf((transaction) => handler(deserialise(record.topic, record), transaction), encode)) {
+          const stored = deserialise<T>(record.topic, record);
+          for (const [topic, text] of await outputOf((transaction) => inTraceOf(stored, () => handler(stored, transaction)), encode)) {
             if (!output.has(topic)) output.set(topic, []);
             output.get(topic)!.push(text);
             bytes += byteLength(text);

@@ -32,8 +32,8 @@ const RECORD_OVERHEAD = 128;
 const WAITING_BYTES = 32 * MIB;
 
 /** Appends serialised records. Retries under the same key append nothing twice. */
-export async function append(transport: Transport, path: string, records: string[], key: string, encode: boolean): Promise<Position[]> {
-  const call = { query: { encode }, headers: { "idempotency-key": key }, body: `{"records":[${records.join(",")}]}` };
+export async function append(transport: Transport, path: string, records: string[], key: string, encode: boolean, trace = {}): Promise<Position[]> {
+  const call = { query: { encode }, headers: { ...trace, "idempotency-key": key }, body: `{"records":[${records.join(",")}]}` };
   return (await transport.json<wire.Produced>("POST", `${path}/records`, call)).records;
 }
 

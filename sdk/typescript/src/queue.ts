@@ -1,5 +1,5 @@
-import { type Camel, onlyOptions, pathOf, toCamel, toSnake } from "./options.js";
-import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
+import { Messages } from "./messages.js";
+import { type Camel, pathOf, toCamel, toSnake } from "./options.js";
 import { type Duration, durationText, startText } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -14,17 +14,13 @@ export interface QueueSettings extends Omit<Camel<wire.QueuePatch>, "lock" | "ba
 
 export type QueueInfo = Camel<wire.Queue>;
 
-export interface DeadLetterOptions {
-  limit?: number | undefined;
-  decode?: boolean | undefined;
-}
-
-export class Queue {
+export class Queue extends Messages {
   readonly #transport: Transport;
   readonly #path: string;
 
   /** @internal */
   constructor(transport: Transport, name: string) {
+    super(transport, pathOf("queues", name));
     this.#transport = transport;
     this.#path = pathOf("queues", name);
   }
@@ -52,19 +48,5 @@ export class Queue {
    */
   work<T = unknown>(handler: (message: Message<T>) => unknown, options: WorkOptions = {}): Promise<void> {
     return new Worker(this.#transport, this.#path, handler).run(options);
-  }
-
-  /** The newest dead letters, oldest first. Their `dead-letter-*` headers say where they came from and why. */
-  async deadLetters<T = unknown>(options: DeadLetterOptions = {}): Promise<Array<StoredRecord<T>>> {
-    onlyOptions(options, ["limit", "decode"]);
-    const call = { query: { ...options }, headers: EXACT_VALUES };
-    const { topic, records } = await this.#transport.json<wire.DeadLetters>("GET", `${this.#path}/dead-letters`, call);
-    return topic ? records.map((record) => deserialise<T>(topic, record)) : [];
-  }
-
-  /** Delivers up to `max` dead letters again (default: 1,000), and returns how many. */
-  async redrive(options: { max?: number | undefined } = {}): Promise<number> {
-    const body: wire.RedriveRequest = options;
-    return (await this.#transport.json<wire.Redriven>("POST", `${this.#path}/redrive`, { body, unsafe: true })).redriven;
   }
 }

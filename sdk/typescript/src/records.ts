@@ -4,6 +4,7 @@ import { fromBase64, toBase64, toBytes } from "./bytes.js";
 import { stringify } from "./json.js";
 import { integer } from "./options.js";
 import { type Duration, durationText } from "./time.js";
+import { currentTrace, isTraceHeader } from "./trace.js";
 import type * as wire from "./wire.js";
 
 /** The value of a record that deletes its key. It differs from `null`, which is a JSON value. */
@@ -48,8 +49,8 @@ function headerPair([name, value]: readonly [string, HeaderValue]): wire.HeaderP
   return [name, value];
 }
 
-/** Serialises a record once, so that every retry sends the same bytes, whatever becomes of the arguments. */
-export function serialise(value: unknown, options: RecordOptions, encode: boolean): string {
+/** Serialises a record once, so that every retry sends the same bytes, whatever becomes of the arguments. `trace` adds headers. */
+export function serialise(value: unknown, options: RecordOptions, encode: boolean, trace = currentTrace()): string {
   const { key, headers, delay, partition, timestamp } = options;
   const record: wire.NewRecord = {};
   if (value === TOMBSTONE) record.value = null;
@@ -68,6 +69,8 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
     const due: wire.HeaderPair = delay instanceof Date ? ["deliver-at", delay.toISOString()] : ["deliver-after", durationText("delay", delay)!];
     record.headers = [...((record.headers ?? []) as wire.HeaderPair[]), due];
   }
+  const own = (record.headers ?? []) as wire.HeaderPair[];
+  if (trace.traceparent && !own.some(([name]) => isTraceHeader(name))) record.headers = [...own, ...Object.entries(trace)];
   if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);
   if (timestamp !== undefined) record.timestamp = integer("timestamp", Number(timestamp), -8.64e15, 8.64e15);
   return stringify(record);

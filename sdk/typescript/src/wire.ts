@@ -184,6 +184,19 @@ export type TransactionGroup = {
   member?: string | null;
 };
 
+export type ChosenLetters = {
+  letters: Array<DeadLetterId>;
+};
+
+export type DelayedMessages = {
+  messages: Array<DelayedMessage>;
+  next_page_token?: string | null;
+};
+
+export type Discarded = {
+  discarded: number;
+};
+
 export type Reject = {
   reason?: string;
   token: string;
@@ -354,6 +367,18 @@ export type TopicSummary = Topic & {
   bytes: number;
   records: number;
   unknown_partitions?: number;
+};
+
+export type DeadLetterId = {
+  offset: number;
+  partition: number;
+};
+
+export type DelayedMessage = {
+  attempts: number;
+  due: number;
+  record: Record;
+  topic: string;
 };
 
 export type HeaderPair = [string, string];

@@ -3,6 +3,7 @@ import { PilgrimageError } from "./errors.js";
 import { integer, onlyOptions } from "./options.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
 import { Condition, type Duration, durationText, milliseconds } from "./time.js";
+import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -121,7 +122,8 @@ export class Worker<T> {
     this.#held.add(held);
     this.#running++;
     try {
-      await this.handler({ ...deserialise<T>(topic, message), token, attempt, signal: held.lost.signal });
+      const record = deserialise<T>(topic, message);
+      await inTraceOf(record, () => this.handler({ ...record, token, attempt, signal: held.lost.signal }));
       held.verdict = "accept";
     } catch (error) {
       held.verdict = error instanceof Retry || error instanceof Reject ? error : new Retry();

@@ -11,12 +11,13 @@ from ._errors import (
     UnavailableError,
 )
 from ._group import AsyncGroup, Transaction
+from ._messages import AsyncMessages
 from ._producer import AsyncProducer, Delivery
 from ._push import verify_push
 from ._queue import AsyncQueue, Reject, Retry
-from ._records import TOMBSTONE, Message, Position, Record, RecordOptions
+from ._records import TOMBSTONE, Delayed, Message, Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
-from ._sync import Client, Group, Producer, Queue, Schedules, Topics
+from ._sync import Client, Group, Messages, Producer, Queue, Schedules, Topics
 from ._time import Duration
 from ._wire import QueuePatch, QueueSettings, Schedule, Topic, TopicPatch
 
@@ -24,6 +25,7 @@ __all__ = [
     "TOMBSTONE",
     "AsyncClient",
     "AsyncGroup",
+    "AsyncMessages",
     "AsyncProducer",
     "AsyncQueue",
     "AsyncSchedules",
@@ -31,11 +33,13 @@ __all__ = [
     "AuthError",
     "Client",
     "ConflictError",
+    "Delayed",
     "Delivery",
     "Duration",
     "Group",
     "InvalidError",
     "Message",
+    "Messages",
     "NotFoundError",
     "PilgrimageError",
     "Position",

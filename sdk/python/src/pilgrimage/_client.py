@@ -9,11 +9,13 @@ from typing import Self, Unpack
 from . import _reading, _wire
 from ._errors import NotFoundError
 from ._group import AsyncGroup
+from ._messages import AsyncMessages
 from ._producer import AsyncProducer, Sender, append
 from ._queue import AsyncQueue
 from ._records import Position, Record, RecordOptions, decode_position, encode_record
 from ._schedules import AsyncSchedules
 from ._time import Duration, Start
+from ._trace import current_trace
 from ._transport import Transport, path
 
 
@@ -86,7 +88,9 @@ class AsyncClient:
         key = uuid.uuid4().hex if idempotency_key is None else idempotency_key
         if not (key and key.isascii() and key.isprintable() and key == key.strip()):
             raise ValueError("an idempotency key must be printable ASCII, without white space around it")
-        [position] = await append(self._transport, path("topics", topic, "/records"), [encode_record(value, options, encode)], encode, key)
+        # In the request's headers, the trace context may differ when the call is repeated under the same key.
+        records = [encode_record(value, options, encode, traced=False)]
+        [position] = await append(self._transport, path("topics", topic, "/records"), records, encode, key, current_trace())
         return decode_position(position)
 
     def producer(
@@ -116,6 +120,10 @@ class AsyncClient:
     def queue(self, name: str) -> AsyncQueue:
         """A queue. Unless it is configured otherwise, it consumes the topic of the same name."""
         return AsyncQueue(self._transport, name)
+
+    def subscription(self, name: str) -> AsyncMessages:
+        """The single messages and dead letters of a push subscription."""
+        return AsyncMessages(self._transport, path("subscriptions", name))
 
     def group(
         self,

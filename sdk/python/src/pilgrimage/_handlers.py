@@ -7,7 +7,9 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
+from ._records import Record
 from ._threads import Threads
+from ._trace import trace_of
 
 # A request for messages is never cancelled, which would use up an attempt of each. Its wait bounds a shutdown.
 POLL_WAIT = 1.0
@@ -34,9 +36,10 @@ class Runner:
     def stopping(self) -> bool:
         return self._stopping or (self._stop is not None and self._stop.is_set())
 
-    async def call(self, *arguments: object) -> None:
+    async def call(self, record: Record, *arguments: object) -> None:
         try:
-            await self._call(arguments)
+            with trace_of(record.header_pairs):
+                await self._call((record, *arguments))
         except asyncio.CancelledError as error:
             if (task := asyncio.current_task()) is None or task.cancelling():
                 raise

@@ -25,9 +25,11 @@ _MAX_BATCH_RECORDS = 10_000
 _RECORD_OVERHEAD = 48
 
 
-async def append(transport: Transport, route: str, records: list[bytes], encode: bool, key: str) -> list[_wire.Position]:
+async def append(
+    transport: Transport, route: str, records: list[bytes], encode: bool, key: str, trace: dict[str, str] | None = None
+) -> list[_wire.Position]:
     body = b'{"records":%b}' % json_list(records)
-    produced: _wire.Produced = await transport.json("POST", route, body, query={"encode": encode}, idempotency_key=key)
+    produced: _wire.Produced = await transport.json("POST", route, body, query={"encode": encode}, idempotency_key=key, trace=trace)
     return produced["records"]
 
 

@@ -11,7 +11,8 @@ from typing import Any, Unpack
 from . import _wire
 from ._errors import PilgrimageError
 from ._handlers import POLL_WAIT, Runner, Stop
-from ._records import Message, Record, decode_message, decode_record
+from ._messages import AsyncMessages
+from ._records import Message, decode_message
 from ._time import Duration, duration_text, seconds, start_text
 from ._transport import Transport, log, path
 
@@ -36,11 +37,11 @@ class Reject(Exception):
     """Raised by a handler to make its message a dead letter. The first 1,024 bytes of the reason are kept."""
 
 
-class AsyncQueue:
+class AsyncQueue(AsyncMessages):
     """A queue, which hands out the records of its topics one message at a time."""
 
     def __init__(self, transport: Transport, name: str) -> None:
-        self._transport, self._route = transport, path("queues", name)
+        super().__init__(transport, path("queues", name))
 
     async def configure(self, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
         """Creates the queue, or changes the given settings."""
@@ -62,16 +63,6 @@ class AsyncQueue:
             raise ValueError(f"concurrency must be between 1 and {_MAX_CONCURRENCY}")
         runner = Runner(handler, concurrency, stop)
         await runner.run(_Worker(self._transport, self._route, runner, concurrency, decode).run())
-
-    async def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
-        """The newest dead letters. Their `dead-letter-*` headers give the source and the reason."""
-        found: _wire.DeadLetters = await self._transport.json("GET", f"{self._route}/dead-letters", query={"limit": limit, "decode": decode})
-        return [decode_record(found.get("topic") or "", record) for record in found["records"]]
-
-    async def redrive(self, *, limit: int = 1000) -> int:
-        """Sends up to `limit` dead letters back to their topics, and returns how many."""
-        result: _wire.Redriven = await self._transport.json("POST", f"{self._route}/redrive", {"max": limit}, idempotent=False)
-        return result["redriven"]
 
 
 @dataclass

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, TypedDict
 
 from . import _wire
 from ._time import Duration, duration_text, epoch_ms
+from ._trace import current_trace
 
 
 class _Tombstone(enum.Enum):
@@ -73,6 +74,14 @@ class Message(Record):
     token: str
 
 
+@dataclass(frozen=True, slots=True)
+class Delayed(Record):
+    """A message that is due later. `due` is in milliseconds since the epoch, and `attempts` counts its deliveries so far."""
+
+    due: int
+    attempts: int
+
+
 _BINARY = (bytes, bytearray, memoryview)
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
@@ -89,8 +98,8 @@ def from_json(text: bytes) -> Any:
         return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
 
 
-def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
-    """Serialises a record once, so that every retry sends the same bytes."""
+def encode_record(value: object, options: RecordOptions, encode: bool, traced: bool = True) -> bytes:
+    """Serialises a record once, so that every retry sends the same bytes. If `traced`, it gets the current trace context."""
     record: _wire.NewRecord
     if isinstance(value, _BINARY):
         record = {"value_base64": b64encode(value).decode()}
@@ -101,6 +110,10 @@ def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
         record = {"value": None if value is TOMBSTONE else value}
     if options:
         _add_options(record, options)
+    if traced and (trace := current_trace()):
+        headers = record.setdefault("headers", [])
+        if all(name.lower() not in ("traceparent", "tracestate") for name, _ in headers):
+            headers += map(list, trace.items())
     return to_json(record)
 
 
@@ -161,6 +174,10 @@ def decode_record(topic: str, record: _wire.Record) -> Record:
 
 def decode_message(message: _wire.Message) -> Message:
     return Message(*_fields(message["topic"], message), message["attempt"], message["token"])
+
+
+def decode_delayed(message: _wire.DelayedMessage) -> Delayed:
+    return Delayed(*_fields(message["topic"], message["record"]), message["due"], message["attempts"])
 
 
 def decode_position(position: _wire.Position) -> Position:

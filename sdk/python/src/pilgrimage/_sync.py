@@ -1,7 +1,7 @@
 """The synchronous client. It only waits for the asyncio client, which has all the logic."""
 
 import ssl
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import Self, Unpack
 
@@ -10,9 +10,10 @@ from ._client import AsyncClient, AsyncTopics
 from ._group import AsyncGroup, Transaction
 from ._handlers import Stop
 from ._loop import LoopThread
+from ._messages import AsyncMessages
 from ._producer import Delivery, Sender
 from ._queue import AsyncQueue
-from ._records import Message, Position, Record, RecordOptions, encode_record
+from ._records import Delayed, Message, Position, Record, RecordOptions, encode_record
 from ._schedules import AsyncSchedules
 from ._time import Duration, Start
 
@@ -123,11 +124,39 @@ class Producer:
         self.close()
 
 
-class Queue:
+class Messages:
+    """The single messages and dead letters of a queue or a push subscription."""
+
+    def __init__(self, loop: LoopThread, messages: AsyncMessages) -> None:
+        self._loop, self._messages = loop, messages
+
+    def cancel(self, topic: str, partition: int, offset: int) -> None:
+        """Cancels a waiting or delayed message. Raises `ConflictError` if it is in flight, and `NotFoundError` if it is finished."""
+        self._loop.run(self._messages.cancel(topic, partition, offset))
+
+    def delayed(self, *, limit: int = 100) -> list[Delayed]:
+        """The first `limit` delayed messages, by topic, partition and offset."""
+        return self._loop.run(self._messages.delayed(limit=limit))
+
+    def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
+        """The newest dead letters. Their `dead-letter-*` headers give the source and the reason. Only a queue can `decode`."""
+        return self._loop.run(self._messages.dead_letters(limit=limit, decode=decode))
+
+    def redrive(self, letters: Iterable[Record] | None = None, *, limit: int = 1000) -> int:
+        """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many."""
+        return self._loop.run(self._messages.redrive(letters, limit=limit))
+
+    def discard(self, letters: Iterable[Record]) -> int:
+        """Discards the chosen dead letters, and returns how many were neither discarded nor redriven before."""
+        return self._loop.run(self._messages.discard(letters))
+
+
+class Queue(Messages):
     """A queue, which hands out the records of its topics one message at a time."""
 
     def __init__(self, loop: LoopThread, queue: AsyncQueue) -> None:
-        self._loop, self._queue = loop, queue
+        super().__init__(loop, queue)
+        self._queue = queue
 
     def configure(self, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
         """Creates the queue, or changes the given settings."""
@@ -140,14 +169,6 @@ class Queue:
         releases it for another attempt.
         """
         self._loop.run_consumer(self._queue.work(handler, concurrency=concurrency, decode=decode, stop=stop))
-
-    def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
-        """The newest dead letters. Their `dead-letter-*` headers give the source and the reason."""
-        return self._loop.run(self._queue.dead_letters(limit=limit, decode=decode))
-
-    def redrive(self, *, limit: int = 1000) -> int:
-        """Sends up to `limit` dead letters back to their topics, and returns how many."""
-        return self._loop.run(self._queue.redrive(limit=limit))
 
 
 class Group:
@@ -229,6 +250,10 @@ class Client:
     def queue(self, name: str) -> Queue:
         """A queue. Unless it is configured otherwise, it consumes the topic of the same name."""
         return Queue(self._loop, self._client.queue(name))
+
+    def subscription(self, name: str) -> Messages:
+        """The single messages and dead letters of a push subscription."""
+        return Messages(self._loop, self._client.subscription(name))
 
     def group(
         self,

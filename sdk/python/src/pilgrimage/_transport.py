@@ -120,6 +120,7 @@ class Transport:
         *,
         query: Mapping[str, str | bytes | int | None] | None = None,
         idempotency_key: str | None = None,
+        trace: Mapping[str, str] | None = None,
         idempotent: bool = True,
         timeout: float | None = None,
         retry_for: float | None = None,
@@ -128,6 +129,7 @@ class Transport:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`."""
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
+        headers.update(trace or {})
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         pairs = [(name, "true" if value is True else value) for name, value in (query or {}).items() if value is not None and value is not False]

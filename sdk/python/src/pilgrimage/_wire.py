@@ -133,6 +133,18 @@ class DeadLetters(TypedDict):
     records: list[Record]
 
 
+class DelayedMessage(TypedDict):
+    topic: str
+    due: int
+    attempts: int
+    record: Record
+
+
+class DelayedMessages(TypedDict):
+    messages: list[DelayedMessage]
+    next_page_token: NotRequired[str | None]
+
+
 class Redriven(TypedDict):
     redriven: int
 

@@ -1,0 +1,35 @@
+"""W3C Trace Context, if OpenTelemetry is installed."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from typing import Any
+
+_HEADERS = ("traceparent", "tracestate")
+
+try:
+    _propagate: Any = import_module("opentelemetry.propagate")
+    _context: Any = import_module("opentelemetry.context")
+except ImportError:
+    _propagate = _context = None
+
+
+def current_trace() -> dict[str, str]:
+    """The headers of the current span. Baggage is left out, because it would be stored with every record."""
+    if _propagate is None:
+        return {}
+    carrier: dict[str, str] = {}
+    _propagate.inject(carrier)
+    return {name: carrier[name] for name in _HEADERS if name in carrier}
+
+
+@contextmanager
+def trace_of(headers: Iterable[tuple[str, str | bytes]]) -> Iterator[None]:
+    """Makes the span that wrote a record the parent of new spans."""
+    carrier = {name.lower(): value for name, value in headers if name.lower() in _HEADERS and isinstance(value, str)} if _propagate else {}
+    token = _context.attach(_propagate.extract(carrier, _context.get_current())) if carrier else None
+    try:
+        yield
+    finally:
+        if token is not None:
+            _context.detach(token)

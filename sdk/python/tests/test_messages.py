@@ -1,0 +1,90 @@
+"""Single messages, and trace context with the real OpenTelemetry SDK."""
+
+import subprocess
+import sys
+import threading
+
+import pytest
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from pilgrimage import NotFoundError, Reject
+from support import TIMEOUT, fill, running, wait_until
+
+tracer = TracerProvider().get_tracer(__name__)
+
+
+def trace_id(span):
+    return f"{span.get_span_context().trace_id:032x}"
+
+
+def stored_traces(client, topic):
+    return [[value[3:35] for name, value in record.header_pairs if name.lower() == "traceparent"] for record in client.read(topic)]
+
+
+def test_delayed_messages_are_listed_and_cancelled(client, http, name):
+    client.queue(name).configure()
+    http.put(f"/v1/subscriptions/{name}", json={"topics": [name], "url": f"{http.base_url}/healthz"}).raise_for_status()
+    first, second = (client.publish(name, value, key="k", delay="1h") for value in ("a", "b"))
+    for messages in (client.queue(name), client.subscription(name)):
+        assert [message.value for message in messages.delayed(limit=1)] == ["a"]
+        messages.cancel(name, first.partition, first.offset)
+        with pytest.raises(NotFoundError):
+            messages.cancel(name, first.partition, first.offset)
+        assert [(message.value, message.due) for message in messages.delayed()] == [("b", second.timestamp + 3_600_000)]
+
+
+def test_chosen_dead_letters_are_redriven_or_discarded_once(client, name):
+    queue = client.queue(name)
+    queue.configure()
+    fill(client, name, ["a", "b", "c"])
+
+    def reject(_):
+        raise Reject("no")
+
+    with running(queue.work, reject):
+        wait_until(lambda: len(queue.dead_letters()) == 3)
+    first, second, third = queue.dead_letters()
+    assert [queue.redrive([]), queue.redrive([first]), queue.discard([first, second]), queue.redrive([first, second])] == [0, 1, 1, 0]
+    assert queue.dead_letters() == [third]
+
+
+def test_a_publish_is_retried_from_another_trace(client, name):
+    with tracer.start_as_current_span("first") as span:
+        position = client.publish(name, "a", idempotency_key="once")
+    with tracer.start_as_current_span("retry"):
+        assert client.publish(name, "a", idempotency_key="once") == position
+    assert stored_traces(client, name) == [[trace_id(span)]]
+
+
+def test_each_record_of_a_batch_has_the_trace_of_its_send(client, name):
+    with client.producer(name, linger="1h") as producer:
+        with tracer.start_as_current_span("send") as span:
+            producer.send("traced", key="k")
+            producer.send("own", key="k", headers={"TraceParent": "00-own"})
+        producer.send("untraced", key="k")
+    assert stored_traces(client, name) == [[trace_id(span)], ["own"], []]
+
+
+def test_handlers_run_in_the_trace_of_their_record(client, name):
+    with client.producer(name) as producer:
+        with tracer.start_as_current_span("send") as span:
+            producer.send("traced", key="k")
+        producer.send("untraced", key="k")
+    seen, expected, stop = [], [trace_id(span), "0" * 32], threading.Event()
+    with running(client.queue(name).work, lambda _: seen.append(trace_id(trace.get_current_span()))):
+        wait_until(lambda: len(seen) == 2)
+    assert seen == expected
+
+    def copy(record, transaction):
+        transaction.send(f"{name}-out", record.value, key="k")
+        if record.value == "untraced":
+            stop.set()
+
+    client.group(f"{name}-group", name).process(copy, stop=stop)
+    assert stored_traces(client, f"{name}-out") == [[trace_id(span)], []]
+
+
+def test_the_client_works_without_opentelemetry(node, client, name):
+    program = "import sys; sys.modules['opentelemetry'] = None; import pilgrimage; pilgrimage.Client(sys.argv[1]).publish(sys.argv[2], 1)"
+    subprocess.run([sys.executable, "-c", program, node.url, name], check=True, timeout=TIMEOUT)
+    assert stored_traces(client, name) == [[]]

@@ -1,0 +1,42 @@
+// W3C Trace Context, if the program has set up OpenTelemetry.
+
+type Carrier = Record<string, string>;
+
+/** What an OpenTelemetry SDK registers, so that all copies of `@opentelemetry/api` 1.x share it. */
+interface Registered {
+  context?: { active(): unknown; with<T>(context: unknown, run: () => T): T };
+  propagation?: {
+    inject(context: unknown, carrier: Carrier, setter: object): void;
+    extract(context: unknown, carrier: Carrier, getter: object): unknown;
+  };
+}
+
+const KEY = Symbol.for("opentelemetry.js.api.1");
+// Read here and not imported: an optional import is asynchronous, and bundlers fail on a missing package.
+const registered = () => (globalThis as { [KEY]?: Registered })[KEY] ?? {};
+
+// Baggage is left out, because it would be stored with every record.
+export const isTraceHeader = (name: string) => /^trace(parent|state)$/i.test(name);
+const setter = {
+  set(carrier: Carrier, name: string, value: string) {
+    if (isTraceHeader(name) && value) carrier[name] = value;
+  },
+};
+const getter = { keys: Object.keys, get: (carrier: Carrier, name: string) => carrier[name] };
+
+/** The headers of the active span. */
+export function currentTrace(): Carrier {
+  const { context, propagation } = registered();
+  const carrier: Carrier = {};
+  if (context) propagation?.inject(context.active(), carrier, setter);
+  return carrier;
+}
+
+/** Calls `run` with the span that wrote a record as the parent of new spans. */
+export function inTraceOf<T>(record: { rawHeaders: Array<[string, unknown]> }, run: () => T): T {
+  const { context, propagation } = registered();
+  if (!context || !propagation) return run();
+  const carrier: Carrier = {};
+  for (const [name, value] of record.rawHeaders) if (typeof value === "string") setter.set(carrier, name.toLowerCase(), value);
+  return context.with(propagation.extract(context.active(), carrier, getter), run);
+}

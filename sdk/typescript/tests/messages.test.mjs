@@ -1,0 +1,81 @@
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { before, describe, test } from "node:test";
+import { Client, NotFoundError, Reject } from "pilgrimage-client";
+import { collect, fill, http, start, stopNodesAfterwards } from "./support.mjs";
+
+// Outside the project, so that the other suites show that the client works without it.
+const require = createRequire(`${process.env.OPENTELEMETRY}/`);
+const { trace } = require("@opentelemetry/api");
+const { NodeTracerProvider } = require("@opentelemetry/sdk-trace-node");
+new NodeTracerProvider().register();
+
+const activeTrace = () => trace.getActiveSpan()?.spanContext().traceId;
+
+/** Runs `work` in a new trace, and returns the trace's id. */
+const traced = (work) => trace.getTracer("test").startActiveSpan("test", async () => (await work(), activeTrace()));
+
+describe("single messages and trace context", () => {
+  let node, client;
+  before(async () => (client = new Client((node = await start(["--partitions", "1"])).url)));
+  stopNodesAfterwards();
+
+  const storedTraces = async (topic) =>
+    (await collect(client.read(topic))).map(({ rawHeaders }) => rawHeaders.filter(([name]) => /^traceparent$/i.test(name)).map(([, value]) => value.slice(3, 35)));
+
+  test("delayed messages are listed and cancelled", async () => {
+    await client.queue("later").configure();
+    await http(node, "PUT", "/v1/subscriptions/later", { topics: ["later"], url: `${node.url}/healthz` });
+    await client.publish("later", "a", { delay: "1h" });
+    const { timestamp } = await client.publish("later", "b", { delay: "1h" });
+    for (const messages of [client.queue("later"), client.subscription("later")]) {
+      assert.deepEqual((await messages.delayed({ limit: 1 })).map(({ value }) => value), ["a"]);
+      await messages.cancel("later", 0, 0);
+      await assert.rejects(messages.cancel("later", 0, 0), NotFoundError);
+      assert.deepEqual((await messages.delayed()).map(({ value, due }) => [value, due]), [["b", timestamp + 3_600_000]]);
+    }
+  });
+
+  test("chosen dead letters are redriven or discarded once", async () => {
+    const [queue, stop] = [client.queue("chosen"), new AbortController()];
+    await fill(client, "chosen", ["a", "b", "c"]);
+    await queue.work(({ value }) => {
+      if (value === "c") stop.abort();
+      throw new Reject("no");
+    }, { signal: stop.signal });
+    const [first, second, third] = await queue.deadLetters();
+    const counts = [await queue.redrive([]), await queue.redrive([first]), await queue.discard([first, second]), await queue.redrive([first, second])];
+    assert.deepEqual(counts, [0, 1, 1, 0]);
+    assert.deepEqual(await queue.deadLetters(), [third]);
+  });
+
+  test("a publish is retried from another trace", async () => {
+    const publish = () => client.publish("retried", "a", { idempotencyKey: "once" });
+    const id = await traced(publish);
+    await traced(publish);
+    assert.deepEqual(await storedTraces("retried"), [[id]]);
+  });
+
+  test("each record of a batch has the trace of its send, and its handlers run in it", async () => {
+    const producer = client.producer("traced", { linger: "1h" });
+    const id = await traced(async () => {
+      await producer.send("traced");
+      await producer.send("own", { headers: { TraceParent: "00-own" } });
+    });
+    await producer.send("untraced");
+    await producer.close();
+    assert.deepEqual(await storedTraces("traced"), [[id], ["own"], []]);
+
+    const seen = [];
+    let stop = new AbortController();
+    await client.queue("traced").work(() => seen.push(activeTrace()) === 3 && stop.abort(), { signal: stop.signal });
+    assert.deepEqual(seen, [id, undefined, undefined]);
+
+    stop = new AbortController();
+    await client.group("copier", "traced").process(({ value }, transaction) => {
+      transaction.send("copies", value);
+      if (value === "untraced") stop.abort();
+    }, { signal: stop.signal });
+    assert.deepEqual(await storedTraces("copies"), [[id], [], []]);
+  });
+});
