@@ -58,6 +58,12 @@ pub struct NodeOptions {
     pub oidc_user_claim: Option<String>,
     /// The claim that lists the user's roles. Default `roles`.
     pub oidc_roles_claim: Option<String>,
+    /// The console's client id at the OIDC provider. Turns single sign-on on.
+    pub oidc_client_id: Option<String>,
+    /// A file with that client's secret, unless it is a public client.
+    pub oidc_client_secret_file: Option<PathBuf>,
+    /// The scopes that single sign-on asks for, separated by spaces. Default `openid profile email`.
+    pub oidc_scopes: Option<String>,
     /// The autoscaler's provider: `process`, `kubernetes` or `command`. Default `process`.
     pub scaler: Option<String>,
     /// The program of the `command` provider.
@@ -102,6 +108,9 @@ const OWN_KEYS: &[&str] = &[
     "oidc_audience",
     "oidc_user_claim",
     "oidc_roles_claim",
+    "oidc_client_id",
+    "oidc_client_secret_file",
+    "oidc_scopes",
     "scaler",
     "scaler_command",
     "scaler_service_account",
@@ -183,6 +192,11 @@ impl NodeOptions {
             oidc_audience: self.oidc_audience.or(below.oidc_audience),
             oidc_user_claim: self.oidc_user_claim.or(below.oidc_user_claim),
             oidc_roles_claim: self.oidc_roles_claim.or(below.oidc_roles_claim),
+            oidc_client_id: self.oidc_client_id.or(below.oidc_client_id),
+            oidc_client_secret_file: self
+                .oidc_client_secret_file
+                .or(below.oidc_client_secret_file),
+            oidc_scopes: self.oidc_scopes.or(below.oidc_scopes),
             push_allow: self.push_allow.or(below.push_allow),
             push_hosts: self.push_hosts.or(below.push_hosts),
             push: self.push.or(below.push),

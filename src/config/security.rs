@@ -118,7 +118,18 @@ fn oidc(options: &NodeOptions) -> Result<Option<OidcOptions>, NodeConfigError> {
         ("oidc_audience", &options.oidc_audience),
         ("oidc_user_claim", &options.oidc_user_claim),
         ("oidc_roles_claim", &options.oidc_roles_claim),
+        ("oidc_client_id", &options.oidc_client_id),
     ];
+    let for_sign_on = first_given([
+        (
+            "oidc_client_secret_file",
+            options.oidc_client_secret_file.is_some(),
+        ),
+        ("oidc_scopes", options.oidc_scopes.is_some()),
+    ]);
+    if let (Some(setting), None) = (for_sign_on, &options.oidc_client_id) {
+        return Err(Requires(setting, "oidc_client_id"));
+    }
     let Some(issuer) = &options.oidc_issuer else {
         let unused = first_given(details.map(|(name, value)| (name, value.is_some())));
         return unused.map_or(Ok(None), |setting| Err(Requires(setting, "oidc_issuer")));
@@ -144,6 +155,18 @@ fn oidc(options: &NodeOptions) -> Result<Option<OidcOptions>, NodeConfigError> {
     }
     if let Some(claim) = &options.oidc_roles_claim {
         oidc.roles_claim.clone_from(claim);
+    }
+    oidc.client_id.clone_from(&options.oidc_client_id);
+    oidc.client_secret_file
+        .clone_from(&options.oidc_client_secret_file);
+    if let Some(scopes) = &options.oidc_scopes {
+        if !scopes.split(' ').any(|scope| scope == "openid") {
+            return Err(Invalid {
+                setting: "oidc_scopes",
+                why: format!("must include openid, and be separated by spaces; it is {scopes:?}"),
+            });
+        }
+        oidc.scopes.clone_from(scopes);
     }
     Ok(Some(oidc))
 }

@@ -449,6 +449,13 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
             say("oidc-audience", oidc.audience.as_str().into());
             say("oidc-user-claim", oidc.user_claim.as_str().into());
             say("oidc-roles-claim", oidc.roles_claim.as_str().into());
+            if let Some(id) = &oidc.client_id {
+                say("oidc-client-id", id.into());
+                say("oidc-scopes", oidc.scopes.as_str().into());
+            }
+            if let Some(file) = &oidc.client_secret_file {
+                say("oidc-client-secret-file", file.into());
+            }
         }
     }
     arguments
@@ -513,6 +520,9 @@ mod tests {
         secured.oidc_audience = some("p");
         secured.oidc_user_claim = some("q");
         secured.oidc_roles_claim = some("r");
+        secured.oidc_client_id = some("u");
+        secured.oidc_client_secret_file = Some("v".into());
+        secured.oidc_scopes = some("openid w");
         for options in [open, proxied, secured, plain] {
             let config = NodeConfig::load(options, None).unwrap();
             let command = StartArgs::augment_args(clap::Command::new("start"));

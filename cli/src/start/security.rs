@@ -102,6 +102,30 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     oidc_roles_claim: Option<String>,
+    /// The console's client id at that provider; turns single sign-on on.
+    #[arg(
+        long,
+        value_name = "ID",
+        env = "PILGRIMAGE_OIDC_CLIENT_ID",
+        hide_env_values = true
+    )]
+    oidc_client_id: Option<String>,
+    /// File with that client's secret, unless it is a public client.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "PILGRIMAGE_OIDC_CLIENT_SECRET_FILE",
+        hide_env_values = true
+    )]
+    oidc_client_secret_file: Option<PathBuf>,
+    /// The scopes that single sign-on asks for [default: "openid profile email"].
+    #[arg(
+        long,
+        value_name = "SCOPES",
+        env = "PILGRIMAGE_OIDC_SCOPES",
+        hide_env_values = true
+    )]
+    oidc_scopes: Option<String>,
 }
 
 impl SecurityArgs {
@@ -120,6 +144,9 @@ impl SecurityArgs {
         options.oidc_audience = self.oidc_audience.clone();
         options.oidc_user_claim = self.oidc_user_claim.clone();
         options.oidc_roles_claim = self.oidc_roles_claim.clone();
+        options.oidc_client_id = self.oidc_client_id.clone();
+        options.oidc_client_secret_file = self.oidc_client_secret_file.clone();
+        options.oidc_scopes = self.oidc_scopes.clone();
         options
     }
 }

@@ -15,11 +15,11 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::types::NodeId;
 use pilgrimage_node::node::rpc::ask;
 
-const INTERVAL_MS: i64 = 10_000;
+pub(super) const INTERVAL_MS: i64 = 10_000;
 /// One hour.
-const MAX_POINTS: usize = 360;
+pub(super) const MAX_POINTS: usize = 360;
 /// How long a node may take to send its history.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Request: the node's history.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

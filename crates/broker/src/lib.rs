@@ -10,6 +10,7 @@ mod brokers;
 pub mod budget;
 mod compaction;
 pub mod connections;
+mod consumer_history;
 mod coordinator_host;
 mod coordinators;
 mod embedded;
@@ -45,9 +46,10 @@ pub use admin::{
     Status,
 };
 pub use auth::AuditEvent;
-pub use auth::ScramLogin;
 pub use auth::{AccessError, AuthOptions, UserBroker, gate};
+pub use auth::{ScramLogin, SingleSignOn};
 pub use brokers::{BrokerError, Brokers, StartOptions};
+pub use consumer_history::ConsumerHistory;
 pub use coordinators::{GroupError, Listed};
 pub use embedded::Subscription;
 pub use enforcement::Decoded;
@@ -140,6 +142,7 @@ struct Parts {
     queue_reads: ReadCache,
     load: LoadMeter,
     history: History,
+    consumer_history: ConsumerHistory,
     autoscaler: Measurements,
     auth: Auth,
     schemas: Schemas,

@@ -9,6 +9,7 @@ use super::admin::autoscaler::Measurements;
 use super::admin::load::{self, LoadMeter};
 use super::admin::{self, reassign, restore};
 use super::auth::Auth;
+use super::consumer_history::{self, ConsumerHistory};
 use super::coordinators::{Coordinators, stable_offset};
 use super::groups::read_budget::Reading;
 use super::history::{self, History};
@@ -105,6 +106,7 @@ impl Broker {
             queue_reads: ReadCache::default(),
             load: LoadMeter::default(),
             history: History::default(),
+            consumer_history: ConsumerHistory::default(),
             autoscaler: Measurements::default(),
             auth: Auth::default(),
             schemas: Schemas::default(),
@@ -148,6 +150,7 @@ impl Broker {
             load::measure(node.clone(), broker.parts.load.clone()),
         );
         tasks.spawn("history", history::record(weak.clone()));
+        tasks.spawn("consumer-history", consumer_history::record(weak.clone()));
         tasks.spawn("cluster-gauges", admin::publish_gauges(node.clone()));
         tasks.spawn(
             "queue-needs",

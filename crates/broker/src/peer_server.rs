@@ -12,6 +12,7 @@ use super::admin::consumers;
 use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
 use super::compaction::{CompactPartition, DescribeCompaction};
+use super::consumer_history::ReadConsumerHistory;
 use super::coordinators::stable_offset::{self, Complete};
 use super::coordinators::{Carried, Question, ToCoordinator};
 use super::encryption::DescribeEncryption;
@@ -111,6 +112,13 @@ async fn dispatch(broker: &Broker, request: Request<Incoming>) -> Result<Respons
         Describe::PATH => plain(bytes, |ask: Describe| broker.led(ask.topics)).await,
         Report::PATH => plain(bytes, |_: Report| broker.report()).await,
         ReadHistory::PATH => plain(bytes, |_: ReadHistory| async { parts.history.points() }).await,
+        ReadConsumerHistory::PATH => {
+            plain(
+                bytes,
+                |ask| async move { parts.consumer_history.serve(&ask) },
+            )
+            .await
+        }
         MeasureUsage::PATH => plain(bytes, |_: MeasureUsage| broker.measure_usage()).await,
         ShareReading::PATH => plain(bytes, |ask: ShareReading| broker.keep_reading(ask)).await,
         Progress::PATH => plain(bytes, |ask: Progress| broker.copied(ask.keys)).await,

@@ -102,6 +102,10 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on_list(on(Describe, On::Any), routes!(groups::list_groups))
         .on_list(on(Describe, On::Group), routes!(groups::get_group))
         .on(on(Describe, On::Group), routes!(lag::get_lag))
+        .on(
+            on(Describe, On::Group),
+            routes!(overview::get_group_history),
+        )
         .on(on(Delete, On::Group), routes!(groups::delete_group))
         .on(on(Read, On::Group), routes!(groups::poll))
         .on(on(Read, On::Group), routes!(group_sse::group_events))
@@ -113,6 +117,10 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Create, On::Group), routes!(queues::put_queue))
         .on_list(on(Describe, On::Group), routes!(queues::get_queue))
         .on(on(Describe, On::Group), routes!(lag::get_backlog))
+        .on(
+            on(Describe, On::Group),
+            routes!(overview::get_queue_history),
+        )
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
         .on(on(Read, On::Group), routes!(queues::acquire))
         .on(on(Read, On::Group), routes!(queues::acknowledge))
@@ -232,8 +240,12 @@ fn routes(broker: Option<Broker>) -> ApiRouter {
         .on(on(Read, On::Public), routes!(node::readyz))
         .on_list(on(Read, On::Public), routes!(node::openapi_document))
         .on(on(Read, On::Public), routes!(session::login))
+        .on(on(Read, On::Public), routes!(session::login_methods))
+        .on(on(Read, On::Public), routes!(session::start_oidc_login))
+        .on(on(Read, On::Public), routes!(session::finish_oidc_login))
         .on(on(Describe, On::Any), routes!(session::logout))
         .on(on(Describe, On::Any), routes!(session::whoami))
+        .on(on(Describe, On::Any), routes!(session::get_permissions))
         .on(on(Describe, On::Any), routes!(session::change_password))
         .on_list(on(Admin, On::Node), routes!(accounts::list_users))
         .on(on(Admin, On::Node), routes!(accounts::get_user))

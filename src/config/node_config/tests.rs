@@ -62,6 +62,15 @@ fn contradictions_and_invalid_values_are_refused_by_name() {
         ("oidc_roles_claim = 'a'", "needs oidc_issuer"),
         ("oidc_issuer = 'a:1'; oidc_audience = 'a'", "is not a URL"),
         (&format!("{OIDC}; oidc_user_claim = ''"), "not be empty"),
+        ("oidc_client_id = 'a'", "needs oidc_issuer"),
+        (
+            &format!("{OIDC}; oidc_client_secret_file = 'a'"),
+            "needs oidc_client_id",
+        ),
+        (
+            &format!("{OIDC}; oidc_client_id = 'a'; oidc_scopes = 'openid,email'"),
+            "must include openid",
+        ),
         ("admin_password_file = 'p'", "needs auth"),
         ("reset_admin_password = true", "needs auth"),
         ("session_ttl = '1h'", "needs auth"),

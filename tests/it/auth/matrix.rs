@@ -12,11 +12,14 @@ use super::caller::{Caller, Reply};
 use super::server::{NODE_ID, Server};
 
 /// The only operations that need no credentials.
-const PUBLIC: [&str; 4] = [
+const PUBLIC: [&str; 7] = [
     "GET /healthz",
     "GET /openapi.json",
     "GET /readyz",
+    "GET /v1/login/methods",
     "POST /v1/login",
+    "POST /v1/login/oidc",
+    "POST /v1/login/oidc/callback",
 ];
 
 /// Public files, which the document does not list.
@@ -32,11 +35,15 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /healthz", &[], OK),
     ("GET /openapi.json", &[], OK),
     ("GET /readyz", &[], OK),
+    ("GET /v1/login/methods", &[], OK),
     ("POST /v1/login", &[], 400),
+    ("POST /v1/login/oidc", &[], 400),
+    ("POST /v1/login/oidc/callback", &[], 400),
 
     ("POST /v1/logout", &[], OK),
     ("POST /v1/password", &[], 400),
     ("GET /v1/whoami", &[], OK),
+    ("GET /v1/permissions", &[], OK),
     ("GET /metrics", &[], OK),
     ("GET /v1/groups", &[], OK),
     ("GET /v1/queues", &[], OK),
@@ -73,6 +80,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
 
     ("GET /v1/groups/{group}", &["describe group"], OK),
     ("GET /v1/groups/{group}/lag", &["describe group", "describe topic"], OK),
+    ("GET /v1/groups/{group}/history", &["describe group"], OK),
     ("DELETE /v1/groups/{group}", &["delete group"], 404),
     ("POST /v1/groups/{group}/poll", &["read group", "read topic"], OK),
     ("GET /v1/groups/{group}/events", &["read group", "read topic"], OK),
@@ -83,6 +91,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
 
     ("GET /v1/queues/{group}", &["describe group"], OK),
     ("GET /v1/queues/{group}/backlog", &["describe group"], OK),
+    ("GET /v1/queues/{group}/history", &["describe group"], OK),
     ("PUT /v1/queues/{group}", &["create group", "read topic"], OK),
     ("DELETE /v1/queues/{group}", &["delete group"], 404),
     ("POST /v1/queues/{group}/acquire", &["read group", "read topic"], OK),

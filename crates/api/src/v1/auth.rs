@@ -30,6 +30,50 @@ pub struct Session {
     pub expires_at: String,
 }
 
+/// How a user can log in, besides with a password.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct LoginMethods {
+    /// Whether the node offers single sign-on at its OIDC provider.
+    pub oidc: bool,
+}
+
+/// The body of `POST /v1/login/oidc`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OidcLogin {
+    /// The console's URL, as it is registered at the provider.
+    pub redirect_uri: String,
+}
+
+/// A single sign-on that has started. The node remembers nothing of it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct OidcRedirect {
+    /// The provider's login page.
+    pub url: String,
+    /// The `state` with which the browser must come back. The caller compares it.
+    pub state: String,
+    /// The PKCE verifier, which the caller keeps for the callback.
+    pub code_verifier: Secret,
+}
+
+/// The body of `POST /v1/login/oidc/callback`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OidcCallback {
+    /// The provider's authorization code.
+    pub code: Secret,
+    /// The verifier from the start of the login.
+    pub code_verifier: Secret,
+    /// The same as at the start of the login.
+    pub redirect_uri: String,
+}
+
 /// The caller's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[macro_rules_derive(Fields!)]
@@ -44,6 +88,15 @@ pub struct Identity {
     /// When the credential expires (RFC 3339), if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+}
+
+/// What the caller may do. A request is allowed if a rule allows it and none denies it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct Permissions {
+    /// The caller's built-in roles, written as ACLs, and the ACLs that apply to the caller.
+    pub rules: Vec<AclRule>,
 }
 
 /// The body of `POST /v1/password`.

@@ -53,6 +53,58 @@ pub struct LoadPoint {
     pub cpu: f64,
 }
 
+/// A consumer group's progress over the last hour.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct GroupHistory {
+    /// The current time on the responding node, in milliseconds since 1970.
+    pub now: i64,
+    /// One point every 10 seconds, oldest first. There is none for a time at which a partition had no leader.
+    pub points: Vec<GroupPoint>,
+}
+
+/// A consumer group's progress at one time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct GroupPoint {
+    /// The time, in milliseconds since 1970.
+    pub at: i64,
+    /// Total lag in records.
+    pub lag: u64,
+    /// The sum of the high watermarks of the group's partitions.
+    pub end: u64,
+    /// The number of those partitions.
+    pub partitions: u64,
+}
+
+/// A queue's message counts over the last hour.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct QueueHistory {
+    /// The current time on the responding node, in milliseconds since 1970.
+    pub now: i64,
+    /// One point every 10 seconds, oldest first. There is none for a time at which a partition had no leader.
+    pub points: Vec<QueuePoint>,
+}
+
+/// A queue's message counts at one time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct QueuePoint {
+    /// The time, in milliseconds since 1970.
+    pub at: i64,
+    /// Messages that wait for delivery.
+    pub ready: u64,
+    /// Messages that a consumer has locked.
+    pub in_flight: u64,
+    /// Messages that are scheduled for a later time.
+    pub delayed: u64,
+}
+
 /// The topics that have an offline or under-replicated partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[macro_rules_derive(Fields!)]

@@ -175,6 +175,27 @@ impl Broker {
         lags
     }
 
+    /// The lag and the high watermark in each partition of the groups that are coordinated here. A group is left
+    /// out if one of its leaders does not respond.
+    pub(crate) async fn progress_here(&self) -> Vec<(GroupName, Vec<(u64, Offset)>)> {
+        let groups = self.consult_each(ListGroups::default(), true).await.all;
+        let view = self.node().view();
+        let all = groups
+            .iter()
+            .flat_map(|(_, group)| places(group, &view).into_keys());
+        let (names, bounds) = self.bounds_of(all.collect()).await;
+        let progress = groups.into_iter().filter_map(|(name, group)| {
+            let places = places(&group, &view).into_iter();
+            let existing = places.filter(|(key, _)| names.contains_key(&key.0));
+            let partitions = existing.map(|(key, (offset, _))| {
+                let bounds = *bounds.get(&key)?;
+                Some((lag(offset, Some(bounds))?, bounds.1))
+            });
+            Some((name, partitions.collect::<Option<_>>()?))
+        });
+        progress.collect()
+    }
+
     /// The queues, by name.
     pub async fn queues(&self, page: &Page) -> Listed<ListedQueue> {
         let request = ListQueues {

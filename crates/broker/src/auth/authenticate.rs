@@ -9,11 +9,11 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::oidc::Provider;
-use super::{AuditEvent, UserBroker};
+use super::{AuditEvent, SingleSignOn, UserBroker};
 use crate::Broker;
 use pilgrimage_api::v1::{PasswordChange, Session, SessionFields};
 use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
-use pilgrimage_core::auth::{AuthError, Credentials, Directory, Proof, Subject, token};
+use pilgrimage_core::auth::{AuthError, AuthMethod, Credentials, Directory, Proof, Subject, token};
 use pilgrimage_core::types::{Secret, Timestamp};
 
 const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
@@ -123,14 +123,20 @@ impl Broker {
             let proof = provider.verify(header, token, self.node().now()).await?;
             return UserBroker::new(self, &self.directory(), proof.into(), from);
         }
-        self.with_directory(|directory| {
-            let proof = match header {
-                Some(_) => token::verify_session(directory.signing_key.as_ref(), token)?,
-                None => directory.verify_key(token)?,
-            };
-            UserBroker::new(self, directory, proof.into(), from)
-        })
-        .await
+        let verify = |directory: &Directory| match header {
+            Some(_) => token::verify_session(directory.signing_key.as_ref(), token),
+            None => directory.verify_key(token),
+        };
+        let proof = Arc::new(self.with_directory(verify).await?);
+        if matches!(*proof, Proof::Oidc { .. }) {
+            let sign_on = SingleSignOn::of(self).and(self.oidc_provider());
+            let provider = sign_on.ok_or_else(|| {
+                AuthError::unauthenticated("this node does not use single sign-on")
+            })?;
+            provider.look_for_key(&proof).await;
+        }
+        self.with_directory(|directory| UserBroker::new(self, directory, proof.clone(), from))
+            .await
     }
 
     /// The caller whose verified client certificate has this common name.
@@ -252,13 +258,18 @@ impl Broker {
             .unwrap_or(SESSION_TTL)
     }
 
+    /// When a session that starts now ends, in whole seconds.
+    pub(super) fn session_expiry(&self) -> Timestamp {
+        let seconds = self.session_ttl().as_secs().min(u32::MAX.into()) as i64;
+        Timestamp(((self.node().now().0 + 999) / 1000 + seconds) * 1000)
+    }
+
     fn issue_session(&self, proof: &Proof) -> Result<Session, AuthError> {
         let directory = self.directory();
         let (Proof::Password { user, epoch }, Some(key)) = (proof, &directory.signing_key) else {
             return Err(AuthError::unauthenticated(WRONG_PASSWORD));
         };
-        let seconds = self.session_ttl().as_secs().min(u32::MAX.into()) as i64;
-        let expires_at = Timestamp(((self.node().now().0 + 999) / 1000 + seconds) * 1000);
+        let expires_at = self.session_expiry();
         Ok(Session::from(SessionFields {
             token: token::issue_session(key, (user, *epoch), Uuid::new_v4(), expires_at)?,
             expires_at: expires_at.rfc3339(),
@@ -280,13 +291,15 @@ impl UserBroker {
     /// # Errors
     /// If the metadata cannot be written.
     pub async fn logout(&self) -> Result<(), AuthError> {
-        if !matches!(**self.proof(), Proof::Session { .. }) {
+        if self.proof().method() != AuthMethod::Session {
             return Ok(());
         }
         let broker = self.broker();
         let edit = broker.edit_directory(|directory| {
-            let write = directory.end_session(self.proof(), broker.node().now(), Uuid::new_v4());
-            Ok((Vec::from_iter(write), ()))
+            let now = broker.node().now();
+            let mut writes = directory.end_oidc_session(self.proof(), now);
+            writes.extend(directory.end_session(self.proof(), now, Uuid::new_v4()));
+            Ok((writes, ()))
         });
         edit.await?;
         broker.audit(self.event("logout", "logout".into(), "success"));

@@ -10,6 +10,7 @@ mod oidc;
 mod passwords;
 mod scram;
 mod setup;
+mod single_sign_on;
 mod subscriptions;
 mod user_broker;
 
@@ -29,6 +30,7 @@ use self::oidc::Provider;
 use self::passwords::Passwords;
 pub use self::scram::ScramLogin;
 pub use self::setup::AuthOptions;
+pub use self::single_sign_on::SingleSignOn;
 pub(super) use self::subscriptions::Owner;
 pub use self::user_broker::{AccessError, UserBroker};
 use super::Broker;
@@ -53,6 +55,7 @@ pub(super) struct Auth {
 struct Enabled {
     session_ttl: Option<Duration>,
     oidc: Option<Arc<Provider>>,
+    oidc_client: Option<single_sign_on::Client>,
     audit: Audit,
 }
 

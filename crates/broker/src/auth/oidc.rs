@@ -8,7 +8,7 @@ use reqwest::Url;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use pilgrimage_core::auth::token::{KeySet, wrong_signature};
+use pilgrimage_core::auth::token::{self, KeySet, wrong_signature};
 use pilgrimage_core::auth::{AuthError, OidcOptions, Proof};
 use pilgrimage_core::types::{Code, Timestamp};
 
@@ -21,7 +21,7 @@ const DOCUMENT_BYTES: usize = 1024 * 1024;
 
 pub(super) struct Provider {
     options: OidcOptions,
-    http: reqwest::Client,
+    pub(super) http: reqwest::Client,
     fetched: watch::Sender<Fetched>,
     wanted: Notify,
 }
@@ -32,6 +32,8 @@ struct Fetched {
     at: Option<Instant>,
     /// From the last fetch that succeeded.
     keys: Option<Arc<KeySet>>,
+    /// The discovery document of that fetch.
+    discovery: Option<Arc<Value>>,
 }
 
 impl Fetched {
@@ -45,7 +47,7 @@ impl Fetched {
 }
 
 /// Keys that come over plain HTTP could be anyone's, unless they never leave this machine.
-fn trusted(text: &str) -> Result<Url, String> {
+pub(super) fn trusted(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
     match url.scheme() {
         "https" => Ok(url),
@@ -110,23 +112,68 @@ impl Provider {
                 return verified;
             }
         }
-        let mut fetched = self.fetched.subscribe();
-        self.wanted.notify_one();
-        let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
+        self.refetch().await;
         self.verify_with_known_keys(header, token, now)
     }
 
-    fn verify_with_known_keys(
+    /// Asks for a fetch, and waits for a limited time until one has ended.
+    async fn refetch(&self) {
+        let mut fetched = self.fetched.subscribe();
+        self.wanted.notify_one();
+        let _ = tokio::time::timeout(FETCH_TIMEOUT, fetched.changed()).await;
+    }
+
+    /// Fetches the keys if that of a session is unknown: another node may have issued the session.
+    pub(super) async fn look_for_key(&self, proof: &Proof) {
+        if self.check_key(proof).is_err() {
+            self.refetch().await;
+        }
+    }
+
+    /// The provider's discovery document.
+    pub(super) async fn discovery(&self) -> Result<Arc<Value>, AuthError> {
+        if self.fetched.borrow().discovery.is_none() {
+            self.refetch().await;
+        }
+        self.fetched.borrow().discovery.clone().ok_or_else(|| {
+            let detail =
+                "the OIDC provider's configuration cannot be fetched; the node's log says why";
+            AuthError::Failed(Code::NotReady, detail.into())
+        })
+    }
+
+    /// Verifies an ID token, whose audience is the console's client.
+    pub(super) async fn verify_id_token(
+        &self,
+        client_id: &str,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<Proof, AuthError> {
+        let header = token::header(token)?;
+        let mut options = self.options.clone();
+        client_id.clone_into(&mut options.audience);
+        let verify = || self.keys()?.verify(&options, &header, token, now);
+        match verify() {
+            Err(error) if error == wrong_signature() => self.refetch().await,
+            verified => return verified,
+        }
+        verify()
+    }
+
+    fn keys(&self) -> Result<Arc<KeySet>, AuthError> {
+        self.fetched.borrow().keys.clone().ok_or_else(|| {
+            let detail = "the OIDC provider's keys cannot be fetched; the node's log says why";
+            AuthError::Failed(Code::NotReady, detail.into())
+        })
+    }
+
+    pub(super) fn verify_with_known_keys(
         &self,
         header: &Header,
         token: &str,
         now: Timestamp,
     ) -> Result<Proof, AuthError> {
-        let keys = self.fetched.borrow().keys.clone().ok_or_else(|| {
-            let detail = "the OIDC provider's keys cannot be fetched; the node's log says why";
-            AuthError::Failed(Code::NotReady, detail.into())
-        })?;
-        keys.verify(&self.options, header, token, now)
+        self.keys()?.verify(&self.options, header, token, now)
     }
 
     /// Fetches the keys when a token needs them, at a bounded rate, and regularly from the first token on.
@@ -137,7 +184,10 @@ impl Provider {
             self.fetched.send_modify(|fetched| {
                 fetched.at = Some(Instant::now());
                 match keys {
-                    Ok(keys) => fetched.keys = Some(Arc::new(keys)),
+                    Ok((keys, discovery)) => {
+                        fetched.keys = Some(Arc::new(keys));
+                        fetched.discovery = Some(Arc::new(discovery));
+                    }
                     Err(error) => {
                         tracing::warn!(error, "the OIDC provider's keys cannot be fetched")
                     }
@@ -148,7 +198,7 @@ impl Provider {
         }
     }
 
-    async fn fetch_keys(&self) -> Result<KeySet, String> {
+    async fn fetch_keys(&self) -> Result<(KeySet, Value), String> {
         let issuer = self.options.issuer.trim_end_matches('/');
         let discovery = self
             .get(&format!("{issuer}/.well-known/openid-configuration"))
@@ -162,26 +212,31 @@ impl Provider {
         let keys = discovery["jwks_uri"]
             .as_str()
             .ok_or("its configuration has no jwks_uri")?;
-        Ok(KeySet::parse(&self.get(keys).await?))
+        Ok((KeySet::parse(&self.get(keys).await?), discovery))
     }
 
     async fn get(&self, url: &str) -> Result<Value, String> {
         let sent = self.http.get(trusted(url)?).send().await;
-        let mut response = sent
+        let response = sent
             .and_then(reqwest::Response::error_for_status)
             .map_err(|error| causes(&error))?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| causes(&error))? {
-            if DOCUMENT_BYTES < body.len() + chunk.len() {
-                return Err(format!("{url} is larger than {DOCUMENT_BYTES} bytes"));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        serde_json::from_slice(&body).map_err(|error| format!("{url} is not JSON: {error}"))
+        read_json(url, response).await
     }
 }
 
-fn causes(error: &(dyn std::error::Error + 'static)) -> String {
+/// The body of a response from `url`.
+pub(super) async fn read_json(url: &str, mut response: reqwest::Response) -> Result<Value, String> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| causes(&error))? {
+        if DOCUMENT_BYTES < body.len() + chunk.len() {
+            return Err(format!("{url} is larger than {DOCUMENT_BYTES} bytes"));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body).map_err(|error| format!("{url} is not JSON: {error}"))
+}
+
+pub(super) fn causes(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes
         .map(ToString::to_string)

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::audit::{self, Audit};
 use super::oidc::Provider;
+use super::single_sign_on::Client;
 use super::{AuditEvent, Enabled, random_hex};
 use crate::Broker;
 use pilgrimage_core::auth::directory::{self, UserChange};
@@ -54,10 +55,17 @@ impl Broker {
             .map(Provider::new)
             .transpose()?
             .map(Arc::new);
+        let oidc_client = options
+            .oidc
+            .as_ref()
+            .map(Client::new)
+            .transpose()?
+            .flatten();
         let (audit, messages) = Audit::new();
         let enabled = Enabled {
             session_ttl: options.session_ttl,
             oidc: oidc.clone(),
+            oidc_client,
             audit,
         };
         if self.parts.auth.enabled.set(enabled).is_err() {

@@ -13,7 +13,9 @@ use crate::{
     Produced, TopicDescription, TopicError,
 };
 use pilgrimage_api::v1::{Identity, IdentityFields};
-use pilgrimage_core::auth::{AuthError, Directory, Operation, Proof, Resource, Scope, Subject};
+use pilgrimage_core::auth::{
+    AclRule, AuthError, Directory, Operation, Proof, Resource, Scope, Subject,
+};
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{FetchPosition, Partition, Timestamp, TopicName};
 use pilgrimage_schema::SubjectName;
@@ -108,6 +110,13 @@ impl UserBroker {
             method: self.proof.method(),
             expires_at: self.proof.expires_at().map(Timestamp::rfc3339),
         })
+    }
+
+    /// The caller's built-in roles as rules, and the ACLs that apply to the caller.
+    #[doc(hidden)]
+    pub fn rules(&self) -> Result<Vec<AclRule>, AuthError> {
+        let directory = self.broker.directory();
+        Ok(directory.rules_of(self.subject_in(&directory)?))
     }
 
     pub(crate) fn event(

@@ -97,6 +97,8 @@ pub enum Proof {
         expires_at: Timestamp,
         /// The key that signed the token. The proof holds only while the provider publishes it.
         key: KeyFingerprint,
+        /// The id of the console's session that the token was exchanged for, if it was.
+        session: Option<Uuid>,
     },
 }
 
@@ -104,7 +106,10 @@ impl Proof {
     pub fn method(&self) -> AuthMethod {
         match self {
             Self::Password { .. } => AuthMethod::Password,
-            Self::Session { .. } => AuthMethod::Session,
+            Self::Session { .. }
+            | Self::Oidc {
+                session: Some(_), ..
+            } => AuthMethod::Session,
             Self::ApiKey { .. } => AuthMethod::ApiKey,
             Self::Certificate { .. } => AuthMethod::Certificate,
             Self::Oidc { .. } => AuthMethod::Oidc,

@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq;
 use uuid::Uuid;
 
 use super::credential::Proof;
-use super::rights::{ADMIN, Rights, Subject};
+use super::rights::{ADMIN, Rights, Subject, role_rules};
 use super::scram::Verifiers;
 use super::{AclRule, AuthError, Quota, names};
 use crate::types::{Code, Secret, Timestamp};
@@ -30,6 +30,8 @@ const ROLES: usize = 64;
 const KEY_NAME_BYTES: usize = 128;
 /// Most logged-out sessions of a user that have not expired. One more ends all of the user's sessions.
 const REVOKED_SESSIONS: usize = 256;
+/// How long a logout is remembered after its session has expired, for nodes whose clocks are behind.
+const REVOKED_MARGIN_MS: i64 = 3_600_000;
 
 /// A catalog key with its new value; none deletes it.
 pub type Write = (String, Option<Arc<str>>);
@@ -89,6 +91,8 @@ pub struct Directory {
     pub keys: BTreeMap<String, KeyRecord>,
     pub acls: BTreeMap<String, AclRule>,
     pub rights: Rights,
+    /// Logged-out sessions of OIDC identities, until they expire. Stored from cluster level 3 on.
+    pub oidc_logouts: BTreeMap<Uuid, Timestamp>,
 }
 
 pub fn put(key: &str, value: &impl Serialize) -> Write {
@@ -130,6 +134,10 @@ impl Directory {
                 ("revision", _) => directory.revision = Some(value.into()),
                 ("signing-key", _) => directory.signing_key = Some(serde_json::from_str(value)?),
                 ("initialized", _) => directory.is_initialized = true,
+                ("oidc-logout", _) => {
+                    let (id, expires_at) = serde_json::from_str(value)?;
+                    directory.oidc_logouts.insert(id, expires_at);
+                }
                 ("user", name) => {
                     let user: UserRecord = serde_json::from_str(value)?;
                     let subject = Arc::new(Subject {
@@ -176,6 +184,11 @@ impl Directory {
         }
         let at_epoch = |name, epoch| self.users.get(name).filter(|(user, _)| user.epoch == epoch);
         let (found, otherwise) = match proof {
+            Proof::Oidc {
+                session: Some(id), ..
+            } if self.oidc_logouts.contains_key(id) => {
+                (None, "the session has ended; log in again")
+            }
             Proof::Oidc { subject, .. } => return Ok(subject),
             Proof::Password { user, epoch } => (
                 at_epoch(user, *epoch),
@@ -198,6 +211,18 @@ impl Directory {
         };
         let subject = found.map(|(_, subject)| subject);
         subject.ok_or_else(|| AuthError::unauthenticated(otherwise))
+    }
+
+    /// The rules of `subject`'s built-in roles, and the ACLs that name it or one of its roles.
+    pub fn rules_of(&self, subject: &Subject) -> Vec<AclRule> {
+        let applies = |rule: &&AclRule| match rule.principal.strip_prefix("role:") {
+            Some(role) => subject.roles.iter().any(|own| own == role),
+            None => rule.principal == subject.name,
+        };
+        let built_in = subject.roles.iter().flat_map(|role| role_rules(role));
+        built_in
+            .chain(self.acls.values().filter(applies).cloned())
+            .collect()
     }
 
     /// Verifies an API key, which is `pgk_ID_SECRET`.
@@ -317,15 +342,37 @@ impl Directory {
         };
         self.resolve(proof, now).ok()?;
         let mut user = self.user(name).ok()?.clone();
-        // The margin covers nodes whose clocks are behind.
         user.revoked
-            .retain(|_, expires_at| now.0 < expires_at.0.saturating_add(3_600_000));
+            .retain(|_, expires_at| now.0 < expires_at.0.saturating_add(REVOKED_MARGIN_MS));
         user.revoked.insert(*id, *expires_at);
         if REVOKED_SESSIONS < user.revoked.len() {
             user.epoch = next_epoch;
             user.revoked.clear();
         }
         Some(put(&format!("user/{name}"), &user))
+    }
+
+    /// Revokes the session of an OIDC identity, and forgets expired ones; nothing for other proofs. If the list is
+    /// full, the logout that expires first makes room.
+    pub fn end_oidc_session(&self, proof: &Proof, now: Timestamp) -> Vec<Write> {
+        let Proof::Oidc {
+            session: Some(id),
+            expires_at,
+            ..
+        } = proof
+        else {
+            return Vec::new();
+        };
+        let key = |id: &Uuid| format!("oidc-logout/{id}");
+        let mut oldest = Vec::from_iter(self.oidc_logouts.iter().map(|(id, at)| (at.0, id)));
+        oldest.sort_unstable();
+        let expired =
+            oldest.partition_point(|(at, _)| at.saturating_add(REVOKED_MARGIN_MS) <= now.0);
+        // A few at a time keep the metadata command small.
+        let forgotten = expired.clamp(usize::from(ENTRIES <= oldest.len()), 16);
+        let mut writes = Vec::from_iter(oldest[..forgotten].iter().map(|(_, id)| delete(&key(id))));
+        writes.push(put(&key(id), &(id, expires_at)));
+        writes
     }
 
     pub fn add_key(&self, id: &str, key: &KeyRecord) -> Result<Write, AuthError> {
@@ -406,6 +453,31 @@ mod tests {
             id: Uuid::from_u128(id),
             expires_at: Timestamp(2_000),
         }
+    }
+
+    #[test]
+    fn a_logout_ends_one_oidc_session_and_is_forgotten_after_its_expiry() {
+        let session = |id| Proof::Oidc {
+            subject: Arc::new(Subject {
+                name: "oidc:ada".into(),
+                roles: Vec::new(),
+                limits: Quota::default(),
+            }),
+            expires_at: Timestamp(2_000),
+            key: [0; 32],
+            session: Some(Uuid::from_u128(id)),
+        };
+        let mut stored = Stored::default();
+        let mut log_out = |id, now| {
+            for write in stored.read().end_oidc_session(&session(id), now) {
+                stored.write(write);
+            }
+            [1, 2, 3].map(|id| stored.read().resolve(&session(id), NOW).is_ok())
+        };
+        assert_eq!(log_out(1, NOW), [false, true, true]);
+        assert_eq!(log_out(2, NOW), [false, false, true]);
+        let later = Timestamp(2_000 + REVOKED_MARGIN_MS);
+        assert_eq!(log_out(3, later), [true, true, false]);
     }
 
     #[test]

@@ -29,5 +29,6 @@ pub use quota::Rate;
 pub use rights::ADMIN;
 pub use rights::AUDIT_TOPIC;
 pub use rights::Subject;
+pub use rights::role_rules;
 pub use scope::Scope;
 pub use token::OidcOptions;

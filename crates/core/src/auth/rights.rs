@@ -67,6 +67,19 @@ fn built_in(role: &str, kind: AclResource) -> Mask {
     }
 }
 
+/// What a built-in role allows, written as ACLs. Empty for any other role.
+pub fn role_rules(role: &str) -> Vec<AclRule> {
+    use AclOperation::{Alter, Create, Delete, Describe, Read, Write};
+    use AclResource::{Cluster, Group, Topic};
+    let kinds = [Topic, Group, AclResource::Subject, Cluster].into_iter();
+    let rules = kinds.filter(|kind| built_in(role, *kind) != 0).map(|kind| {
+        let mut operations = vec![Describe, Read, Write, Create, Alter, Delete];
+        operations.retain(|operation| built_in(role, kind) & mask(*operation) != 0);
+        AclRule::new(format!("role:{role}"), Effect::Allow, operations, kind, "*")
+    });
+    rules.collect()
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 struct Grant {
     allow: Mask,

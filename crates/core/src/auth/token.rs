@@ -3,6 +3,7 @@
 //! Expiry is not checked here but by [`Directory::resolve`](super::Directory::resolve), on every use.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -24,6 +25,8 @@ use crate::types::{Code, Secret, Timestamp};
 const SELF: &str = "pilgrimage";
 /// Milliseconds by which a provider's clock may be ahead of this node's.
 const CLOCK_SKEW: i64 = 60_000;
+/// Browsers silently drop a cookie of more than 4,096 bytes with its name and attributes.
+const COOKIE_TOKEN_BYTES: usize = 4000;
 /// The algorithms that a provider may sign with.
 const ALGORITHMS: &str = "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
 
@@ -40,6 +43,12 @@ pub struct OidcOptions {
     /// The claim with the caller's roles; dots lead into nested objects. `scope` and `scp` are split at spaces.
     /// Default `roles`.
     pub roles_claim: String,
+    /// The console's client id at the provider. Turns single sign-on on.
+    pub client_id: Option<String>,
+    /// A file with that client's secret. Without one it is a public client.
+    pub client_secret_file: Option<PathBuf>,
+    /// The scopes that single sign-on asks for, separated by spaces. Default `openid profile email`.
+    pub scopes: String,
 }
 
 impl OidcOptions {
@@ -50,6 +59,9 @@ impl OidcOptions {
             audience: audience.into(),
             user_claim: "sub".into(),
             roles_claim: "roles".into(),
+            client_id: None,
+            client_secret_file: None,
+            scopes: "openid profile email".into(),
         }
     }
 
@@ -68,6 +80,16 @@ struct SessionClaims {
     exp: i64,
     jti: Uuid,
     epoch: Uuid,
+    /// Only after single sign-on. An older node ignores it, and finds no user of that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    oidc: Option<OidcClaims>,
+}
+
+/// What a session keeps of the provider's token.
+#[derive(Serialize, Deserialize)]
+struct OidcClaims {
+    roles: Vec<String>,
+    key: KeyFingerprint,
 }
 
 /// Says why without quoting the token.
@@ -136,6 +158,35 @@ pub fn issue_session(
     id: Uuid,
     expires_at: Timestamp,
 ) -> Result<Secret, AuthError> {
+    sign_session(key, (user, epoch), id, expires_at, None)
+}
+
+/// A session token for an OIDC identity, whose ID token `signer` has signed.
+pub fn issue_oidc_session(
+    key: &Secret,
+    (subject, signer): (Subject, KeyFingerprint),
+    id: Uuid,
+    expires_at: Timestamp,
+) -> Result<Secret, AuthError> {
+    let Subject { name, roles, .. } = subject;
+    let count = roles.len();
+    let oidc = OidcClaims { roles, key: signer };
+    let token = sign_session(key, (&name, Uuid::nil()), id, expires_at, Some(oidc))?;
+    if COOKIE_TOKEN_BYTES < token.expose().len() {
+        return Err(AuthError::unauthenticated(format!(
+            "the {count} roles of {name} do not fit into a cookie: have the OIDC provider send only those for this service"
+        )));
+    }
+    Ok(token)
+}
+
+fn sign_session(
+    key: &Secret,
+    (user, epoch): (&str, Uuid),
+    id: Uuid,
+    expires_at: Timestamp,
+    oidc: Option<OidcClaims>,
+) -> Result<Secret, AuthError> {
     jwt_crypto::install();
     let claims = SessionClaims {
         iss: SELF.into(),
@@ -144,6 +195,7 @@ pub fn issue_session(
         exp: expires_at.0 / 1000,
         jti: id,
         epoch,
+        oidc,
     };
     EncodingKey::from_secret(key.expose().as_bytes())
         .and_then(|key| jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key))
@@ -158,12 +210,41 @@ pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthEr
     validation.set_issuer(&[SELF]);
     let decoded = jsonwebtoken::decode::<SessionClaims>(token, &key, &validation);
     let claims = decoded.map_err(refused)?.claims;
-    Ok(Proof::Session {
-        user: claims.sub,
-        epoch: claims.epoch,
-        id: claims.jti,
-        expires_at: Timestamp(claims.exp.saturating_mul(1000)),
+    let expires_at = Timestamp(claims.exp.saturating_mul(1000));
+    Ok(match claims.oidc {
+        None => Proof::Session {
+            user: claims.sub,
+            epoch: claims.epoch,
+            id: claims.jti,
+            expires_at,
+        },
+        Some(OidcClaims { roles, key }) => Proof::Oidc {
+            subject: Arc::new(Subject {
+                name: claims.sub,
+                roles,
+                limits: Quota::default(),
+            }),
+            expires_at,
+            key,
+            session: Some(claims.jti),
+        },
     })
+}
+
+/// Checks what only ID tokens have. The caller verifies the token's signature.
+pub fn check_id_token(token: &str, client_id: &str, nonce: &str) -> Result<(), AuthError> {
+    let claims = unverified(token, 1);
+    if claims["nonce"] != nonce {
+        return Err(AuthError::unauthenticated(
+            "the ID token belongs to another login: its nonce does not match",
+        ));
+    }
+    if claims.get("azp").is_some_and(|party| party != client_id) {
+        return Err(AuthError::unauthenticated(
+            "the ID token was issued to another client",
+        ));
+    }
+    Ok(())
 }
 
 /// A provider's public signing key.
@@ -276,6 +357,7 @@ fn proof_of(
         subject: Arc::new(subject),
         expires_at: time("exp")?,
         key,
+        session: None,
     })
 }
 
@@ -303,6 +385,42 @@ mod tests {
             let other = if &token[at..=at] == "A" { "B" } else { "A" };
             let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
             assert!(verify_session(Some(&key), &changed).is_err(), "{at}");
+        }
+    }
+
+    #[test]
+    fn an_oidc_session_keeps_the_name_the_roles_and_the_key_if_they_fit_a_cookie() {
+        let (key, id) = (Secret::from("k".repeat(64)), Uuid::from_u128(7));
+        let ada = |roles: usize| Subject {
+            name: "oidc:ada".into(),
+            roles: (0..roles).map(|n| format!("{n:036}")).collect(),
+            limits: Quota::default(),
+        };
+        let issue = |roles| issue_oidc_session(&key, (ada(roles), [255; 32]), id, Timestamp(5_000));
+        let expected = Proof::Oidc {
+            subject: Arc::new(ada(60)),
+            expires_at: Timestamp(5_000),
+            key: [255; 32],
+            session: Some(id),
+        };
+        let token = issue(60).unwrap();
+        assert_eq!(verify_session(Some(&key), token.expose()), Ok(expected));
+        let refusal = issue(100).unwrap_err().to_string();
+        assert!(refusal.contains("100 roles of oidc:ada"), "{refusal}");
+    }
+
+    #[test]
+    fn an_id_token_needs_the_nonce_of_its_login_and_no_other_client() {
+        for (claims, is_accepted) in [
+            (json!({"nonce": "n"}), true),
+            (json!({"nonce": "n", "azp": "console"}), true),
+            (json!({"nonce": "n", "azp": "other"}), false),
+            (json!({"nonce": "m"}), false),
+            (json!({}), false),
+        ] {
+            let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            let checked = check_id_token(&token, "console", "n");
+            assert_eq!(checked.is_ok(), is_accepted, "{claims}");
         }
     }
 

@@ -7,13 +7,39 @@ use axum::extract::State;
 
 use crate::App;
 use crate::auth::caller::Caller;
-use pilgrimage_api::v1::{ClusterHistory, TopicHealthList, TopicHealthListFields};
+use crate::extract::Group;
+use pilgrimage_api::v1::{
+    ClusterHistory, GroupHistory, QueueHistory, TopicHealthList, TopicHealthListFields,
+};
+use pilgrimage_broker::ConsumerHistory;
 use pilgrimage_core::auth::Resource;
 
 /// The load of every node over the last hour, one point every 10 seconds.
 #[utoipa::path(get, path = "/v1/cluster/history", tag = "Cluster", responses((status = 200, body = ClusterHistory)))]
 pub(crate) async fn get_cluster_history(State(app): State<Arc<App>>) -> Json<ClusterHistory> {
     Json(app.broker.cluster_history().await)
+}
+
+/// A group's lag over the last hour. Nodes keep it in memory; an unknown group has no points.
+#[utoipa::path(get, path = "/v1/groups/{group}/history", tag = "Groups",
+    params(("group" = String, Path, description = "Name of the group")),
+    responses((status = 200, body = GroupHistory)))]
+pub(crate) async fn get_group_history(
+    State(app): State<Arc<App>>,
+    Group(group): Group,
+) -> Json<GroupHistory> {
+    Json(ConsumerHistory::of_group(&app.broker, &group).await)
+}
+
+/// A queue's message counts over the last hour. Nodes keep them in memory; an unknown queue has no points.
+#[utoipa::path(get, path = "/v1/queues/{group}/history", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    responses((status = 200, body = QueueHistory)))]
+pub(crate) async fn get_queue_history(
+    State(app): State<Arc<App>>,
+    Group(queue): Group,
+) -> Json<QueueHistory> {
+    Json(ConsumerHistory::of_queue(&app.broker, &queue).await)
 }
 
 /// Lists the topics that have an offline or under-replicated partition.

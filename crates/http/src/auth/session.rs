@@ -14,9 +14,12 @@ use crate::conn::middleware::Peer;
 use crate::error::ApiError;
 use crate::extract::Json;
 use pilgrimage_api::v1::{
-    AuthMethod, Identity, IdentityFields, Login, PasswordChange, Problem, Session,
+    AuthMethod, Identity, IdentityFields, Login, LoginMethods, LoginMethodsFields, OidcCallback,
+    OidcLogin, OidcRedirect, PasswordChange, Permissions, PermissionsFields, Problem, Session,
 };
-use pilgrimage_core::types::Code;
+use pilgrimage_broker::SingleSignOn;
+use pilgrimage_core::auth::{ADMIN, role_rules};
+use pilgrimage_core::types::{Code, Secret};
 
 pub(super) fn no_authentication() -> ApiError {
     ApiError::new(
@@ -49,17 +52,65 @@ pub(crate) async fn login(
         .broker
         .login_from(login.username.trim(), &login.password, from)
         .await?;
+    let cookie = session_cookie(&app, &peer, &headers, &session.token);
+    Ok(([(header::SET_COOKIE, cookie)], axum::Json(session)))
+}
+
+fn session_cookie(app: &App, peer: &Peer, headers: &HeaderMap, token: &Secret) -> String {
     // Behind a proxy that ends TLS, only the page's origin shows it.
     let origin = headers.get(header::ORIGIN);
     let is_https =
         peer.is_tls || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    let cookie = format!(
+    format!(
         "{COOKIE}={}; Max-Age={}; Path=/; HttpOnly; SameSite=Strict{}",
-        session.token.expose(),
+        token.expose(),
         app.broker.session_ttl().as_secs(),
         if is_https { "; Secure" } else { "" }
-    );
-    Ok(([(header::SET_COOKIE, cookie)], axum::Json(session)))
+    )
+}
+
+/// Tells the login page whether to offer single sign-on.
+#[utoipa::path(get, path = "/v1/login/methods", tag = "Authentication", responses((status = 200, body = LoginMethods)))]
+pub(crate) async fn login_methods(State(app): State<Arc<App>>) -> axum::Json<LoginMethods> {
+    let oidc = SingleSignOn::of(&app.broker).is_some();
+    axum::Json(LoginMethods::from(LoginMethodsFields { oidc }))
+}
+
+fn single_sign_on(app: &App) -> Result<SingleSignOn<'_>, ApiError> {
+    SingleSignOn::of(&app.broker).ok_or_else(|| {
+        let detail = "this node does not use single sign-on; `--oidc-client-id` turns it on";
+        ApiError::new(Code::Conflict, detail)
+    })
+}
+
+/// Starts the console's single sign-on, by authorization code with PKCE.
+#[utoipa::path(post, path = "/v1/login/oidc", tag = "Authentication", request_body = OidcLogin, responses(
+    (status = 200, body = OidcRedirect),
+    (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn start_oidc_login(
+    State(app): State<Arc<App>>,
+    Json(login): Json<OidcLogin>,
+) -> Result<axum::Json<OidcRedirect>, ApiError> {
+    let sign_on = single_sign_on(&app)?;
+    Ok(axum::Json(sign_on.start(&login.redirect_uri).await?))
+}
+
+/// Exchanges the provider's authorization code for the console's session cookie, on any node.
+#[utoipa::path(post, path = "/v1/login/oidc/callback", tag = "Authentication", request_body = OidcCallback, responses(
+    (status = 204, description = "The response sets the cookie"),
+    (status = 401, description = "The provider refused the code, or its ID token is not valid", body = Problem, content_type = "application/problem+json"),
+    (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
+))]
+pub(crate) async fn finish_oidc_login(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<Arc<Peer>>,
+    headers: HeaderMap,
+    Json(callback): Json<OidcCallback>,
+) -> Result<impl IntoResponse, ApiError> {
+    let token = single_sign_on(&app)?.finish(&callback, peer.ends.1).await?;
+    let cookie = session_cookie(&app, &peer, &headers, &token);
+    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]))
 }
 
 /// Revokes the session token that the request carries, and clears the cookie. Other credentials stay valid.
@@ -86,6 +137,19 @@ pub(crate) async fn whoami(caller: Caller) -> axum::Json<Identity> {
             expires_at: None,
         }),
     })
+}
+
+/// The caller's permissions, so that a user interface can leave out what would be refused.
+///
+/// They do not cover internal topics, or what only the role `admin` may do. A node without authentication lists the
+/// rules of that role.
+#[utoipa::path(get, path = "/v1/permissions", tag = "Authentication", responses((status = 200, body = Permissions)))]
+pub(crate) async fn get_permissions(caller: Caller) -> Result<axum::Json<Permissions>, ApiError> {
+    let rules = match caller.user() {
+        Some(user) => user.rules()?,
+        None => role_rules(ADMIN),
+    };
+    Ok(axum::Json(Permissions::from(PermissionsFields { rules })))
 }
 
 /// Changes the caller's own password, and ends all of the caller's sessions.

@@ -26,6 +26,7 @@ const ROWS: &[(&str, u8)] = &[
     ("brokers", TOP),
     ("kafka_groups", TOP),
     ("compaction", TOP),
+    ("consumer_history", TOP),
     ("coordinator_host", TOP),
     ("embedded", TOP),
     ("encryption", TOP),
