@@ -12,7 +12,7 @@ const METHODS = { password: "HTTP Basic authentication", api_key: "an API key", 
 /**
  * The button and its menu.
  * @param {import("./session.js").Identity} identity
- * @param {(reason: string) => void} ended Called when the user has ended the session.
+ * @param {(reason: string, after?: { loggedOut: boolean }) => void} ended Called when the user has ended the session.
  * @returns {HTMLElement[]}
  */
 export function accountMenu({ name, roles, method, expires_at: expires }, ended) {
@@ -22,7 +22,7 @@ export function accountMenu({ name, roles, method, expires_at: expires }, ended)
   }
   function logOut() {
     menu.hidePopover();
-    api.logout().then(() => ended("You have logged out."), (error) => {
+    api.logout().then(() => ended("You have logged out.", { loggedOut: true }), (error) => {
       if (error.status !== 401) toast(`You are still logged in: ${error.message}`);
     });
   }

@@ -103,8 +103,8 @@ export async function isReady(signal) {
 }
 
 /** A page of the topics whose names begin with `prefix` and have `contains` in them. */
-export async function topics({ prefix, contains, limit, signal }) {
-  return (await json("GET", "/v1/topics", { query: { prefix, contains, limit }, signal })).body;
+export async function topics({ prefix = "", contains = "", limit, page_token = "", signal }) {
+  return (await json("GET", "/v1/topics", { query: { prefix, contains, limit, page_token }, signal })).body;
 }
 
 /** The topics that have an offline or under-replicated partition. */
@@ -306,6 +306,15 @@ export async function resetOffsets({ group: name, queue }, request, signal) {
 /** The caller's name, roles and authentication method. */
 export async function whoami(signal) {
   return (await json("GET", "/v1/whoami", { signal })).body;
+}
+
+/** The same with the caller's `rules`. If the node does not tell them, the last known ones stay. */
+export async function identity(signal) {
+  const found = await whoami(signal);
+  if (found.method === "anonymous") return found;
+  const known = user()?.name === found.name ? user().rules : undefined;
+  const rules = await json("GET", "/v1/permissions", { signal }).then(({ body }) => body.rules, () => known);
+  return { ...found, rules };
 }
 
 /** Starts a session. The browser keeps its cookie; the token in the response is not read. */

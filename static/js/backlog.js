@@ -1,15 +1,18 @@
-// The overview's lists of unfinished work: the largest lags, and the queues with dead letters.
+// The overview's lists of unfinished work: the largest lags, dead letters, and subscriptions that do not deliver.
 
 import * as api from "./api.js";
 import { gauge, h, painted, poll, setText, table } from "./dom.js";
-import { count } from "./format.js";
+import { findingsList } from "./findings.js";
+import { count, plural } from "./format.js";
 import { groupHref, redriveGroup } from "./groups.js";
-import { reasonsOf, waitingIn } from "./letters.js";
+import { reasonsOf, waitingCount, waitingIn } from "./letters.js";
 import { follow, queueHref } from "./queues.js";
+import * as subscriptionApi from "./subscription_api.js";
+import { subscriptionHref } from "./subscription_forms.js";
 
 /**
  * @typedef {{ name: string, href: string, kind: string, lag: number }} Lag
- * @typedef {{ name: string, box: { waiting: unknown[], more: boolean, unknown: boolean } }} Letters
+ * @typedef {{ name: string, href: string, kind: string, reason?: string, count: number, text: string }} Letters
  * @typedef {{ queue: string, ready: number, in_flight: number, dead: number }} Queue
  */
 
@@ -23,7 +26,7 @@ const MAX_QUEUES = 20;
  * @param {object[]} columns
  */
 function listCard(title, columns) {
-  const list = table(title, columns, (/** @type {{ name: string }} */ row) => row.name);
+  const list = table(title, columns, (/** @type {{ href: string }} */ row) => row.href);
   const note = h("p", { class: "card-note" }, "Loading");
   list.element.hidden = true;
   return {
@@ -41,19 +44,33 @@ function listCard(title, columns) {
 }
 
 /**
- * The two cards. `start` begins to poll.
+ * A finding for a subscription that does not deliver.
+ * @param {subscriptionApi.Subscription} subscription
+ */
+function findingOf({ name, state, backlog }) {
+  if (state !== "probing" && state !== "paused") return [];
+  const what = state === "paused" ? `subscription ${name} is paused` : `the endpoint of subscription ${name} is failing`;
+  const waiting = backlog ? `, with a backlog of ${plural(backlog, "record")}` : "";
+  return [{ severity: state === "paused" ? "warning" : "critical", text: what + waiting, link: [`Subscription ${name}`, subscriptionHref(name)] }];
+}
+
+/**
+ * The two cards, and the `findings` about subscriptions. `start` begins to poll.
  * @param {AbortSignal} signal
  */
 export function backlogCards(signal) {
   let largest = 0;
+  const findings = findingsList({ quiet: true });
+  findings.element.setAttribute("aria-label", "Health of subscriptions");
+  const consumer = { label: "Consumer", align: "main", node: (/** @type {Lag | Letters} */ row) => [h("a", { href: row.href }, row.name), h("span", { class: "badge" }, row.kind)] };
   const lags = listCard("Largest lags", [
-    { label: "Consumer", align: "main", node: (/** @type {Lag} */ row) => [h("a", { href: row.href }, row.name), h("span", { class: "badge" }, row.kind)] },
+    consumer,
     { label: "Lag", align: "end", paint: painted(() => gauge((/** @type {Lag} */ row) => row.lag, () => largest)) },
   ]);
   const dead = listCard("Dead letters", [
-    { label: "Queue", align: "main", node: (/** @type {Letters} */ row) => h("a", { href: queueHref(row.name) }, row.name) },
-    { label: "Top reason", align: "wrap", text: (/** @type {Letters} */ row) => reasonsOf(row.box.waiting)[0]?.[0] ?? "–" },
-    { label: "Dead letters", align: "end", text: (/** @type {Letters} */ row) => waitingIn(row.box) },
+    consumer,
+    { label: "Top reason", align: "wrap", text: (/** @type {Letters} */ row) => row.reason ?? "–" },
+    { label: "Dead letters", align: "end", text: (/** @type {Letters} */ row) => row.text },
   ]);
   const followed = new Map();
 
@@ -64,15 +81,17 @@ export function backlogCards(signal) {
     for (const { queue: name } of queues.slice(0, MAX_QUEUES)) {
       if (!followed.has(name)) followed.set(name, follow(name));
       const { box } = await followed.get(name)(signal);
-      if (box.unknown || box.waiting.length !== 0) rows.push({ name, box });
+      if (!box.unknown && waitingCount(box) === 0) continue;
+      rows.push({ name, href: queueHref(name), kind: "queue", reason: reasonsOf(box.waiting)[0]?.[0], count: waitingCount(box), text: waitingIn(box) });
     }
-    return rows.sort((a, b) => b.box.waiting.length - a.box.waiting.length);
+    return rows;
   }
 
   async function load() {
     try {
-      /** @type {any[]} */
-      const [{ groups, missing }, { queues, missing: missingQueues }] = await Promise.all([api.groups(signal), api.queues(signal)]);
+      /** @type {[any, any, subscriptionApi.Subscription[]]} */
+      const [{ groups, missing }, { queues, missing: missingQueues }, subscriptions] = await Promise.all([api.groups(signal), api.queues(signal), subscriptionApi.list(signal)]);
+      findings.update(subscriptions.flatMap(findingOf).sort((a, b) => a.severity.localeCompare(b.severity)).slice(0, MAX_ROWS));
       const incomplete = missing ?? missingQueues;
       const warning = incomplete === undefined ? "" : `The list may be incomplete: ${incomplete}`;
       const internal = new Set(queues.map((/** @type {Queue} */ { queue }) => redriveGroup(queue)));
@@ -80,19 +99,25 @@ export function backlogCards(signal) {
       const all = [
         ...groups.map((/** @type {{ group: string, lag: number }} */ { group, lag }) => ({ name: group, href: groupHref(group), kind: "group", lag })),
         ...queues.map((/** @type {Queue} */ { queue, ready, in_flight }) => ({ name: queue, href: queueHref(queue), kind: "queue", lag: ready + in_flight })),
+        ...subscriptions.map(({ name, backlog = 0, counts }) => ({ name, href: subscriptionHref(name), kind: "subscription", lag: backlog - (counts?.delayed ?? 0) })),
       ];
       const behind = all.filter(({ name, lag }) => lag !== 0 && !internal.has(name)).sort((a, b) => b.lag - a.lag);
       largest = behind[0]?.lag ?? 0;
-      lags.update(behind, warning || (behind.length === 0 ? "No consumer group or queue has a lag." : ""));
+      lags.update(behind, warning || (behind.length === 0 ? "No consumer group, queue or subscription has a lag." : ""));
 
       const failing = /** @type {Queue[]} */ (queues).filter((queue) => queue.dead !== 0).sort((a, b) => b.dead - a.dead);
       const rows = await deadLetters(failing);
+      for (const { name, counts } of subscriptions) {
+        // Only its readers can learn how many were redriven, and everyone should see the same.
+        if (counts?.dead) rows.push({ name, href: subscriptionHref(name), kind: "subscription", count: counts.dead, text: `${count(counts.dead)} in total` });
+      }
+      rows.sort((a, b) => b.count - a.count);
       const partial = MAX_QUEUES < failing.length ? `Checked ${MAX_QUEUES} of ${count(failing.length)} queues with failed messages.` : "";
-      dead.update(rows, warning || partial || (rows.length === 0 ? "No queue has dead letters." : ""));
+      dead.update(rows, warning || partial || (rows.length === 0 ? "No queue or subscription has dead letters." : ""));
     } catch (error) {
       if (signal.aborted) return;
       for (const card of [lags, dead]) card.update([], `Could not be loaded: ${/** @type {Error} */ (error).message}`);
     }
   }
-  return { element: h("div", { class: "grid-2" }, lags.element, dead.element), start: () => poll(signal, POLL_MS, load) };
+  return { element: h("div", { class: "grid-2" }, lags.element, dead.element), findings: findings.element, start: () => poll(signal, POLL_MS, load) };
 }

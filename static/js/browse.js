@@ -1,14 +1,16 @@
 // Reading messages from a place in the log. The newest are shown last come, first; from any other
 // place they are shown in the order of the log.
 
+import { param, setParams } from "./address.js";
 import * as api from "./api.js";
 import { announce, button, curlHint, failure, field, h, notice, saveFile, select } from "./dom.js";
-import { compact, count, plural, time } from "./format.js";
+import { count, plural, time } from "./format.js";
+import { mapInTurns, newestFirst } from "./newest.js";
 import { partitionChoice } from "./partition.js";
 import { endBeforeGap, pages } from "./read.js";
 import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
 
-/** The newest of all are read from each partition by itself; with more partitions than this, from one. */
+/** Up to this many partitions, a whole page of each is read for the newest messages. More share that effort. */
 const PARTITIONS_AT_ONCE = 32;
 /** Records of each partition that one step of a backward search covers: the first step, and at most. */
 const SEARCH_WINDOW = { first: 5000, max: 80_000 };
@@ -67,6 +69,30 @@ export function browse(root, signal, topic, partitions) {
     valueField.hidden = by.value === "";
     value.placeholder = FILTERS[by.value]?.placeholder ?? "";
     if (from.value === "offset" && partition.value() === null && 1 < topic.partitions) partition.control.value = "0";
+  }
+
+  /** The controls that the address keeps, each with the value that it leaves out. */
+  const linked = Object.entries({ text, from, offset, partition: partition.control, limit, filter: by, value })
+    .map(([name, control]) => ({ name, control, usual: control.value }));
+
+  function readAddress() {
+    for (const { name, control, usual } of linked) {
+      control.value = param(name) ?? usual;
+      if (control.selectedIndex === -1) control.value = usual;
+    }
+    // The link has UTC, so it means the same moment in every time zone.
+    const at = Date.parse(param("time"));
+    if (!Number.isNaN(at)) moment.value = time(at).slice(0, 19).replace(" ", "T");
+    decoding.control.checked = param("decode") !== "false";
+  }
+
+  function writeAddress() {
+    const at = new Date(moment.value);
+    setParams({
+      ...Object.fromEntries(linked.map(({ name, control, usual }) => [name, control.value === usual || control.parentElement?.hidden ? "" : control.value])),
+      time: momentField.hidden ? "" : at.toJSON() ?? "",
+      decode: decoding.control.checked ? "" : "false",
+    });
   }
 
   function saveAll() {
@@ -154,21 +180,31 @@ export function browse(root, signal, topic, partitions) {
     if (sizeOf(rest) !== 0) offerMore("Show older", (current) => backward({ ...wanted, signal: current }, rest));
   }
 
+  /** Shows the next `limit` records of a merge of many partitions. */
+  async function merged(wanted, merge) {
+    const { found, damaged, more } = await merge.take(wanted.limit, wanted.signal);
+    wanted.signal.throwIfAborted();
+    append(found, damaged);
+    finish(wanted, more);
+    if (more) offerMore("Show older", (current) => merged({ ...wanted, signal: current }, merge));
+  }
+
   /** Shows the newest `most` records among the last `window` of each range. Returns the ranges that remain. */
   async function stepBack(wanted, ends, window, most) {
     const starts = new Map();
     const fitting = (p) => (wanted.filter ? Math.ceil(SEARCH_BYTES / (wanted.ranges.get(p).recordBytes || 1)) : window);
-    for (const [p, { start, end }] of ends) if (start < end) starts.set(p, Math.max(start, end - Math.min(window, fitting(p))));
+    const share = Math.min(1, PARTITIONS_AT_ONCE / [...ends.values()].filter(({ start, end }) => start < end).length);
+    for (const [p, { start, end }] of ends) if (start < end) starts.set(p, Math.max(start, end - Math.ceil(share * Math.min(window, fitting(p)))));
     let damaged = false;
     // One read per partition: what is appended meanwhile to one cannot push out another's.
-    const windows = await Promise.all([...starts].map(async ([p, at]) => {
+    const windows = await mapInTurns([...starts], async ([p, at]) => {
       const { end } = ends.get(p);
       // A filtered read has no end offset, so its size keeps it from scanning far beyond the window.
       const pageBytes = wanted.filter ? Math.max(256 * 1024, Math.ceil((end - at) * wanted.ranges.get(p).recordBytes)) : undefined;
       const { found, ...more } = await pages(topic.name, { ...wanted, partition: p, pageBytes }, String(at), end - at, end);
       damaged ||= more.damaged;
       return found.filter((record) => Number(record.offset) < end);
-    }));
+    });
     const found = windows.flat();
     found.sort((a, b) => b.timestamp - a.timestamp || a.partition - b.partition || Number(b.offset) - Number(a.offset));
     const kept = takeNewest(found, most);
@@ -225,6 +261,7 @@ export function browse(root, signal, topic, partitions) {
   }
 
   async function read(current) {
+    writeAddress();
     shown = [];
     corrupt = false;
     progress.hidden = true;
@@ -253,9 +290,7 @@ export function browse(root, signal, topic, partitions) {
       if (!/^\d+$/.test(offset.value.trim())) throw new Error("Enter the offset as a whole number, such as 42.");
       return forward(wanted, offset.value.trim());
     }
-    if (PARTITIONS_AT_ONCE < chosen.length) {
-      throw new Error(`The newest messages of ${compact(chosen.length)} partitions cannot be read at once. Choose a partition, or start from the oldest message or from a time.`);
-    }
+    if (PARTITIONS_AT_ONCE < chosen.length && !wanted.filter) return merged(wanted, newestFirst(topic.name, wanted.ranges, wanted.decode));
     return backward(wanted, wanted.ranges);
   }
 
@@ -273,6 +308,7 @@ export function browse(root, signal, topic, partitions) {
     if (![offset, moment, value, text].includes(event.target)) guarded(read);
   });
   decoding.control.addEventListener("change", () => guarded(read));
+  readAddress();
   arrange();
   root.append(form, progress, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, decoding.element, save)), card, state, foot);
   guarded(read);

@@ -26,17 +26,6 @@ function ceiling(max, base) {
   return step * power * unit;
 }
 
-/** Returns a function that adds a sample and draws the last two minutes on `charts`. */
-export function recorder(charts) {
-  const samples = [];
-  return (sample) => {
-    const at = performance.now();
-    samples.push({ at, ...sample });
-    while (1 < samples.length && samples[1].at < at - WINDOW_MS) samples.shift();
-    for (const one of charts) one.update(samples, at);
-  };
-}
-
 /**
  * A chart of `series` (`name`, and `of(sample)`, its value). `format` writes a value, `floor` is
  * the least height of the axis, `base` is 1024 for bytes. A value of `null` is not drawn. A `dashed`

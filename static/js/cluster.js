@@ -32,16 +32,16 @@ const MEASURES = [
 /** The table of nodes, which the overview shows too. */
 export function nodesTable() {
   return table("Nodes", [
-    { label: "Node", align: "main", node: (node) => h("a", { class: "strong", href: nodeHref(node.id) }, node.id) },
+    { label: "Node", align: "main", sort: (node) => node.id, node: (node) => h("a", { class: "strong", href: nodeHref(node.id) }, node.id) },
     { label: "State", paint: painted(() => stateDot(stateOf)) },
     { label: "Role", text: metadataRole },
-    { label: "Leaders", align: "end", text: (node) => count(node.leads) },
+    { label: "Leaders", align: "end", sort: (node) => node.leads, text: (node) => count(node.leads) },
     { label: "In sync", align: "end", text: (node) => `${count(node.in_sync)} of ${count(node.replicas)}` },
-    { label: "Written", align: "end", text: (node) => (node.report ? perSecond(node.report.load.bytes_in) : "–") },
-    { label: "Read", align: "end", text: (node) => (node.report ? perSecond(node.report.load.bytes_out) : "–") },
-    { label: "Disk free", align: "end", text: (node) => (node.report ? bytes(node.report.disk_free) : "–") },
+    { label: "Written", align: "end", sort: loadOf("bytes_in"), text: (node) => (node.report ? perSecond(node.report.load.bytes_in) : "–") },
+    { label: "Read", align: "end", sort: loadOf("bytes_out"), text: (node) => (node.report ? perSecond(node.report.load.bytes_out) : "–") },
+    { label: "Disk free", align: "end", sort: (node) => node.report?.disk_free, text: (node) => (node.report ? bytes(node.report.disk_free) : "–") },
     { label: "Rack", text: (node) => node.rack ?? "–" },
-    { label: "Uptime", align: "end", text: (node) => (node.report ? span(node.report.uptime_ms) : "–") },
+    { label: "Uptime", align: "end", sort: (node) => node.report?.uptime_ms, text: (node) => (node.report ? span(node.report.uptime_ms) : "–") },
   ], (node) => node.number);
 }
 

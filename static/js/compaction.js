@@ -5,6 +5,7 @@ import { button, failure, field, h, notice, poll, toast } from "./dom.js";
 import { bytes, count, exactSpan, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { decode, recordFacts } from "./record.js";
+import { may } from "./session.js";
 import { facts } from "./settings.js";
 
 /**
@@ -110,7 +111,7 @@ export function compactionTab(root, signal, topic) {
     }
   });
   root.append(h("div", { class: "compaction" },
-    lookupCard(signal, topic),
-    h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, "Compaction"), run), progress, status)));
+    may("read", "topic", topic.name) && lookupCard(signal, topic),
+    h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, "Compaction"), may("alter", "topic", topic.name) && run), progress, status)));
   poll(signal, POLL_MS, refresh);
 }

@@ -1,6 +1,7 @@
 // Consumer groups and queues: the frame of the list of them, and of the page of one. The node lists
 // names only, and is asked about each that is shown.
 
+import { linkSearch } from "./address.js";
 import { button, failure, h, noneVisible, notice, painted, poll, setText, stateDot, table } from "./dom.js";
 import { count, plural } from "./format.js";
 import { isAdmin } from "./session.js";
@@ -12,7 +13,8 @@ const AT_ONCE = 6;
 /**
  * Fills the page with a list. `list()` gives the `names` and why some may be `missing`, `describe(name)` what there is to say about
  * one, `stateOf` how that is, in words; `columns` are of rows `{ name, found }`, where `found` is
- * nothing until the node has answered.
+ * nothing until the node has answered. Only the shown rows are described, so columns sort by the row's
+ * `summary`, which `list()` gives in the map `summaries`.
  */
 export function directory(root, signal, { title, noun, href, list, describe, stateOf, columns, actions = [], nothing }) {
   const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": `Show ${noun}s whose name contains`, autocomplete: "off", spellcheck: "false" });
@@ -22,6 +24,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
   const more = h("div", { class: "row center", hidden: true });
   const known = new Map();
   let names = [];
+  let summaries;
   let limit = PAGE;
 
   const empty = isAdmin() ? nothing : noneVisible(noun);
@@ -31,16 +34,17 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
     return found === null ? { state: "down", text: "Could not be read" } : stateOf(found);
   };
   const rows = table(title, [
-    { label: "Name", align: "main", node: ({ name }) => h("a", { class: "strong", href: href(name) }, name) },
+    { label: "Name", align: "main", sort: ({ name }) => name, node: ({ name }) => h("a", { class: "strong", href: href(name) }, name) },
     { label: "State", paint: painted(() => stateDot(state)) },
     ...columns,
-  ], (row) => row.name);
+  ], (row) => row.name, { onSort: () => { paint(); load(); } });
   const card = h("div", { class: "card flush scroll" }, rows.element);
 
-  const matching = () => names.filter((name) => name.includes(search.value.trim()));
+  const matching = () => rows.order.sorted(names.filter((name) => name.includes(search.value.trim()))
+    .map((name) => ({ name, found: known.get(name), summary: summaries?.get(name) })));
   function paint() {
     const found = matching();
-    const shown = found.slice(0, limit).map((name) => ({ name, found: known.get(name) }));
+    const shown = found.slice(0, limit);
     rows.update(shown);
     const inNeed = shown.filter((row) => ["degraded", "down"].includes(state(row).state)).length;
     const attention = inNeed === 0 ? "" : `, ${count(inNeed)} ${inNeed === 1 ? "needs" : "need"} attention`;
@@ -54,7 +58,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
   async function load() {
     try {
       const listed = await list();
-      names = listed.names;
+      ({ names, summaries } = listed);
       errors.replaceChildren(...(listed.missing === undefined ? [] : [notice("warning", "The list may be incomplete", listed.missing)]));
     } catch (error) {
       if (signal.aborted) return;
@@ -65,7 +69,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
     }
     for (const name of known.keys()) if (!names.includes(name)) known.delete(name);
     paint();
-    const asked = matching().slice(0, limit);
+    const asked = matching().slice(0, limit).map(({ name }) => name);
     await Promise.all(Array.from({ length: AT_ONCE }, async () => {
       while (asked.length !== 0 && !signal.aborted) {
         const name = asked.shift();
@@ -79,6 +83,7 @@ export function directory(root, signal, { title, noun, href, list, describe, sta
     }));
   }
 
+  linkSearch(search);
   search.addEventListener("input", () => { limit = PAGE; load(); });
   root.append(
     h("div", { class: "page-head" },

@@ -4,6 +4,7 @@
 import { BASE_URL } from "./base.js";
 import { count } from "./format.js";
 import { curl } from "./session.js";
+import { rowOrder } from "./sort.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -185,18 +186,36 @@ export function stateDot(of) {
 /**
  * A table that is updated in place. Columns: `label`, `align`, and `text(row)`, read on each update,
  * or `node(row)`, built once per row so that focus inside it survives; `paint(cell, row)` is called
- * on each update.
+ * on each update. A column with `sort(row)` is sortable. A caller that shows a part of its rows takes
+ * that part from `order.sorted`, and does so again in `onSort`.
+ * @param {string} caption
+ * @param {any[]} columns
+ * @param {(row: any) => unknown} key
+ * @param {{ sortParam?: string, onSort?: () => void }} [options]
  */
-export function table(caption, columns, key) {
+export function table(caption, columns, key, { sortParam = "sort", onSort = () => update(latest) } = {}) {
   const body = h("tbody", { role: "rowgroup" });
   const known = new Map();
-  const element = h("table", { role: "table", class: "table" },
+  const order = rowOrder(columns, sortParam);
+  let latest = [];
+  const heads = columns.map((column) => h("th", { role: "columnheader", scope: "col", class: column.align, "aria-sort": order.direction(column) },
+    column.sort ? h("button", { type: "button", class: "sort", onclick: () => sortBy(column) }, column.label) : column.label));
+  const element = h("table", { role: "table", class: columns.some((column) => column.sort) ? "table sortable" : "table" },
     h("caption", { class: "visually-hidden" }, caption),
-    h("thead", { role: "rowgroup" }, h("tr", { role: "row" }, columns.map((column) =>
-      h("th", { role: "columnheader", scope: "col", class: column.align }, column.label)))),
+    h("thead", { role: "rowgroup" }, h("tr", { role: "row" }, heads)),
     body);
 
-  function update(rows) {
+  function sortBy(column) {
+    order.choose(column);
+    for (const head of heads) head.removeAttribute("aria-sort");
+    heads[columns.indexOf(column)].setAttribute("aria-sort", order.direction(column));
+    announce(`Sorted by ${column.label}, ${order.direction(column)}`);
+    onSort();
+  }
+
+  function update(given) {
+    latest = given;
+    const rows = order.sorted(given);
     const focused = body.contains(document.activeElement) ? document.activeElement : null;
     const wanted = new Set(rows.map(key));
     for (const [id, entry] of known) {
@@ -222,7 +241,7 @@ export function table(caption, columns, key) {
     // A row that is moved loses it.
     if (focused !== document.activeElement && body.contains(focused)) focused.focus({ preventScroll: true });
   }
-  return { element, update };
+  return { element, update, order };
 }
 
 /** A column's `paint` for cells that hold a part of their own: `make()` gives its `element` and `set(row)`. */
@@ -252,9 +271,9 @@ export function gauge(of, most) {
 }
 
 /** A table of which 100 rows are shown at a time, with the buttons to turn the page. */
-export function pagedTable(caption, columns, key) {
+export function pagedTable(caption, columns, key, sortParam = "sort") {
   const most = 100;
-  const list = table(caption, columns, key);
+  const list = table(caption, columns, key, { sortParam, onSort: () => { first = 0; update(known); } });
   const where = h("span", { class: "hint" });
   let first = 0;
   let known = [];
@@ -266,7 +285,7 @@ export function pagedTable(caption, columns, key) {
   function update(rows) {
     known = rows;
     first = Math.max(0, Math.min(first, most * Math.floor((rows.length - 1) / most)));
-    const shown = rows.slice(first, first + most);
+    const shown = list.order.sorted(rows).slice(first, first + most);
     list.update(shown);
     pager.hidden = rows.length <= most;
     back.disabled = first === 0;

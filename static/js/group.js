@@ -1,16 +1,18 @@
 // One consumer group: how far behind it is and why, who is in it, and where it stands in each partition.
 
 import * as api from "./api.js";
-import { chart, recorder } from "./chart.js";
+import { chart } from "./chart.js";
 import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, gauge, h, iconButton, pagedTable, painted, setText, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, span } from "./format.js";
 import { doneOf, groupFindings, groupStateOf, lagOf, learn, memberName, placeOf, usesKafka } from "./groups.js";
+import { HOUR, groupRecorder } from "./history.js";
 import { pace } from "./pace.js";
 import { decode, recordFacts } from "./record.js";
 import { resetDialog } from "./reset.js";
+import { may, mayAny } from "./session.js";
 import { topicHref } from "./topics.js";
 
 /** Partitions of one topic that are listed for a member. */
@@ -26,7 +28,7 @@ function has({ assignment }) {
   return lists.join("; ") || "none";
 }
 
-/** Shows the record at which a partition stands, and offers to go on after it. */
+/** Shows the record at which a partition stands, and offers to go on after it unless `skip` is null. */
 async function nextRecord(name, at, skip) {
   let record;
   try {
@@ -44,9 +46,10 @@ async function nextRecord(name, at, skip) {
     title: `Next record of ${placeOf(at)}`,
     intro: `Group ${name} has not committed it yet.`,
     content: recordFacts(record),
-    action: "Skip record",
+    action: skip ? "Skip record" : "Close",
+    cancel: skip !== null,
     kind: "plain",
-    submit: async () => skip({ topic: at.topic, partition: at.partition, place: "offset", number: String(Number(record.offset) + 1) }),
+    submit: async () => skip?.({ topic: at.topic, partition: at.partition, place: "offset", number: String(Number(record.offset) + 1) }),
   });
 }
 
@@ -55,16 +58,17 @@ export function group(root, signal, name) {
   const health = findingsList({ well: "Healthy: the group has no problems." });
   const tiles = Object.fromEntries(["Lag", "Oldest record", "Produced", "Committed", "Members", "Partitions"].map((label) => [label, tile(label)]));
   const charts = [
-    chart({ title: "Lag", format: amount, floor: 10, series: [{ name: "Records", of: (s) => s.lag }] }),
-    chart({ title: "Rate", format: rate, floor: 10, series: [{ name: "Committed", of: (s) => s.finished }, { name: "Produced", of: (s) => s.arrived }] }),
+    chart({ ...HOUR, title: "Lag", format: amount, floor: 10, series: [{ name: "Records", of: (s) => s.lag }] }),
+    chart({ ...HOUR, title: "Rate", format: rate, floor: 10, series: [{ name: "Committed", of: (s) => s.finished }, { name: "Produced", of: (s) => s.arrived }] }),
   ];
   const steps = pace();
-  const draw = recorder(charts);
+  const draw = groupRecorder(charts, signal, name);
   let found = null;
   /** Lags by member, and the greatest of a member and of a partition. */
   let lags = new Map();
   let most = { member: 0, partition: 0 };
-  let byLag = false;
+  const mayAlter = may("alter", "group", name);
+  const mayRead = (at) => may("read", "topic", at.topic);
 
   const now = (at) => found.offsets.find((other) => placeOf(other) === placeOf(at)) ?? at;
   const ageOf = (at) => at.lag_ms ?? null;
@@ -76,44 +80,34 @@ export function group(root, signal, name) {
     chosen,
     done: () => load(),
   });
-  const look = (at) => nextRecord(name, now(at), offsetsOf);
+  const look = (at) => nextRecord(name, now(at), mayAlter ? offsetsOf : null);
+  const setOffsets = button("Set offsets", { icon: "seek", onclick: () => offsetsOf() });
 
   const members = pagedTable("Members", [
-    { label: "Member", align: "main", text: memberName },
+    { label: "Member", align: "main", sort: memberName, text: memberName },
     { label: "Client", align: "wrap", text: (member) => member.client ?? "–" },
     { label: "Subscriptions", align: "wrap", text: (member) => member.topics.join(", ") },
     { label: "Assignment", align: "wrap", text: has },
-    { label: "Lag", align: "end", paint: painted(() => gauge(({ member }) => lags.get(member) ?? 0, () => most.member)) },
-  ], (member) => member.member);
+    { label: "Lag", align: "end", sort: ({ member }) => lags.get(member) ?? 0, paint: painted(() => gauge(({ member }) => lags.get(member) ?? 0, () => most.member)) },
+  ], (member) => member.member, "members");
   const partitions = pagedTable("Partitions", [
-    { label: "Partition", align: "main", node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
+    { label: "Partition", align: "main", sort: placeOf, node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
     { label: "Member", align: "wrap", text: (at) => (at.member === undefined ? "unassigned" : memberName(found.members.find((one) => one.member === at.member) ?? at)) },
-    { label: "Committed", align: "end", text: (at) => (at.offset === undefined ? "none" : count(at.offset)) },
-    { label: "End", align: "end", text: (at) => (at.high_watermark === undefined ? "unknown" : count(at.high_watermark)) },
-    { label: "Lag", align: "end", paint: painted(() => gauge((at) => at.lag, () => most.partition)) },
-    { label: "Oldest", align: "end", text: (at) => (ageOf(at) === null ? "–" : span(ageOf(at))) },
+    { label: "Committed", align: "end", sort: (at) => at.offset, text: (at) => (at.offset === undefined ? "none" : count(at.offset)) },
+    { label: "End", align: "end", sort: (at) => at.high_watermark, text: (at) => (at.high_watermark === undefined ? "unknown" : count(at.high_watermark)) },
+    { label: "Lag", align: "end", sort: (at) => at.lag, paint: painted(() => gauge((at) => at.lag, () => most.partition)) },
+    { label: "Oldest", align: "end", sort: ageOf, text: (at) => (ageOf(at) === null ? "–" : span(ageOf(at))) },
     { label: "Commit rate", align: "end", text: (at) => (steps.rates(placeOf(at)) === null ? "–" : rate(steps.rates(placeOf(at)).finished)) },
-    {
-      label: "Actions", align: "end", node: (at) => h("span", { class: "row tight nowrap" },
+    mayAny("read", "topic") && {
+      label: "Actions", align: "end", node: (at) => mayRead(at) && h("span", { class: "row tight nowrap" },
         iconButton(`Next record of ${placeOf(at)}`, "look", { onclick: () => look(at) }),
-        iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) })),
+        mayAlter && iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) })),
     },
-  ], placeOf);
+  ].filter(Boolean), placeOf);
 
-  const orders = [["By name", false], ["By lag", true]].map(([label, value]) => {
-    const control = h("button", { type: "button", class: "segment", "aria-pressed": String(value === byLag) }, label);
-    control.addEventListener("click", () => {
-      byLag = value;
-      for (const other of orders) other.setAttribute("aria-pressed", String(other === control));
-      listPartitions();
-    });
-    return control;
-  });
   const membersHead = h("h2", {}, "Members");
   const membersPart = h("section", { class: "section" }, membersHead, members.element);
-  const partitionsPart = h("section", { class: "section" },
-    h("div", { class: "card-head wrap" }, h("h2", {}, "Partitions"), h("div", { class: "segments", role: "group", "aria-label": "Order of the partitions" }, orders)),
-    partitions.element);
+  const partitionsPart = h("section", { class: "section" }, h("h2", {}, "Partitions"), partitions.element);
   const body = h("div", {},
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
@@ -144,14 +138,11 @@ export function group(root, signal, name) {
       },
     });
   }
-  function listPartitions() {
-    partitions.update(byLag ? [...found.offsets].sort((a, b) => (b.lag ?? 0) - (a.lag ?? 0)) : found.offsets);
-  }
 
   function paint(findings) {
     health.update(findings.map(({ at, forget: topic, ...told }) => {
-      if (at) return { ...told, link: [`Next record of ${placeOf(at)}`, () => look(at)] };
-      return topic === undefined ? told : { ...told, link: [`Delete offsets in ${topic}`, () => forget(topic)] };
+      if (at && mayRead(at)) return { ...told, link: [`Next record of ${placeOf(at)}`, () => look(at)] };
+      return topic === undefined || !may("delete", "group", name) ? told : { ...told, link: [`Delete offsets in ${topic}`, () => forget(topic)] };
     }));
     const total = steps.total();
     // Early rates are rough, and what stands still is never caught up.
@@ -165,7 +156,7 @@ export function group(root, signal, name) {
     tiles.Committed.set(total === null ? "–" : rate(total.finished), "records");
     tiles.Members.set(count(found.members.length), `generation ${count(found.generation)}`);
     tiles.Partitions.set(count(found.offsets.length), plural(new Set(found.offsets.map((at) => at.topic)).size, "topic"));
-    if (total !== null) draw({ lag: found.lag, ...total });
+    draw({ lag: unknown ? null : found.lag, finished: null, arrived: null, ...total });
     lags = new Map();
     for (const { member, lag } of found.offsets) lags.set(member, (lags.get(member) ?? 0) + (lag ?? 0));
     most = { member: greatest(found.members.map(({ member }) => lags.get(member))), partition: greatest(found.offsets.map(({ lag }) => lag)) };
@@ -173,7 +164,8 @@ export function group(root, signal, name) {
     membersPart.hidden = found.members.length === 0;
     members.update(found.members);
     partitionsPart.hidden = found.offsets.length === 0;
-    listPartitions();
+    partitions.update(found.offsets);
+    setOffsets.hidden = !mayAlter || (found.offsets.length !== 0 && !found.offsets.some(mayRead));
   }
 
   const load = single(root, signal, {
@@ -182,8 +174,8 @@ export function group(root, signal, name) {
     name,
     stateOf: groupStateOf,
     buttons: [
-      button("Set offsets", { icon: "seek", onclick: () => offsetsOf() }),
-      button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this group", onclick: remove }),
+      setOffsets,
+      may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this group", onclick: remove }),
     ],
     body,
     async load() {

@@ -136,7 +136,8 @@ export function groups(root, signal) {
       const known = api.queues(signal).catch(() => ({ queues: [] }));
       const [all, queues] = await Promise.all([api.groups(signal), known]);
       const kept = new Set(queues.queues.map(({ queue }) => redriveGroup(queue)));
-      return { names: all.groups.map(({ group }) => group).filter((name) => !kept.has(name)), missing: all.missing };
+      const summaries = new Map(all.groups.map((one) => [one.group, one]));
+      return { names: all.groups.map(({ group }) => group).filter((name) => !kept.has(name)), summaries, missing: all.missing };
     },
     async describe(name) {
       const group = await api.group(name, signal);
@@ -147,8 +148,8 @@ export function groups(root, signal) {
     stateOf: groupStateOf,
     columns: [
       { label: "Topics", align: "wrap", text: text((group) => [...new Set(group.offsets.map((at) => at.topic))].join(", ") || "–") },
-      { label: "Members", align: "end", text: text((group) => count(group.members.length)) },
-      { label: "Lag", align: "end", text: text((group) => lagOf(group, count)) },
+      { label: "Members", align: "end", sort: ({ summary }) => summary.members, text: text((group) => count(group.members.length)) },
+      { label: "Lag", align: "end", sort: ({ summary }) => summary.lag, text: text((group) => lagOf(group, count)) },
       { label: "Commit rate", align: "end", text: text((_, { total }) => (total() === null ? "–" : `${compact(total().finished)}/s`)) },
     ],
     nothing: notice("empty", "No consumer groups yet", "The members of a group share the partitions of its topics. The first poll creates the group:",

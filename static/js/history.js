@@ -1,10 +1,13 @@
-// Charts of load: the hour that the nodes remember, continued with what the page polls.
+// Charts of load, groups and queues: the hour that the nodes remember, continued with what the page polls.
 
 import { json } from "./api.js";
 
 /**
  * @typedef {Record<string, number>} Load Rates per second, by name.
  * @typedef {{ now: number, nodes: { node: string, points: Load[] }[] }} History
+ * @typedef {Record<string, number | null>} Values
+ * @typedef {Values & { at: number }} Sample
+ * @typedef {{ update: (samples: any[], now: number) => void }[]} Charts
  */
 
 /** The options of a chart of such samples. Stored points are 10 seconds apart. */
@@ -38,30 +41,78 @@ function storedSamples({ now, nodes }, only) {
 }
 
 /**
- * Returns a function that adds the current load to `charts`; `null` if it is unknown. The stored history is read
- * first, and again after a pause, such as that of a hidden tab.
- * @param {{ update: (samples: Load[], now: number) => void }[]} charts
- * @param {AbortSignal} signal
- * @param {string | null} only The name of one node, or `null` for the sum of all.
- * @returns {(load: Load | null) => Promise<void>}
+ * Returns a function that adds the current values to `charts`; `null` if they are unknown. The stored samples are
+ * read first, and again after a pause, such as that of a hidden tab.
+ * @param {Charts} charts
+ * @param {() => Promise<any[]>} stored
+ * @returns {(values: Values | null) => Promise<void>}
  */
-export function loadRecorder(charts, signal, only = null) {
-  /** @type {Load[]} */
+function recorder(charts, stored) {
+  /** @type {Sample[]} */
   let samples = [];
   let last = 0;
-  return async (load) => {
+  return async (values) => {
     const paused = HOUR.gapMs < Date.now() - last;
     last = Date.now();
     if (paused) {
       try {
-        samples = storedSamples((await json("GET", "/v1/cluster/history", { signal })).body, only);
+        samples = await stored();
       } catch {
-        // The charts then start with the current load. The page reports a node that does not respond.
+        // The charts then start with the current values. The page reports a node that does not respond.
       }
     }
     const now = Date.now();
     samples = samples.filter(({ at }) => now - HOUR.windowMs <= at && at < now);
-    if (load !== null) samples.push({ ...load, at: now });
+    if (values !== null) samples.push({ ...values, at: now });
     for (const chart of charts) chart.update(samples, now);
   };
+}
+
+/**
+ * Records the load of nodes.
+ * @param {Charts} charts
+ * @param {AbortSignal} signal
+ * @param {string | null} only The name of one node, or `null` for the sum of all.
+ */
+export function loadRecorder(charts, signal, only = null) {
+  return recorder(charts, async () => storedSamples((await json("GET", "/v1/cluster/history", { signal })).body, only));
+}
+
+/**
+ * The stored points of a group or queue, on the browser's clock.
+ * @param {"groups" | "queues"} kind
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Record<string, number>[]>}
+ */
+async function pointsOf(kind, name, signal) {
+  const { now, points } = (await json("GET", `/v1/${kind}/${encodeURIComponent(name)}/history`, { signal })).body;
+  const shift = Date.now() - now;
+  return points.map((/** @type {{ at: number }} */ point) => ({ ...point, at: point.at + shift }));
+}
+
+/**
+ * Records a group's `lag`, and the rates at which records have `arrived` and were `finished`.
+ * @param {Charts} charts
+ * @param {AbortSignal} signal
+ * @param {string} name
+ */
+export function groupRecorder(charts, signal, name) {
+  return recorder(charts, async () => (await pointsOf("groups", name, signal)).map(({ at, lag, end, partitions }, n, all) => {
+    const before = all[n - 1];
+    // The records of a topic that the group starts to read have not just arrived.
+    if (before?.partitions !== partitions) return { at, lag, arrived: null, finished: null };
+    const rate = (/** @type {number} */ records) => (records < 0 ? null : (1000 * records) / (at - before.at));
+    return { at, lag, arrived: rate(end - before.end), finished: rate(end - lag - (before.end - before.lag)) };
+  }));
+}
+
+/**
+ * Records a queue's counts.
+ * @param {Charts} charts
+ * @param {AbortSignal} signal
+ * @param {string} name
+ */
+export function queueRecorder(charts, signal, name) {
+  return recorder(charts, () => pointsOf("queues", name, signal));
 }

@@ -8,6 +8,7 @@ import { redriveGroup } from "./groups.js";
 import { pages } from "./read.js";
 import { removals, withoutRemoved } from "./single_messages.js";
 import { recordHead, recordLine, valueCell } from "./record.js";
+import { may } from "./session.js";
 
 /** The newest letters of each partition that are looked at. */
 const MOST = 100;
@@ -20,8 +21,8 @@ const REASONS = 5;
 const NONE = { letters: [], waiting: [], more: false };
 /** Nobody says how many there are. */
 const UNKNOWN = { ...NONE, unknown: true };
-/** The user may not read the dead-letter topic. */
-const DENIED = { ...UNKNOWN, denied: true };
+/** The user may not read the dead-letter topic, in which `unread` letters wait. */
+const deniedBox = (unread) => ({ ...NONE, denied: true, unread });
 
 /** A dead letter with its source and reason. `back` maps a partition to the offset up to which it was redriven. */
 export function letterOf(record, back) {
@@ -68,6 +69,11 @@ export function letterBox() {
     if (!isKnown && groups.missing) return box;
     const redriven = isKnown ? await api.group(redriveGroup(queue), signal) : { offsets: [] };
     const back = new Map(redriven.offsets.filter((at) => at.topic === topic).map((at) => [at.partition, at.offset]));
+    if (!may("read", "topic", topic)) {
+      const unread = partitions.reduce((total, p) => total + Math.max(0, p.high_watermark - Math.max(p.log_start, back.get(p.partition) ?? 0)), 0);
+      // Any other topic may also hold the letters of other queues.
+      return deniedBox(topic === `${queue}.dead-letters` ? unread : Math.min(unread, counts.dead));
+    }
     const now = JSON.stringify([topic, partitions.map((p) => [p.log_start, p.high_watermark]), ...back]);
     const version = `${now} ${removals()}`;
     if (version === seen) return box;
@@ -93,15 +99,18 @@ export function letterBox() {
       // Whoever deletes the topic deletes the letters.
       if (error.code === "topic_not_found") return NONE;
       if (signal.aborted) throw error;
-      if (error.denied) return DENIED;
+      if (error.denied) return deniedBox(queue.counts.dead);
       // The queue itself has answered.
       return box;
     }
   };
 }
 
+/** How many letters are known to wait. */
+export const waitingCount = ({ waiting, unread }) => unread ?? waiting.length;
+
 /** How many letters wait, in words. */
-export const waitingIn = ({ waiting, more, unknown }) => (unknown ? "?" : `${count(waiting.length)}${more ? "+" : ""}`);
+export const waitingIn = (box) => (box.unknown ? "?" : `${count(waitingCount(box))}${box.more ? "+" : ""}`);
 
 /** The reasons of letters, the most frequent first: `[reason, letters]`. */
 export function reasonsOf(letters) {

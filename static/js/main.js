@@ -2,14 +2,15 @@
 
 import { accountMenu } from "./account.js";
 import { acls } from "./acls.js";
+import { pagePath } from "./address.js";
 import * as api from "./api.js";
 import { autoscaler } from "./autoscaler.js";
 import { cluster } from "./cluster.js";
-import { h, iconButton, icon, notice, poll, sentence, setText } from "./dom.js";
+import { h, iconButton, icon, notice, poll, sentence, setText, toast } from "./dom.js";
 import { group } from "./group.js";
 import { groups } from "./groups.js";
 import { apiKeys } from "./keys.js";
-import { loginPage } from "./login.js";
+import { loginPage, newIdentity } from "./login.js";
 import * as monitor from "./monitor.js";
 import { node } from "./node.js";
 import { overview } from "./overview.js";
@@ -18,12 +19,13 @@ import { queues } from "./queues.js";
 import { schedule } from "./schedule.js";
 import { schedules } from "./schedules.js";
 import { schemas } from "./schemas.js";
-import { isAdmin, isAnonymous, setUser, user } from "./session.js";
+import { hasNoRights, isAdmin, isAnonymous, setUser, user, usesOidc } from "./session.js";
+import { finishSignOn, isReturning } from "./sign_on.js";
 import { subject } from "./subject.js";
 import { subscription } from "./subscription.js";
 import { subscriptions } from "./subscriptions.js";
 import { topics } from "./topics.js";
-import { topic } from "./topic.js";
+import { firstTab, topic } from "./topic.js";
 import { users } from "./users.js";
 
 /** How often the console checks for an ended session, new roles, or another login in another tab. */
@@ -43,7 +45,7 @@ function notFound(root) {
 }
 
 function route() {
-  const parts = location.hash.replace(/^#\/?/, "").split("/").filter((part) => part !== "");
+  const parts = pagePath().replace(/^#\/?/, "").split("/").filter((part) => part !== "");
   let names;
   try {
     names = parts.map(decodeURIComponent);
@@ -54,7 +56,7 @@ function route() {
   if (page === undefined) return { title: "Overview", page: "overview", show: overview };
   if (page === "topics" && name === undefined) return { title: "Topics", page: "topics", show: topics };
   if (page === "topics" && (names.length <= 3 || (tab === "messages" && names.length === 5))) {
-    return { title: name, page: "topics", show: (root, signal) => topic(root, signal, name, tab ?? "messages", names.slice(3)) };
+    return { title: name, page: "topics", show: (root, signal) => topic(root, signal, name, tab ?? firstTab(name), names.slice(3)) };
   }
   if (page === "groups" && name === undefined) return { title: "Consumer groups", page, show: groups };
   if (page === "groups" && names.length === 2) return { title: `Group ${name}`, page, show: (root, signal) => group(root, signal, name) };
@@ -113,16 +115,20 @@ function switchUser(identity) {
   document.body.classList.toggle("logged-in", authenticated);
   document.getElementById("nav-security").hidden = !(authenticated && isAdmin());
   document.getElementById("account").replaceChildren(...(authenticated ? accountMenu(identity, showLogin) : []));
+  const noRights = document.getElementById("no-rights");
+  noRights.hidden = !hasNoRights();
+  const remedy = usesOidc() ? "Ask an administrator for a role at the identity provider, then log in again." : "Ask an administrator for a role.";
+  setText(noRights, hasNoRights() ? `You are logged in as ${identity.name}, but have no role or ACL that gives access. ${remedy}` : "");
 }
 
-function showLogin(reason) {
+function showLogin(reason, after) {
   switchUser(null);
   for (const dialog of document.querySelectorAll("dialog")) dialog.close();
   document.body.classList.add("logged-out");
   document.title = "Log in · Pilgrimage";
   main.replaceChildren();
   visited = true;
-  loginPage(main, reason, showConsole);
+  loginPage(main, reason, showConsole, after);
 }
 
 /** Shows the page that the address names. `identity` is `null` if the node has not told it yet. */
@@ -135,7 +141,7 @@ function showConsole(identity) {
   monitor.watch(signal, showHealth);
   show();
   if (isAnonymous()) return;
-  const summary = (who) => JSON.stringify([who?.name, who?.roles, who?.expires_at]);
+  const summary = (who) => JSON.stringify([who?.name, who?.roles, who?.rules, who?.expires_at]);
   poll(signal, IDENTITY_POLL_MS, async () => {
     const now = await identify();
     if (now !== null && !signal.aborted && summary(now) !== summary(identity)) showConsole(now);
@@ -145,7 +151,7 @@ function showConsole(identity) {
 /** The caller's identity, or `null`. A 401 shows the login page, and the monitor reports other failures. */
 function identify() {
   // The route needs no permission: a 403 comes from the browser guard, and is no denial of a user.
-  return api.whoami(AbortSignal.timeout(IDENTITY_TIMEOUT_MS)).catch((error) => (error.status === 403 ? { method: "anonymous" } : null));
+  return api.identity(AbortSignal.timeout(IDENTITY_TIMEOUT_MS)).catch((error) => (error.status === 403 ? { method: "anonymous" } : null));
 }
 
 const isLoggedOut = () => document.body.classList.contains("logged-out");
@@ -198,12 +204,30 @@ function showHealth({ node, ready, error }) {
   banner.hidden = text === "";
 }
 
+/** Shows the console or the login page, after finishing a single sign-on if the browser comes from the provider. */
+async function start() {
+  let failure;
+  if (isReturning()) {
+    main.replaceChildren(notice("loading", "Logging in"));
+    try {
+      await finishSignOn();
+      showConsole(await newIdentity());
+      return;
+    } catch (error) {
+      failure = error;
+    }
+  }
+  const identity = await identify();
+  if (failure && identity === null) showLogin(undefined, { failure });
+  else if (!isLoggedOut()) showConsole(identity);
+  // An earlier session goes on, as after the browser's Back button.
+  if (failure && identity !== null) toast(sentence(failure.message));
+}
+
 themeButton();
 skipLink();
 addEventListener("hashchange", show);
 api.onUnauthorized(() => {
   if (!isLoggedOut()) showLogin(user() === null ? undefined : "Your session has ended. Log in again to continue.");
 });
-identify().then((identity) => {
-  if (!isLoggedOut()) showConsole(identity);
-});
+start();

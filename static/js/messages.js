@@ -2,8 +2,9 @@
 // that produces new ones.
 
 import { browse } from "./browse.js";
-import { button, h } from "./dom.js";
+import { button, denied, h } from "./dom.js";
 import { produceForm } from "./produce.js";
+import { may } from "./session.js";
 import { tail } from "./tail.js";
 
 /** Fills the tab. `partitions()` gives what is known of the partitions now. */
@@ -37,10 +38,12 @@ export function messages(root, signal, topic, partitions) {
   }
   produce.addEventListener("click", () => open(side.hidden));
 
+  const readable = may("read", "topic", topic.name);
   root.append(
     h("div", { class: "toolbar" },
-      h("div", { class: "segments", role: "group", "aria-label": "How to see messages" }, modes.map((mode) => mode.control)),
-      produce),
+      readable && h("div", { class: "segments", role: "group", "aria-label": "How to see messages" }, modes.map((mode) => mode.control)),
+      may("write", "topic", topic.name) && produce),
     h("div", { class: "messages" }, view, side));
-  choose(modes[0].control, modes[0].fill);
+  if (readable) choose(modes[0].control, modes[0].fill);
+  else view.append(denied(`Reading messages needs the read permission on topic ${topic.name}`));
 }

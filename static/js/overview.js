@@ -35,7 +35,7 @@ function healthOf({ findings }) {
   const having = (severity) => findings.filter((finding) => finding.severity === severity).length;
   if (having("critical") !== 0) return ["down", "Critical", plural(having("critical"), "critical problem")];
   if (having("warning") !== 0) return ["degraded", "Degraded", plural(having("warning"), "warning")];
-  return ["ready", "Healthy", "no problems"];
+  return ["ready", "Healthy", "nodes and partitions"];
 }
 
 function clusterCharts() {
@@ -103,7 +103,7 @@ export function overview(root, signal) {
 
   // Hidden until it is known that the user may see it.
   const body = h("div", { hidden: !isAdmin() },
-    errors, findings.element, welcome,
+    errors, findings.element, backlog.findings, welcome,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2" }, charts.slice(0, 2).map((one) => one.element)),
     partial,

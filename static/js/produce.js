@@ -27,7 +27,8 @@ function mistake(message) {
   return error;
 }
 
-function valueFields(kind, text) {
+/** The members of a record that store `text` as a value of this kind, as raw JSON. */
+export function valueFields(kind, text) {
   if (kind === "tombstone") return { value: "null" };
   if (kind === "text") return { value: JSON.stringify(text) };
   if (kind === "base64") {

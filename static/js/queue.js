@@ -1,13 +1,14 @@
 // One queue: where its messages are, which died and why, and its settings.
 
 import * as api from "./api.js";
-import { chart, recorder } from "./chart.js";
+import { chart } from "./chart.js";
 import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, h, iconButton, pagedTable, setText, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, count, plural } from "./format.js";
 import { placeOf } from "./groups.js";
+import { HOUR, queueRecorder } from "./history.js";
 import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js";
 import { follow, queueFindings, queueSettings, queueStateOf, settingsDialog } from "./queues.js";
 import { resetDialog } from "./reset.js";
@@ -21,11 +22,12 @@ export function queue(root, signal, name) {
   const health = findingsList({ well: "Healthy: the queue has no problems." });
   const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters"].map((label) => [label, tile(label)]));
   const messages = chart({
-    title: "Messages", format: amount, floor: 10,
+    ...HOUR, title: "Messages", format: amount, floor: 10,
     series: [{ name: "Ready", of: (s) => s.ready }, { name: "In flight", of: (s) => s.in_flight }, { name: "Delayed", of: (s) => s.delayed }],
   });
   const look = follow(name);
-  const draw = recorder([messages]);
+  const draw = queueRecorder([messages], signal, name);
+  const mayAlter = may("alter", "group", name);
   let found = null;
 
   const offsetsOf = (chosen) => resetDialog({ queue: name }, found.queue.partitions, {
@@ -35,16 +37,19 @@ export function queue(root, signal, name) {
   });
   const redrive = () => redriveDialog(name, found.box, () => load());
 
+  const setOffsets = button("Set offsets", { icon: "seek", onclick: () => offsetsOf() });
+  const change = button("Change", { icon: "edit", onclick: () => settingsDialog(found.queue, () => load()) });
+
   const partitions = pagedTable("Partitions", [
-    { label: "Partition", align: "main", node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
+    { label: "Partition", align: "main", sort: placeOf, node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
     { label: "Done up to", align: "end", text: (at) => count(at.done) },
-    { label: "Ready", align: "end", text: (at) => count(at.ready) },
-    { label: "In flight", align: "end", text: (at) => count(at.in_flight) },
-    { label: "Delayed", align: "end", text: (at) => count(at.delayed) },
-    { label: "Dead-lettered", align: "end", text: (at) => count(at.dead) },
+    { label: "Ready", align: "end", sort: (at) => at.ready, text: (at) => count(at.ready) },
+    { label: "In flight", align: "end", sort: (at) => at.in_flight, text: (at) => count(at.in_flight) },
+    { label: "Delayed", align: "end", sort: (at) => at.delayed, text: (at) => count(at.delayed) },
+    { label: "Dead-lettered", align: "end", sort: (at) => at.dead, text: (at) => count(at.dead) },
     { label: "Expired", align: "end", text: (at) => count(at.expired) },
-    { label: "Actions", align: "end", node: (at) => iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) }) },
-  ], placeOf);
+    mayAlter && { label: "Actions", align: "end", node: (at) => may("read", "topic", at.topic) && iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) }) },
+  ].filter(Boolean), placeOf);
   const letters = letterList();
   const reasons = reasonsCard();
   const lettersHead = h("h2", {}, "Dead letters");
@@ -63,7 +68,7 @@ export function queue(root, signal, name) {
     lettersPart,
     h("section", { class: "section" }, h("h2", {}, "Partitions"), partitions.element),
     h("section", { class: "card section" },
-      h("div", { class: "card-head" }, h("h2", {}, "Settings"), button("Change", { icon: "edit", onclick: () => settingsDialog(found.queue, () => load()) })),
+      h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
       settings));
 
   function remove() {
@@ -79,14 +84,18 @@ export function queue(root, signal, name) {
   let settled = null;
   function paint() {
     const { queue: now, box } = found;
-    health.update(queueFindings(found).map(({ letters: dead, ...told }) => (dead ? { ...told, link: ["Redrive", redrive] } : told)));
+    const mayOnTopics = (operation) => now.topics.every((topic) => may(operation, "topic", topic));
+    const mayRedrive = mayAlter && mayOnTopics("write");
+    setOffsets.hidden = !(mayAlter && mayOnTopics("read"));
+    change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
+    health.update(queueFindings(found).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
     tiles["In flight"].set(amount(now.counts.in_flight), "not yet acknowledged");
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
-    sendBack.hidden = box.waiting.length === 0;
+    sendBack.hidden = box.waiting.length === 0 || !mayRedrive;
     if (now.dead_letter !== undefined) all.href = topicHref(now.dead_letter);
     letters.update(box);
     reasons.update(box);
@@ -106,8 +115,8 @@ export function queue(root, signal, name) {
     name,
     stateOf: queueStateOf,
     buttons: [
-      button("Set offsets", { icon: "seek", onclick: () => offsetsOf() }),
-      button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
+      setOffsets,
+      may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
     ],
     body,
     async load() {

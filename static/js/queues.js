@@ -7,9 +7,9 @@ import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
 import { count, exactSpan, parseSpan, plural, span } from "./format.js";
 import { placeOf } from "./groups.js";
-import { letterBox, reasonsOf, waitingIn } from "./letters.js";
+import { letterBox, reasonsOf, waitingCount, waitingIn } from "./letters.js";
 import { unchanged } from "./pace.js";
-import { curl } from "./session.js";
+import { curl, mayAny } from "./session.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 
 /** A queue of which nobody takes a message for so long waits for consumers. */
@@ -55,6 +55,11 @@ export function queueFindings({ queue, still, box }) {
     warn(`${waitingIn(box)} dead-lettered`, `${waitingIn(box)} ${box.waiting.length === 1 ? "message was" : "messages were"} dead-lettered, ${why}`, {
       hint: "fix the cause, then redrive them",
       letters: true,
+    });
+  }
+  if (0 < box.unread) {
+    warn(`${waitingIn(box)} dead-lettered`, `${waitingIn(box)} ${box.unread === 1 ? "message was" : "messages were"} dead-lettered`, {
+      hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}`,
     });
   }
   if (dead !== 0 && queue.dead_letter === undefined) {
@@ -153,7 +158,7 @@ export function queues(root, signal) {
     href: queueHref,
     async list() {
       const { queues, missing } = await api.queues(signal);
-      return { names: queues.map(({ queue }) => queue), missing };
+      return { names: queues.map(({ queue }) => queue), summaries: new Map(queues.map((one) => [one.queue, one])), missing };
     },
     describe(name) {
       if (!followed.has(name)) followed.set(name, follow(name));
@@ -161,12 +166,12 @@ export function queues(root, signal) {
     },
     stateOf: queueStateOf,
     columns: [
-      { label: "Ready", align: "end", text: number((counts) => counts.ready) },
-      { label: "In flight", align: "end", text: number((counts) => counts.in_flight) },
-      { label: "Delayed", align: "end", text: number((counts) => counts.delayed) },
-      { label: "Dead letters", align: "end", text: ({ found }) => (found ? waitingIn(found.box) : "–") },
+      { label: "Ready", align: "end", sort: ({ summary }) => summary.ready, text: number((counts) => counts.ready) },
+      { label: "In flight", align: "end", sort: ({ summary }) => summary.in_flight, text: number((counts) => counts.in_flight) },
+      { label: "Delayed", align: "end", sort: ({ summary }) => summary.delayed, text: number((counts) => counts.delayed) },
+      { label: "Dead letters", align: "end", sort: ({ found, summary }) => (found ? waitingCount(found.box) : summary.dead), text: ({ found }) => (found ? waitingIn(found.box) : "–") },
     ],
-    actions: [create()],
+    actions: mayAny("create", "group") ? [create()] : [],
     nothing: notice("empty", "No queues yet", "A queue delivers each message of its topics until a consumer acknowledges it. Create one here, or by acquiring a message:",
       create(), command(`${curl()} -X POST ${BASE_URL}/v1/queues/emails/acquire`)),
   });

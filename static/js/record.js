@@ -1,8 +1,10 @@
 // One record: decoded from its raw JSON, as a line of a list, and opened.
 
-import { copyText, h, iconButton, saveFile } from "./dom.js";
+import { button, copyText, h, iconButton, saveFile } from "./dom.js";
 import { bytes, isoTime, plural, shortTime, time } from "./format.js";
 import { isStructured, members, pretty, readable } from "./json.js";
+import { republishDialog } from "./republish.js";
+import { mayAny } from "./session.js";
 
 /** More of one value than this is not put on the page; copying and saving give all of it. */
 const SHOWN_CHARACTERS = 64 * 1024;
@@ -172,7 +174,8 @@ export function recordFacts(record) {
     record.headers.length > 0 && h("section", {},
       h("h3", {}, plural(record.headers.length, "header")),
       h("dl", { class: "facts mono" }, record.headers.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))))),
-    h("section", {}, h("h3", {}, "Value"), valuePart(record)));
+    h("section", {}, h("h3", {}, "Value"), valuePart(record)),
+    mayAny("write", "topic") && h("div", { class: "record-actions" }, button("Edit and republish", { icon: "send", onclick: () => republishDialog(record) })));
 }
 
 /** The value on a line. */

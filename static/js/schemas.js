@@ -1,11 +1,12 @@
 // The list of the schema registry's subjects.
 
+import { linkSearch } from "./address.js";
 import { BASE_URL } from "./base.js";
 import { button, failure, h, noneVisible, notice, pagedTable, poll, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import * as registry from "./schema_api.js";
 import { registerDialog } from "./schema_form.js";
-import { isAdmin } from "./session.js";
+import { isAdmin, mayAny } from "./session.js";
 
 const POLL_INTERVAL_MS = 5000;
 
@@ -27,7 +28,7 @@ export function schemas(root, signal) {
   const errors = h("div", {});
   const body = h("div", {}, notice("loading", "Loading subjects"));
   const link = (/** @type {string} */ subject) => h("a", { class: "strong", href: subjectHref(subject) }, subject);
-  const table = pagedTable("Subjects", [{ label: "Subject", align: "main", node: link }], String);
+  const table = pagedTable("Subjects", [{ label: "Subject", align: "main", sort: String, node: link }], String);
   const nothing = isAdmin()
     ? notice("empty", "No schemas yet", `Register one here, or give a Confluent serializer ${BASE_URL} as its registry URL.`)
     : noneVisible("subject");
@@ -46,11 +47,12 @@ export function schemas(root, signal) {
   }
 
   const register = () => registerDialog(null, ({ subject, version }) => { location.hash = subjectHref(subject, version); });
+  linkSearch(search);
   search.addEventListener("input", paint);
   root.append(
     h("div", { class: "page-head" },
       h("div", {}, h("h1", { tabindex: "-1" }, "Schemas"), summary),
-      h("div", { class: "row" }, search, button("Register schema", { icon: "plus", kind: "primary", onclick: register }))),
+      h("div", { class: "row" }, search, mayAny("write", "subject") && button("Register schema", { icon: "plus", kind: "primary", onclick: register }))),
     errors, body);
   poll(signal, POLL_INTERVAL_MS, async () => {
     try {

@@ -1,5 +1,6 @@
 // What the pages for users, API keys and ACLs share: tabs, a searchable list, and form parts.
 
+import { linkSearch } from "./address.js";
 import { button, denied, failure, h, notice, pagedTable, poll, setText } from "./dom.js";
 import { count, plural, time } from "./format.js";
 import { isAdmin, isAnonymous } from "./session.js";
@@ -29,7 +30,7 @@ export const ROLES = {
  * @property {string} noun What one row is.
  * @property {() => Promise<Row[]>} list
  * @property {(row: Row) => string} key
- * @property {Column<Row>[]} columns The search looks at those that have a `text`.
+ * @property {Column<Row>[]} columns Those that have a `text` are searched and sortable.
  * @property {[label: string, open: () => void]} create
  * @property {string} empty What rows are for; shown while there are none.
  */
@@ -52,7 +53,7 @@ export function securityPage(root, signal, { title, noun, list, key, columns, cr
   const summary = h("p", { class: "subtitle" }, "Loading");
   const errors = h("div", {});
   const body = h("div", { class: "security" }, notice("loading", `Loading ${noun}s`));
-  const table = pagedTable(title, columns, key);
+  const table = pagedTable(title, columns.map((column) => ({ ...column, sort: column.text })), key);
   const nothing = notice("empty", `No ${noun}s yet`, empty);
   const noMatch = notice("empty", `No ${noun} matches the search`);
   /** @type {Row[] | null} */
@@ -87,6 +88,7 @@ export function securityPage(root, signal, { title, noun, list, key, columns, cr
     }
   }
 
+  linkSearch(search);
   search.addEventListener("input", paint);
   root.append(
     h("div", { class: "page-head" },

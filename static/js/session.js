@@ -1,8 +1,9 @@
 // Who uses the console. The session token is an HttpOnly cookie, which no script reads or stores.
 
 /**
- * The response of `GET /v1/whoami`.
- * @typedef {{ name: string, roles: string[], method: string, expires_at?: string }} Identity
+ * The responses of `GET /v1/whoami` and `GET /v1/permissions`.
+ * @typedef {{ effect: string, operations: string[], resource: string, name: string }} Rule
+ * @typedef {{ name: string, roles: string[], method: string, expires_at?: string, rules?: Rule[] }} Identity
  */
 
 /** @type {Identity | null} */
@@ -25,13 +26,39 @@ export const isAnonymous = () => anonymous;
 export const isAdmin = () => current === null || current.roles.includes("admin");
 
 /**
- * Whether to offer an operation, as far as the user's roles tell.
- * @type {(operation: "read" | "write" | "alter", resource: "topic" | "group", name: string) => boolean}
+ * Whether to offer an operation, by the node's rule: something allows it, and nothing denies it. While the rules
+ * are unknown, everything is offered.
+ * @param {"read" | "write" | "create" | "alter" | "delete"} operation
+ * @param {"topic" | "group" | "subject"} resource Queues and subscriptions count as groups.
+ * @param {string} name
  */
-export const may = (operation) => operation === "read" || isAdmin() || current?.roles.includes("operator") === true;
+export function may(operation, resource, name) {
+  if (resource === "topic" && name.startsWith("__")) {
+    const isOpen = operation === "read" || (operation === "alter" && name === "__audit");
+    if (!isOpen || !isAdmin()) return false;
+  }
+  if (current?.rules === undefined) return true;
+  const matching = current.rules.filter((rule) => rule.resource === resource
+    && (rule.operations.includes(operation) || rule.operations.includes("all"))
+    && (rule.name.endsWith("*") ? name.startsWith(rule.name.slice(0, -1)) : name === rule.name));
+  return matching.length !== 0 && matching.every((rule) => rule.effect === "allow");
+}
+
+/**
+ * Whether there is any name for which `may` holds.
+ * @param {Parameters<typeof may>[0]} operation
+ * @param {Parameters<typeof may>[1]} resource
+ */
+export const mayAny = (operation, resource) => current?.rules?.some((rule) => may(operation, resource, rule.name)) ?? true;
+
+/** Whether the user is known to have no role and no ACL that allows anything. */
+export const hasNoRights = () => current?.rules?.every((rule) => rule.effect !== "allow") ?? false;
+
+/** Whether the OIDC provider vouches for the user. No local user's name has a colon. */
+export const usesOidc = () => current?.name.startsWith("oidc:") ?? false;
 
 /** Whether the user authenticated with a password, and not with a certificate or a token. */
-export const usesPassword = () => current?.method === "session" || current?.method === "password";
+export const usesPassword = () => !usesOidc() && (current?.method === "session" || current?.method === "password");
 
 /** The start of a `curl` command that authenticates as the user. */
 export function curl() {

@@ -6,6 +6,7 @@ import * as registry from "./schema_api.js";
 import { registerDialog } from "./schema_form.js";
 import { TYPES, diffView, schemaView, textOf, typeOf } from "./schema_text.js";
 import { subjectHref } from "./schemas.js";
+import { may } from "./session.js";
 
 const LEVELS = {
   BACKWARD: "reads data of the latest version",
@@ -124,9 +125,9 @@ export async function subject(root, signal, name, number) {
   });
   const register = () => registerDialog(version, (registered) => { location.hash = subjectHref(name, registered.version); });
   head.append(h("div", { class: "row" },
-    button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subject", onclick: remove }),
-    button("Compatibility", { icon: "edit", onclick: () => levelDialog(name, level, reload) }),
-    button("New version", { icon: "plus", kind: "primary", onclick: register })));
+    may("delete", "subject", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subject", onclick: remove }),
+    may("alter", "subject", name) && button("Compatibility", { icon: "edit", onclick: () => levelDialog(name, level, reload) }),
+    may("write", "subject", name) && button("New version", { icon: "plus", kind: "primary", onclick: register })));
   const figures = { Type: TYPES[typeOf(version)], "Schema id": version.id, Versions: numbers.length, Compatibility: level };
   body.replaceChildren(
     h("dl", { class: "figures subject-figures" }, Object.entries(figures).map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, String(value))))),

@@ -2,10 +2,11 @@
 
 import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
-import { button, failure, h, notice, setText, table, tile, toast } from "./dom.js";
+import { button, denied, failure, h, notice, setText, table, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, shortTime } from "./format.js";
 import { letterList, letterOf } from "./letters.js";
+import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
 import { rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
@@ -74,8 +75,10 @@ function lettersCard(name, signal, reload) {
   });
   const heading = h("h2", {}, "Dead letters");
   const errors = h("div", {});
+  const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
+  const notAllowed = denied("Reading them needs the read permission on the subscription and its topics");
   const element = h("section", { class: "section", hidden: true },
-    h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, button("Redrive", { icon: "refresh", onclick: redrive }))), errors, list.element);
+    h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, sendBack)), errors, list.element);
   let [dead, diedAt, readAt, shown] = [0, -Infinity, -Infinity, ""];
 
   function redrive() {
@@ -94,6 +97,15 @@ function lettersCard(name, signal, reload) {
 
   /** @param {Subscription} subscription */
   async function update(subscription) {
+    const { topics, redacted, counts } = subscription;
+    const readable = may("read", "group", name) && topics.every((topic) => may("read", "topic", topic));
+    sendBack.hidden = !readable || redacted || !topics.every((topic) => may("write", "topic", topic));
+    if (!readable) {
+      if (errors.firstChild !== notAllowed) errors.replaceChildren(notAllowed);
+      list.element.hidden = true;
+      element.hidden = !counts?.dead;
+      return;
+    }
     const now = performance.now();
     if (subscription.counts && subscription.counts.dead !== dead) [dead, diedAt] = [subscription.counts.dead, now];
     if (now - readAt < LETTERS_POLL_MS && diedAt + LETTER_DELAY_MS < readAt) return;
@@ -170,9 +182,16 @@ export function subscription(root, signal, name) {
     remove: () => api.remove(name),
   });
 
+  const rotate = button("Rotate secret", { icon: "key", onclick: () => rotateDialog(name, load) });
+  const change = button("Change", { icon: "edit", onclick: () => settingsDialog(current, load) });
+  const deletion = button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subscription", onclick: remove });
+
   function paint() {
-    pause.hidden = current.state === "paused";
-    resume.hidden = current.state !== "paused";
+    // The node redacts a subscription for those who may not change it.
+    test.hidden = rotate.hidden = change.hidden = current.redacted;
+    pause.hidden = current.redacted || current.state === "paused";
+    resume.hidden = current.redacted || current.state !== "paused";
+    deletion.hidden = !may("delete", "group", name) && (current.redacted || current.owner !== user()?.name);
     health.update(findingsOf(current));
     backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `${count(current.counts.delayed)} of them due later` : "records to deliver");
     rate.set(compact(current.rate), "last 10 seconds");
@@ -193,17 +212,13 @@ export function subscription(root, signal, name) {
     noun: "subscription",
     name,
     stateOf,
-    buttons: [
-      pause, resume, test,
-      button("Rotate secret", { icon: "key", onclick: () => rotateDialog(name, load) }),
-      button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subscription", onclick: remove }),
-    ],
+    buttons: [pause, resume, test, rotate, deletion],
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
       lastErrorCard, later.element, letters.element, attempts.element,
       h("section", { class: "card section" },
-        h("div", { class: "card-head" }, h("h2", {}, "Settings"), button("Change", { icon: "edit", onclick: () => settingsDialog(current, load) })),
+        h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
         settings)),
     async load() {
       current = await api.get(name, signal);

@@ -3,10 +3,12 @@
 import { directory } from "./directory.js";
 import { button, notice } from "./dom.js";
 import { compact, count } from "./format.js";
+import { mayAny } from "./session.js";
 import * as api from "./subscription_api.js";
 import { createDialog, endpointOf, subscriptionHref } from "./subscription_forms.js";
 
 /** @typedef {import("./subscription_api.js").Subscription} Subscription */
+/** @typedef {{ summary: Subscription }} Row */
 
 /**
  * A subscription's state, as a colour and as text.
@@ -35,17 +37,17 @@ export function subscriptions(root, signal) {
     href: subscriptionHref,
     async list() {
       known = new Map((await api.list(signal)).map((one) => [one.name, one]));
-      return { names: [...known.keys()] };
+      return { names: [...known.keys()], summaries: known };
     },
     describe: (/** @type {string} */ name) => known.get(name),
     stateOf,
     columns: [
       { label: "Topics", align: "wrap", text: text((one) => one.topics.join(", ")) },
       { label: "Endpoint", align: "wrap anywhere", text: text(endpointOf) },
-      { label: "Backlog", align: "end", text: text((one) => (one.backlog === undefined ? "?" : count(one.backlog))) },
-      { label: "Records/s", align: "end", text: text((one) => compact(one.rate)) },
+      { label: "Backlog", align: "end", sort: (/** @type {Row} */ row) => row.summary.backlog, text: text((one) => (one.backlog === undefined ? "?" : count(one.backlog))) },
+      { label: "Records/s", align: "end", sort: (/** @type {Row} */ row) => row.summary.rate, text: text((one) => compact(one.rate)) },
     ],
-    actions: /** @type {any} */ ([create()]),
+    actions: /** @type {any} */ (mayAny("read", "group") && mayAny("read", "topic") ? [create()] : []),
     nothing: notice("empty", "No subscriptions yet", "A subscription sends each record of its topics to an HTTP endpoint as a signed POST, and retries until the endpoint accepts it.", create()),
   });
 }

@@ -12,7 +12,7 @@ import { isDenied } from "./monitor.js";
 import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
 import { recordPage } from "./record_page.js";
-import { isAdmin } from "./session.js";
+import { isAdmin, may } from "./session.js";
 import { compacts, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
@@ -35,16 +35,16 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
   const leader = action("Leader", "crown", leaderDialog);
   const move = action("Replicas", "move", reassignDialog);
   const list = pagedTable("Partitions", [
-    { label: "Partition", align: "main", text: (p) => String(p.partition) },
-    { label: "State", text: (p) => p.state },
-    { label: "Leader", text: (p) => p.leader ?? "none" },
+    { label: "Partition", align: "main", sort: (p) => p.partition, text: (p) => String(p.partition) },
+    { label: "State", sort: (p) => p.state, text: (p) => p.state },
+    { label: "Leader", sort: (p) => p.leader, text: (p) => p.leader ?? "none" },
     { label: "Epoch", align: "end", text: (p) => count(p.leader_epoch) },
     { label: "Replicas", align: "wrap", paint: painted(replicaBadges) },
     { label: "Log start", align: "end", text: known(count, "log_start") },
-    { label: "High watermark", align: "end", text: known(count, "high_watermark") },
+    { label: "High watermark", align: "end", sort: (p) => p.high_watermark, text: known(count, "high_watermark") },
     { label: "Log end", align: "end", text: known(count, "log_end") },
     { label: "Segments", align: "end", text: known(count, "segments") },
-    { label: tiered ? "Local size" : "Size", align: "end", text: known(bytes, "bytes") },
+    { label: tiered ? "Local size" : "Size", align: "end", sort: (p) => p.bytes, text: known(bytes, "bytes") },
     ...(tiered ? [
       { label: "Remote size", align: "end", text: (p) => bytes(p.remote_bytes) },
       { label: "Uploaded to", align: "end", text: (p) => count(p.uploaded_to) },
@@ -86,7 +86,7 @@ function settingsTab(root, topic, reload) {
     });
   };
   root.append(h("div", { class: "card" },
-    h("div", { class: "card-head" }, h("h2", {}, "Settings"), button("Change", { icon: "edit", onclick: edit })),
+    h("div", { class: "card-head" }, h("h2", {}, "Settings"), may("alter", "topic", topic.name) && button("Change", { icon: "edit", onclick: edit })),
     settingsList(topic)));
 }
 
@@ -106,6 +106,9 @@ function figure(label) {
   return { element: h("div", {}, h("dt", {}, label), value), set: (text) => setText(value, text) };
 }
 
+/** The tab with which a topic opens: its messages, if the user can do anything there. */
+export const firstTab = (name) => (may("read", "topic", name) || may("write", "topic", name) ? "messages" : "partitions");
+
 /** Fills the page of the topic `name`. `position` is the partition and offset of a linked record, or empty. */
 export async function topic(root, signal, name, tab, position = []) {
   const head = h("div", { class: "page-head" },
@@ -124,7 +127,7 @@ export async function topic(root, signal, name, tab, position = []) {
     const missing = error.code === "topic_not_found";
     const back = h("a", { class: "button plain", href: "#/topics" }, "Back to topics");
     body.replaceChildren(missing
-      ? notice("empty", "There is no such topic", error.message, button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }), back)
+      ? notice("empty", "There is no such topic", error.message, may("create", "topic", name) && button("Create a topic", { icon: "plus", kind: "primary", onclick: createDialog }), back)
       : failure("The topic could not be read", error, back));
     return;
   }
@@ -139,8 +142,8 @@ export async function topic(root, signal, name, tab, position = []) {
   const visible = () => sum(partitions, (p) => p.high_watermark - p.log_start);
   const offload = offloadButton(name, refresh);
   head.append(h("div", { class: "row" },
-    found.tiered && offload.control,
-    button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
+    found.tiered && may("alter", "topic", name) && offload.control,
+    may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
   body.replaceChildren(
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),
     errors,

@@ -1,13 +1,16 @@
-// The Consumers tab of a topic: the consumer groups and queues that read it, and their lag in it.
+// The Consumers tab of a topic: the consumer groups, queues and subscriptions that read it, and their lag in it.
 
 import * as api from "./api.js";
 import { failure, h, notice, pagedTable, poll } from "./dom.js";
 import { count, span } from "./format.js";
 import { groupHref, redriveGroup } from "./groups.js";
 import { queueHref } from "./queues.js";
+import * as subscriptionApi from "./subscription_api.js";
+import { subscriptionHref } from "./subscription_forms.js";
+import { stateOf } from "./subscriptions.js";
 
 /**
- * @typedef {{ name: string, href: string, type: string, members: number | null, lag: number | null, oldestMs: number | null }} Consumer
+ * @typedef {{ name: string, href: string, type: string, members: number | null, lag: number | null, oldestMs: number | null, lagNote?: string }} Consumer
  * @typedef {{ topic: string, lag?: number, lag_ms?: number, ready: number, in_flight: number }} Position
  */
 
@@ -52,22 +55,35 @@ async function queueIn(name, topic, signal) {
 }
 
 /**
+ * @param {subscriptionApi.Subscription} subscription
+ * @returns {Consumer}
+ */
+function subscriptionRow(subscription) {
+  const { name, topics, state, backlog, counts } = subscription;
+  const type = state === "paused" || state === "probing" ? `Subscription (${stateOf(subscription).text.toLowerCase()})` : "Subscription";
+  const lag = backlog === undefined ? null : backlog - (counts?.delayed ?? 0);
+  // The node does not tell a subscription's backlog by topic.
+  const lagNote = topics.length === 1 ? "" : ` in ${count(topics.length)} topics`;
+  return { name, href: subscriptionHref(name), type, members: null, lag, oldestMs: null, lagNote };
+}
+
+/**
  * Fills the tab.
  * @param {HTMLElement} root
  * @param {AbortSignal} signal
  * @param {string} topic
  */
 export function consumersTab(root, signal, topic) {
-  /** @type {{ label: string, align?: string, text?: (row: Consumer) => string, node?: (row: Consumer) => Node }[]} */
+  /** @type {{ label: string, align?: string, sort: (row: Consumer) => unknown, text?: (row: Consumer) => string, node?: (row: Consumer) => Node }[]} */
   const columns = [
-    { label: "Name", align: "main", node: (row) => h("a", { class: "strong", href: row.href }, row.name) },
-    { label: "Type", text: (row) => row.type },
-    { label: "Members", align: "end", text: (row) => (row.members === null ? "–" : count(row.members)) },
-    { label: "Lag", align: "end", text: (row) => (row.lag === null ? "unknown" : count(row.lag)) },
-    { label: "Oldest record", align: "end", text: (row) => (row.oldestMs === null ? "–" : span(row.oldestMs)) },
+    { label: "Name", align: "main", sort: (row) => row.name, node: (row) => h("a", { class: "strong", href: row.href }, row.name) },
+    { label: "Type", sort: (row) => row.type, text: (row) => row.type },
+    { label: "Members", align: "end", sort: (row) => row.members, text: (row) => (row.members === null ? "–" : count(row.members)) },
+    { label: "Lag", align: "end", sort: (row) => row.lag, text: (row) => (row.lag === null ? "unknown" : count(row.lag) + (row.lagNote ?? "")) },
+    { label: "Oldest record", align: "end", sort: (row) => row.oldestMs, text: (row) => (row.oldestMs === null ? "–" : span(row.oldestMs)) },
   ];
-  const list = pagedTable("Consumers", columns, (/** @type {Consumer} */ row) => row.name);
-  const empty = notice("empty", "No consumers", "No consumer group or queue that you can see reads this topic. Clients that read by offset are not tracked.");
+  const list = pagedTable("Consumers", columns, (/** @type {Consumer} */ row) => row.href);
+  const empty = notice("empty", "No consumers", "No consumer group, queue or subscription that you can see reads this topic. Clients that read by offset are not tracked.");
   const errors = h("div", {});
   const body = h("div", {}, notice("loading", "Loading consumers"));
   root.append(errors, body);
@@ -75,8 +91,8 @@ export function consumersTab(root, signal, topic) {
   const unrelated = new Map();
 
   async function load() {
-    /** @type {any[]} */
-    const [groups, queues] = await Promise.all([api.groups(signal), api.queues(signal)]);
+    /** @type {[any, any, subscriptionApi.Subscription[]]} */
+    const [groups, queues, subscriptions] = await Promise.all([api.groups(signal), api.queues(signal), subscriptionApi.list(signal)]);
     /** @type {string[][]} */
     const [groupNames, queueNames] = [groups.groups.map((/** @type {any} */ one) => one.group), queues.queues.map((/** @type {any} */ one) => one.queue)];
     const internal = new Set(queueNames.map(redriveGroup));
@@ -85,7 +101,7 @@ export function consumersTab(root, signal, topic) {
       ...queueNames.map((name) => ({ name, describe: queueIn })),
     ].filter(({ name }) => RECHECK_MS < performance.now() - (unrelated.get(name) ?? -Infinity));
     /** @type {Consumer[]} */
-    const rows = [];
+    const rows = subscriptions.filter(({ topics }) => topics.includes(topic)).map(subscriptionRow);
     let missing = groups.missing ?? queues.missing;
     await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, async () => {
       for (let next = pending.pop(); next && !signal.aborted; next = pending.pop()) {

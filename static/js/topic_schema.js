@@ -4,6 +4,7 @@ import { formDialog } from "./dialog.js";
 import { button, failure, field, h, notice, select, toast } from "./dom.js";
 import * as registry from "./schema_api.js";
 import { subjectHref } from "./schemas.js";
+import { may } from "./session.js";
 
 const PARTS = /** @type {const} */ ([["value", "Values"], ["key", "Keys"]]);
 
@@ -46,7 +47,7 @@ export async function schemaTab(root, signal, topic) {
     const [binding, subjects] = await Promise.all([registry.binding(topic, signal), registry.subjects(signal)]);
     const change = () => bindDialog(topic, binding, subjects, () => schemaTab(root, signal, topic));
     root.replaceChildren(h("div", { class: "card topic-schema" },
-      h("div", { class: "card-head" }, h("h2", {}, "Schema"), button("Change", { icon: "edit", onclick: change })),
+      h("div", { class: "card-head" }, h("h2", {}, "Schema"), may("alter", "topic", topic) && button("Change", { icon: "edit", onclick: change })),
       h("dl", { class: "facts settings" }, PARTS.map(([part, label]) => {
         const subject = binding[part]?.subject;
         return h("div", {}, h("dt", {}, label), h("dd", {}, subject === undefined ? "Not validated" : h("a", { href: subjectHref(subject) }, subject)));

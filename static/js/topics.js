@@ -1,15 +1,18 @@
 // The list of topics, and the dialogs that create and delete one.
 
+import { linkSearch, param, setParams } from "./address.js";
 import * as api from "./api.js";
 import { FormError, deletionDialog, formDialog } from "./dialog.js";
 import { announce, button, curlHint, field, h, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
-import { isAdmin } from "./session.js";
+import { isAdmin, mayAny } from "./session.js";
 import { compacts, retention, settingsForm } from "./settings.js";
 
 const PAGE = 100;
 /** The most that one list answers. */
 const MOST = 1000;
+/** The node lists by name, so any other order needs all topics. This many are read for it. */
+const MAX_SORTED = 10_000;
 
 /** Whether the cluster itself owns the topic. */
 export const isInternal = (name) => name.startsWith("__") && !name.startsWith("__debezium-heartbeat");
@@ -67,7 +70,7 @@ export function deleteDialog(name, records, known) {
 /** Fills the page with the list of topics. */
 export function topics(root, signal) {
   const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": "Show topics whose name contains", autocomplete: "off", spellcheck: "false" });
-  const internal = h("input", { type: "checkbox", name: "internal" });
+  const internal = h("input", { type: "checkbox", name: "internal", checked: param("internal") === "true" });
   const summary = h("p", { class: "subtitle" }, "Loading");
   const errors = h("div", {});
   const body = h("div", {}, notice("loading", "Loading topics"));
@@ -78,15 +81,15 @@ export function topics(root, signal) {
 
   const rateOf = (row) => previous.get(row.id)?.rate ?? null;
   const list = table("Topics", [
-    { label: "Topic", align: "main", node: (row) => [h("a", { class: "strong", href: topicHref(row.name) }, row.name), isInternal(row.name) && h("span", { class: "badge" }, "internal")] },
-    { label: "Health", paint: painted(() => stateDot(healthOf)) },
-    { label: "Partitions", align: "end", text: (row) => count(row.partitions) },
-    { label: "Replication", align: "end", text: (row) => count(row.replication_factor) },
-    { label: "Records", align: "end", text: (row) => (row.unknown_partitions === 0 ? `${compacts(row) && 0 < row.records ? "≤ " : ""}${count(row.records)}` : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
-    { label: "Rate", align: "end", text: (row) => (rateOf(row) === null ? "–" : `${compact(rateOf(row))}/s`) },
-    { label: "Size", align: "end", text: (row) => (row.remote_bytes ? `${bytes(row.bytes)} local, ${bytes(row.remote_bytes)} remote` : bytes(row.bytes)) },
+    { label: "Topic", align: "main", sort: (row) => row.name, node: (row) => [h("a", { class: "strong", href: topicHref(row.name) }, row.name), isInternal(row.name) && h("span", { class: "badge" }, "internal")] },
+    { label: "Health", sort: (row) => ["down", "degraded", "ready"].indexOf(healthOf(row).state), paint: painted(() => stateDot(healthOf)) },
+    { label: "Partitions", align: "end", sort: (row) => row.partitions, text: (row) => count(row.partitions) },
+    { label: "Replication", align: "end", sort: (row) => row.replication_factor, text: (row) => count(row.replication_factor) },
+    { label: "Records", align: "end", sort: (row) => row.records, text: (row) => (row.unknown_partitions === 0 ? `${compacts(row) && 0 < row.records ? "≤ " : ""}${count(row.records)}` : row.records === 0 ? "?" : `${count(row.records)} + ?`) },
+    { label: "Rate", align: "end", sort: rateOf, text: (row) => (rateOf(row) === null ? "–" : `${compact(rateOf(row))}/s`) },
+    { label: "Size", align: "end", sort: (row) => row.bytes + (row.remote_bytes ?? 0), text: (row) => (row.remote_bytes ? `${bytes(row.bytes)} local, ${bytes(row.remote_bytes)} remote` : bytes(row.bytes)) },
     { label: "Retention", text: retention },
-  ], (row) => row.id);
+  ], (row) => row.id, { onSort: load });
   const card = h("div", { class: "card flush scroll" }, list.element);
 
   function learnRates(rows) {
@@ -117,20 +120,33 @@ export function topics(root, signal) {
         : notice("empty", `No topic name contains “${wanted}”`, hidden && "Select “Show internal topics” to include those.");
       body.replaceChildren(nothing);
     } else {
-      list.update(rows);
+      list.update(list.order.sorted(rows).slice(0, limit));
       if (body.firstChild !== card) body.replaceChildren(card);
     }
     setText(summary, `${rest ? "The first " : ""}${plural(rows.length, "topic")}${hidden}`);
     more.replaceChildren();
-    if (rest && limit < MOST) more.append(button("Show more", { onclick: () => { limit = Math.min(MOST, limit * 5); load(); } }));
-    if (rest && limit === MOST) more.append(h("p", { class: "hint" }, "There are more topics. Search by name to find one."));
+    const cut = rest || limit < rows.length;
+    if (cut && limit < MOST) more.append(button("Show more", { onclick: () => { limit = Math.min(MOST, limit * 5); load(); } }));
+    if (cut && limit === MOST) more.append(h("p", { class: "hint" }, "There are more topics. Search by name to find one."));
+  }
+
+  async function read(contains) {
+    const sorted = list.order.isChosen();
+    const all = await api.topics({ contains, limit: sorted ? MOST : limit, signal });
+    while (sorted && all.next_page_token !== undefined && all.topics.length < MAX_SORTED) {
+      const page = await api.topics({ contains, limit: MOST, page_token: all.next_page_token, signal });
+      all.topics.push(...page.topics);
+      all.next_page_token = page.next_page_token;
+    }
+    return all;
   }
 
   async function load() {
+    const sorted = list.order.isChosen();
     const asked = search.value.trim();
     try {
-      const [page, unhealthy] = await Promise.all([api.topics({ contains: asked, limit, signal }), api.topicHealth(signal)]);
-      if (asked !== search.value.trim()) return;
+      const [page, unhealthy] = await Promise.all([read(asked), api.topicHealth(signal)]);
+      if (asked !== search.value.trim() || sorted !== list.order.isChosen()) return;
       if (asked !== wanted) announce(plural(page.topics.length, "topic"));
       wanted = asked;
       errors.replaceChildren();
@@ -146,12 +162,14 @@ export function topics(root, signal) {
     }
   }
 
+  linkSearch(search);
   search.addEventListener("input", () => { limit = PAGE; load(); });
-  internal.addEventListener("change", load);
+  internal.addEventListener("change", () => { setParams({ internal: internal.checked ? "true" : "" }); load(); });
   root.append(
     h("div", { class: "page-head" },
       h("div", {}, h("h1", { tabindex: "-1" }, "Topics"), summary),
-      h("div", { class: "row" }, h("label", { class: "check" }, internal, "Show internal topics"), search, button("Create topic", { icon: "plus", kind: "primary", onclick: createDialog }))),
+      h("div", { class: "row" }, isAdmin() && h("label", { class: "check" }, internal, "Show internal topics"), search,
+        mayAny("create", "topic") && button("Create topic", { icon: "plus", kind: "primary", onclick: createDialog }))),
     errors, body, more);
   poll(signal, 2000, load);
 }
