@@ -122,6 +122,11 @@ export type Redriven = {
   redriven: number;
 };
 
+export type ScheduleList = {
+  next_page_token?: string | null;
+  schedules: Array<Schedule>;
+};
+
 export type Topic = {
   auto_replication?: boolean;
   cleanup?: CleanupPolicy;
@@ -345,6 +350,29 @@ export type QueuePartition = QueueCounts & {
   topic: string;
 };
 
+export type Schedule = {
+  created_at: string;
+  cron?: string | null;
+  encode: boolean;
+  error?: ScheduleProblem | null;
+  every_ms?: number | null;
+  last_time?: string | null;
+  may_change: boolean;
+  may_delete: boolean;
+  may_run: boolean;
+  missed: MissedTimes;
+  name: string;
+  next_time?: string | null;
+  node?: string | null;
+  owner?: string | null;
+  record?: NewRecord | null;
+  skipped?: number | null;
+  state: ScheduleState;
+  timezone?: string | null;
+  topic: string;
+  written?: number | null;
+};
+
 export type CleanupPolicy = "delete" | "compact" | "compact,delete";
 
 export type CompactionStatus = {
@@ -396,3 +424,12 @@ export type SkippedRecords = {
   to: number;
   topic: string;
 };
+
+export type ScheduleProblem = {
+  code: Code;
+  detail: string;
+};
+
+export type MissedTimes = "latest" | "all" | "skip";
+
+export type ScheduleState = "active" | "failing" | "paused" | "unknown";
