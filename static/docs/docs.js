@@ -20,7 +20,14 @@
     dom_id: "#swagger-ui",
     deepLinking: true,
     // Swagger UI puts a link inside each operation's button, which screen readers cannot reach. The button sets the URL too.
-    plugins: [({ React }) => ({ components: { DeepLink: ({ text }) => React.createElement("span", { className: "nostyle" }, text) } })],
+    plugins: [({ React }) => ({
+      components: { DeepLink: ({ text }) => React.createElement("span", { className: "nostyle" }, text) },
+      // Its headings would skip a level between the title and the tags.
+      wrapComponents: {
+        operations: (Original) => (props) => React.createElement(React.Fragment, null,
+          React.createElement("h2", { className: "visually-hidden" }, "Operations"), React.createElement(Original, props)),
+      },
+    })],
     tryItOutEnabled: true,
     defaultModelsExpandDepth: 0,
   });

@@ -6,7 +6,7 @@ import { h } from "../js/dom.js";
 /** @param {...unknown} content */
 function show(...content) {
   document.documentElement.classList.add("secured");
-  document.querySelector(".top")?.after(h("p", { class: "session-note" }, content));
+  document.querySelector(".top")?.after(h("p", { class: "session-note", role: "status" }, content));
 }
 
 try {

@@ -172,9 +172,9 @@ export function recordFacts(record) {
   return h("div", { class: "record-open" },
     h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
     record.headers.length > 0 && h("section", {},
-      h("h3", {}, plural(record.headers.length, "header")),
+      h("h2", {}, plural(record.headers.length, "header")),
       h("dl", { class: "facts mono" }, record.headers.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))))),
-    h("section", {}, h("h3", {}, "Value"), valuePart(record)),
+    h("section", {}, h("h2", {}, "Value"), valuePart(record)),
     mayAny("write", "topic") && h("div", { class: "record-actions" }, button("Edit and republish", { icon: "send", onclick: () => republishDialog(record) })));
 }
 
