@@ -63,7 +63,7 @@ impl Secured {
     }
 }
 
-async fn log_in(browser: &Browser, name: &str, password: &str) {
+pub(crate) async fn log_in(browser: &Browser, name: &str, password: &str) {
     browser.type_into(".login [name=username]", name).await;
     let keys = format!("{password}{ENTER}");
     browser.type_into(".login [name=password]", &keys).await;
@@ -185,11 +185,7 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
     log_in(&browser, "ada", ADA_PASSWORD).await;
     // A script that waits in the page would be cut off by the navigation.
     wait_until("the return to the documentation", || async {
-        let history = browser
-            .devtools("Page.getNavigationHistory", json!({}))
-            .await;
-        let current = history["currentIndex"].as_u64().unwrap() as usize;
-        history["entries"][current]["url"] == secured.url("/docs/")
+        browser.url().await == secured.url("/docs/")
     })
     .await;
     browser.find(".session-note strong", Some("ada")).await;

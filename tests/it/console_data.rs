@@ -150,7 +150,7 @@ async fn the_overview_counts_what_the_node_counts() {
 }
 
 /// Forwards what is below `/ops/mq` to `node` without that prefix, and keeps the `Host` header.
-async fn forward(node: String, request: Request) -> Response {
+pub(crate) async fn forward(node: String, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let Some(path) = parts
         .uri

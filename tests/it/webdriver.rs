@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,22 @@ const WITNESS: &str = r#"
     addEventListener("unhandledrejection", (event) => witnessed.push(`rejection: ${event.reason}`));
     window.alert = (text) => witnessed.push(`alert: ${text}`);
 "#;
+
+/// The directory with the npm packages of `console_tools/`, which are installed on first use.
+pub(crate) fn tools() -> PathBuf {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut install = Command::new(root.join(".ci/install-tools"));
+    let output = install
+        .arg(root.join("tests/it/console_tools"))
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).unwrap().trim().into()
+}
 
 /// One browser window with a profile of its own. Dropping it ends the browser.
 pub(crate) struct Browser {
@@ -161,6 +178,23 @@ impl Browser {
     /// Opens a page and waits until it is loaded.
     pub(crate) async fn open(&self, url: &str) {
         self.ask("/url", json!({ "url": url })).await;
+    }
+
+    /// The address of the page. Unlike a script, this is not cut off when the browser leaves the page.
+    pub(crate) async fn url(&self) -> String {
+        let history = self.devtools("Page.getNavigationHistory", json!({})).await;
+        let current = history["currentIndex"].as_u64().unwrap() as usize;
+        history["entries"][current]["url"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    }
+
+    /// Opens the page's address again, as someone would who was sent the link.
+    pub(crate) async fn reopen(&self) {
+        let url = self.run("return location.href").await;
+        self.open("about:blank").await;
+        self.open(url.as_str().unwrap()).await;
     }
 
     /// Gives the page a width and a height in CSS pixels, as a phone would.

@@ -1,0 +1,71 @@
+// The `oidc-provider` of the sign-on tests, on 127.0.0.1. Prints its issuer URL, reads a line with the JSON list of the
+// redirect URIs, and prints "ready". Exits when its input ends. The argument is the directory of the installed packages.
+import { generateKeyPairSync } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { pathToFileURL } from "node:url";
+
+// The package's notices must not mix with the two lines of output.
+console.info = console.warn = () => {};
+const entry = createRequire(join(process.argv[2], "package.json")).resolve("oidc-provider");
+const { Provider } = await import(pathToFileURL(entry).href);
+
+const RESOURCE = "urn:pilgrimage";
+/** @type {Record<string, { id: string[], access: string[] }>} Each user's roles in the ID token and in the access token. */
+const ROLES = { ada: { id: ["viewer"], access: ["producer"] }, nemo: { id: [], access: [] } };
+// The package's own page would load a font from another host.
+const LOGIN_PAGE = `<!doctype html><title>Provider</title><link rel="icon" href="data:,">
+  ${[...Object.keys(ROLES), "cancel"].map((name) => `<a href="?as=${name}">${name}</a>`).join(" ")}`;
+
+const server = createServer().listen(0, "127.0.0.1");
+await once(server, "listening");
+const issuer = `http://127.0.0.1:${server.address().port}`;
+const input = createInterface({ input: process.stdin }).on("close", () => process.exit());
+console.log(issuer);
+const redirect_uris = JSON.parse((await once(input, "line"))[0]);
+
+const provider = new Provider(issuer, {
+  clients: [
+    { client_id: "public", token_endpoint_auth_method: "none", redirect_uris },
+    { client_id: "confidential", client_secret: "s3cret: +/%", redirect_uris },
+  ],
+  jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
+  cookies: { keys: ["only for tests"] },
+  pkce: { required: () => true },
+  clientBasedCORS: () => false,
+  claims: { openid: ["sub"], profile: ["roles"] },
+  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, roles: ROLES[sub].id }) }),
+  extraTokenClaims: (_, token) => ({ roles: ROLES[token.accountId].access }),
+  features: {
+    devInteractions: { enabled: false },
+    resourceIndicators: {
+      defaultResource: () => RESOURCE,
+      useGrantedResource: () => true,
+      getResourceServerInfo: () => ({ scope: "", audience: "pilgrimage", accessTokenFormat: "jwt" }),
+    },
+  },
+  renderError(context, problem) {
+    context.body = JSON.stringify(problem);
+  },
+});
+
+/**
+ * @param {import("node:http").IncomingMessage} request
+ * @param {import("node:http").ServerResponse} response
+ */
+async function logIn(request, response) {
+  const accountId = new URL(request.url, issuer).searchParams.get("as");
+  if (accountId === null) return response.setHeader("content-type", "text/html").end(LOGIN_PAGE);
+  if (accountId === "cancel") return provider.interactionFinished(request, response, { error: "access_denied", error_description: "the user cancelled" });
+  const { params } = await provider.interactionDetails(request, response);
+  const grant = new provider.Grant({ accountId, clientId: params.client_id });
+  grant.addOIDCScope(params.scope);
+  return provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });
+}
+
+const serve = provider.callback();
+server.on("request", (request, response) => (request.url.startsWith("/interaction/") ? logIn : serve)(request, response));
+console.log("ready");
