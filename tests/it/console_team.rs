@@ -13,7 +13,7 @@ use crate::webdriver::Browser;
 const VERA_PASSWORD: &str = "vera's password";
 
 /// Every page of a [`Site`], and what it shows once it has loaded.
-pub(crate) const PAGES: [(&str, &str); 24] = [
+pub(crate) const PAGES: [(&str, &str); 26] = [
     ("", ".titled td a"),
     ("topics", ".table a"),
     ("topics/orders/messages", ".record, .denied"),
@@ -29,6 +29,8 @@ pub(crate) const PAGES: [(&str, &str); 24] = [
     ("queues/mails", ".finding"),
     ("subscriptions", ".table a"),
     ("subscriptions/crm", ".attempts td"),
+    ("schedules", ".table a"),
+    ("schedules/report", ".tiles"),
     ("schemas", ".table a"),
     ("schemas/orders-value", ".schema-version"),
     ("cluster", ".table a"),
@@ -88,6 +90,8 @@ impl Site {
             .success();
         let crm = json!({"topics": ["orders"], "url": endpoint.url, "max_deliveries": 1});
         admin.put("/v1/subscriptions/crm", crm).await.success();
+        let report = json!({"topic": "orders", "record": {"value": 1}, "cron": "0 0 29 2 *"});
+        admin.put("/v1/schedules/report", report).await.success();
         admin.api_key("admin").await;
         admin.acl("role:auditor allow read topic orders").await;
         wait_until("the dead letters and the failing endpoint", || async {
