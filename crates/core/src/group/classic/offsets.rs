@@ -37,9 +37,11 @@ impl ClassicGroup<'_> {
     /// # Errors
     /// See [`Refusal`]. Without a generation, a commit is refused while the group has members of any protocol.
     pub fn commit(&mut self, sender: &Sender, commits: &Commits) -> Result<(), Refusal> {
-        let group = &mut *self.group;
+        let (group, mut commits) = (&mut *self.group, commits);
+        let checked;
         if group.has_consumers() {
-            consumer::check_commit(group, sender, commits, self.now)?;
+            checked = consumer::check_commit(group, sender, commits, self.now)?;
+            commits = &checked;
         } else if 0 <= sender.generation || group.check_empty().is_err() {
             let classic = group.classic.as_mut().ok_or(Refusal::UnknownMember)?;
             let id = classic.check_sender(sender)?;

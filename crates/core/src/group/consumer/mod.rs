@@ -37,8 +37,9 @@ const HEARTBEAT_INTERVAL_MS: i32 = 2_000;
 /// The heartbeat interval of a member while partitions are on their way, and after a change.
 const RECONCILING_INTERVAL_MS: i32 = 250;
 
-/// How many epochs there are. After a restore, generations are far beyond that.
-const EPOCHS: u64 = i32::MAX as u64;
+/// How many epochs there are. After a restore, generations are far beyond that. An epoch's first byte must be
+/// zero, because librdkafka reads the member id before it as a C string.
+const EPOCHS: u64 = (1 << 24) - 1;
 
 /// What the coordinator remembers of a member's heartbeats. It is not stored.
 #[derive(Debug, Clone, Default)]
@@ -108,20 +109,31 @@ pub(super) fn heartbeat(
 }
 
 /// G11: checks that no partition of a commit has changed its owner since the sender's epoch, and renews its session.
+/// Returns the offsets to store.
 pub(super) fn check_commit(
     group: &mut Group,
     sender: &Sender,
     commits: &Commits,
     now: u64,
-) -> Result<(), Refusal> {
+) -> Result<Commits, Refusal> {
     let id = identify(group, &sender.member, sender.instance.as_deref())?;
     let seen = generation_of(group, id, sender.generation).ok_or(Refusal::StaleEpoch)?;
     let slot = |(topic, at): &(TopicId, Partition)| group.slots(*topic).get(at.0 as usize);
     if commits.keys().filter_map(slot).any(|it| seen < it.since) {
         return Err(Refusal::StaleEpoch);
     }
+    // Commits go by name. If a recreated topic is still withheld, they are the old one's, and go the way of its other offsets.
+    let is_withheld = |key: &(TopicId, Partition)| {
+        slot(key).is_some_and(|it| it.owner == Some(id) && it.next.is_none())
+            && group
+                .claims
+                .get(&id)
+                .is_some_and(|it| !it.partitions.contains(key))
+    };
+    let mut commits = commits.clone();
+    commits.retain(|key, _| !is_withheld(key));
     group.hear(id, now);
-    Ok(())
+    Ok(commits)
 }
 
 /// One heartbeat and its group.
@@ -267,10 +279,20 @@ impl Call<'_> {
         let deadline = self.now + consumer.map_or(0, |it| it.rebalance_ms);
         claims.deadline = is_revoking.then(|| claims.deadline.unwrap_or(deadline));
 
+        // librdkafka knows topics by name, and would keep its offsets if a recreated topic took the old one's place at once.
+        let has_deleted = is_revoking && {
+            let ids: BTreeSet<_> = self.topics.values().map(|shape| shape.id).collect();
+            claims
+                .partitions
+                .iter()
+                .any(|(topic, _)| !ids.contains(topic))
+        };
         let mut partitions = Partitions::new();
         for (topic, at, _) in group.slots_of(id).filter(|(.., it)| it.next.is_none()) {
-            partitions.entry(topic).or_default().insert(at);
-            claims.partitions.insert((topic, at));
+            if !has_deleted || claims.partitions.contains(&(topic, at)) {
+                partitions.entry(topic).or_default().insert(at);
+                claims.partitions.insert((topic, at));
+            }
         }
         let is_news = claims.seen != group.generation;
         group.claims.insert(id, claims);

@@ -271,9 +271,29 @@ fn epochs_wrap_around_while_generations_grow() {
     let mut it = Coordinator::new(2);
     let changes = it.group.raise_generation(800 * EPOCHS - 1, 0);
     it.append(&changes);
-    assert_eq!(it.assigned(&join("a")), (i32::MAX, orders(0..2)));
+    let last = i32::from_be_bytes([0, 255, 255, 255]);
+    assert_eq!(it.assigned(&join("a")), (last, orders(0..2)));
     it.send(&join("b")).unwrap();
-    assert_eq!(it.assigned(&beat("a", i32::MAX, None)), (1, orders([0])));
+    assert_eq!(it.assigned(&beat("a", last, None)), (1, orders([0])));
+}
+
+#[test]
+fn a_recreated_topic_is_assigned_once_the_old_one_is_given_up() {
+    let mut it = Coordinator::new(1);
+    let recreated = it.topics.clone();
+    it.topics.get_mut("orders").unwrap().id = TopicId(Uuid::nil());
+    let (_, old) = it.assigned(&join("a"));
+    it.topics = recreated;
+    let changes = it.group.topics_changed(&it.topics, 0);
+    it.append(&changes);
+    let (epoch, assigned) = it.assigned(&beat("a", 1, Some(old)));
+    assert_eq!(assigned, orders([]));
+    it.commit("a", epoch, 0).unwrap();
+    assert_eq!(it.group.offset(ORDERS, Partition(0)), None);
+    let (epoch, assigned) = it.assigned(&beat("a", epoch, Some(orders([]))));
+    assert_eq!(assigned, orders([0]));
+    it.commit("a", epoch, 0).unwrap();
+    assert_eq!(it.group.offset(ORDERS, Partition(0)), Some(Offset(1)));
 }
 
 /// A client that takes its time to follow an assignment, and lists its partitions only when they change or after an error.
