@@ -146,19 +146,35 @@ async fn of_group(
             group.topics = topics.collect();
         }
         Err(error) => {
-            let code = call.group_error(&error);
-            group.error_code = code;
-            // Version 1 has no error code of its own.
-            let listed = wanted.filter(|_| call.header.version < 2);
-            let topics = listed.into_iter().flatten().map(|(name, indexes)| {
-                let partitions = indexes.into_iter().map(|it| partition(it, Err(code)));
-                let partitions = partitions.collect();
-                OffsetFetchResponseTopic { name, partitions }
-            });
-            group.topics = topics.collect();
+            group.error_code = call.group_error(&error);
+            let listed = wanted.zip(error_of_partitions(call.header.version, group.error_code));
+            if let Some((wanted, code)) = listed {
+                let topics = wanted.into_iter().map(|(name, indexes)| {
+                    let partitions = indexes.into_iter().map(|it| partition(it, Err(code)));
+                    let partitions = partitions.collect();
+                    OffsetFetchResponseTopic { name, partitions }
+                });
+                group.topics = topics.collect();
+            }
         }
     }
     group
+}
+
+/// The error with which the requested partitions are listed if the group has the error `code`.
+fn error_of_partitions(version: i16, code: ErrorCode) -> Option<ErrorCode> {
+    let is_moving = [
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::NOT_COORDINATOR,
+    ];
+    match version {
+        // It has no error code for the group.
+        ..2 => Some(code),
+        // Otherwise librdkafka finds the new coordinator, but does not ask it, and never reads these partitions.
+        7.. if is_moving.contains(&code) => Some(ErrorCode::UNSTABLE_OFFSET_COMMIT),
+        _ => None,
+    }
 }
 
 pub(super) async fn delete(call: &Call<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
@@ -222,4 +238,23 @@ fn partition(
         Err(code) => partition.error_code = code,
     }
     partition
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_of_offsets_from_a_moving_coordinator_asks_for_a_retry() {
+        let (moved, denied) = (
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        );
+        let retry = Some(ErrorCode::UNSTABLE_OFFSET_COMMIT);
+        assert_eq!(
+            [1, 6, 7, 9].map(|version| error_of_partitions(version, moved)),
+            [Some(moved), None, retry, retry]
+        );
+        assert_eq!(error_of_partitions(9, denied), None);
+    }
 }
