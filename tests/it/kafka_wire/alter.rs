@@ -204,6 +204,22 @@ async fn records_are_deleted_and_partitions_are_added_and_measured() {
 }
 
 #[tokio::test]
+async fn records_are_not_deleted_from_a_compacted_topic() {
+    let server = Server::start().await;
+    let compacted = json!({"cleanup": "compact"});
+    server.http.put("/v1/topics/t", compacted).await.success();
+    let record = json!([{"key": "k", "value": "a"}]);
+    server
+        .http
+        .post("/v1/topics/t/records", record)
+        .await
+        .success();
+    let mut kafka = server.connect().await;
+    assert_eq!(delete_records(&mut kafka, 0, -1).await, (44, -1));
+    assert_eq!(server.http.read("t").await.values(), ["a"]);
+}
+
+#[tokio::test]
 async fn offsets_and_groups_are_deleted_once_no_member_uses_them() {
     let server = Server::start().await;
     server

@@ -6,7 +6,9 @@ use super::topics::{check_on_every_node, config_of};
 use crate::configs::{self, Edit};
 use crate::error::Failure;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch};
+use pilgrimage_core::types::{
+    CleanupPolicy, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
+};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -186,6 +188,14 @@ async fn trim(
     let trim = async {
         let topic = call.topics().by_name(&name).await.map_err(Failure::from);
         let led = call.led(&topic, at.partition_index).await?;
+        // Tools rely on this refusal: such a topic holds state, as Connect's and changelogs do.
+        if topic
+            .as_ref()
+            .is_ok_and(|it| it.cleanup.cleanup == CleanupPolicy::Compact)
+        {
+            let why = "records cannot be deleted from a topic with cleanup.policy=compact";
+            return Err(Failure::new(ErrorCode::POLICY_VIOLATION, why));
+        }
         let before = match at.offset {
             -1 => led.confirmed_end().await?,
             offset @ 0.. => Offset(offset.cast_unsigned()),
