@@ -12,6 +12,7 @@ use super::auth::caller::Caller;
 use super::consume::groups::PageParams;
 use super::error::ApiError;
 use super::extract::{Json, Params, path_param};
+use super::produce::headers::trace;
 use super::produce::idempotency::{once, put_replayed};
 use super::produce::publish::position;
 use pilgrimage_api::v1::{Position, Problem, Schedule, ScheduleList, ScheduleSettings};
@@ -152,7 +153,9 @@ pub(super) async fn run_schedule(
             "a run has an idempotency key, not a sequence",
         ));
     }
-    let produced = schedules(&app, &caller).run_now(&name, once).await?;
+    let produced = schedules(&app, &caller)
+        .run_now(&name, once, trace(&headers))
+        .await?;
     let placed = produced.places.first();
     let placed = placed.ok_or_else(|| ApiError::new(Code::Internal, "the record has no offset"))?;
     let mut response = axum::Json(position(placed)).into_response();

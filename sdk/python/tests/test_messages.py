@@ -56,6 +56,13 @@ def test_a_publish_is_retried_from_another_trace(client, name):
     assert stored_traces(client, name) == [[trace_id(span)]]
 
 
+def test_a_schedule_does_not_keep_the_trace_of_its_creation(client, name):
+    with tracer.start_as_current_span("deploy"):
+        client.schedules.set(name, name, "tick", every="366d")
+    client.schedules.run(name)
+    assert stored_traces(client, name) == [[]]
+
+
 def test_each_record_of_a_batch_has_the_trace_of_its_send(client, name):
     with client.producer(name, linger="1h") as producer:
         with tracer.start_as_current_span("send") as span:

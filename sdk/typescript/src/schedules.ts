@@ -42,7 +42,8 @@ export class Schedules {
     onlyOptions(options, ["cron", "timezone", "every", "missed", "encode", "key", "headers", "delay", "partition"]);
     const { cron, timezone, missed, encode = false } = options;
     const settings = stringify({ topic, cron, timezone, every: durationText("every", options.every), missed, encode });
-    const body = `{"record":${serialise(value, options, encode)},${settings.slice(1)}`;
+    // With the caller's trace context, every future record would join that one trace.
+    const body = `{"record":${serialise(value, options, encode, {})},${settings.slice(1)}`;
     return infoOf(await this.#transport.json<wire.Schedule>("PUT", pathOf("schedules", name), { body }));
   }
 

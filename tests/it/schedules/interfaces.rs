@@ -83,8 +83,10 @@ async fn a_run_that_is_retried_with_its_key_writes_one_record() {
         .schedule("t", json!({"every": "366d"}))
         .await
         .expect(201);
+    let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let run = || {
         let request = caller.request(Method::POST, "/v1/schedules/t/run");
+        let request = request.header("traceparent", parent);
         Reply::to(request.header("idempotency-key", "k"))
     };
     assert_eq!(
@@ -94,6 +96,7 @@ async fn a_run_that_is_retried_with_its_key_writes_one_record() {
     let read = caller.read("t").await;
     assert_eq!(read.values(), ["tick"]);
     let record = &read.json()["records"][0];
+    assert_eq!(header(record, "traceparent"), parent);
     let headers = ["schedule-name", "schedule-manual"].map(|name| header(record, name));
     assert_eq!(json!(headers), json!(["t", "true"]));
 }

@@ -18,7 +18,7 @@ use pilgrimage_api::v1::{
     ScheduleListFields, ScheduleProblemFields, ScheduleSettings, ScheduleState,
 };
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::record::hash_key;
+use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, GroupName, Timestamp};
 use pilgrimage_metadata::Catalog;
@@ -218,7 +218,12 @@ impl Schedules<'_> {
 
     /// Writes the record now, apart from the timetable. The caller and the owner must both be allowed to.
     #[boxed]
-    pub async fn run_now(&self, name: &GroupName, once: Once) -> Result<Produced> {
+    pub async fn run_now(
+        &self,
+        name: &GroupName,
+        once: Once,
+        trace: Option<TraceContext>,
+    ) -> Result<Produced> {
         let (broker, of) = (self.broker, self.definition(name).await?);
         self.check_managing(Operation::Alter, &of)?;
         self.authorize(Operation::Write, Resource::Topic(of.topic.clone()))
@@ -236,7 +241,7 @@ impl Schedules<'_> {
             ..Produce::default()
         };
         Ok(broker
-            .produce_checked(&of.topic, checked, &how, None)
+            .produce_checked(&of.topic, checked.traced(trace), &how, None)
             .await?)
     }
 

@@ -73,7 +73,28 @@ fn parse_cron(expression: &str) -> Result<Cron, String> {
     let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
     parser.parse(expression).map_err(|error| match fields {
         1 => invalid("the names are @hourly, @daily, @weekly, @monthly and @yearly".into()),
-        _ => invalid(error.to_string()),
+        _ => invalid(bad_field(&parser, expression).unwrap_or_else(|| error.to_string())),
+    })
+}
+
+/// Describes the first field that is not valid on its own. The parser's errors name none.
+fn bad_field(parser: &CronParser, expression: &str) -> Option<String> {
+    let fields = [
+        ("minute", "0 to 59"),
+        ("hour", "0 to 23"),
+        ("day", "1 to 31"),
+        ("month", "1 to 12"),
+        ("weekday", "0 to 7"),
+    ];
+    let mut given = expression.split_whitespace().zip(fields).enumerate();
+    given.find_map(|(at, (text, (name, range)))| {
+        let mut alone = ["*"; 5];
+        alone[at] = text;
+        parser.parse(&alone.join(" ")).is_err().then(|| {
+            format!(
+                "the {name} {text:?} needs values from {range}, ascending ranges and steps above 0"
+            )
+        })
     })
 }
 

@@ -32,7 +32,8 @@ class AsyncSchedules:
         """Creates or replaces a schedule with either `cron` or `every`. It is safe to call at every start of a program."""
         interval = None if every is None else duration_text(every)
         settings = to_json({"topic": topic, "cron": cron, "timezone": timezone, "every": interval, "missed": missed, "encode": encode})
-        body = b'{"record":' + encode_record(value, options, encode) + b"," + settings[1:]
+        # With the caller's trace context, every future record would join that one trace.
+        body = b'{"record":' + encode_record(value, options, encode, traced=False) + b"," + settings[1:]
         schedule: _wire.Schedule = await self._transport.json("PUT", path("schedules", name), body)
         return schedule
 

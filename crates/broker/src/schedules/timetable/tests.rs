@@ -72,7 +72,8 @@ fn a_bad_timing_is_refused_with_its_cause() {
         (json!({"cron": ""}), "has 0"),
         (json!({"cron": "0 0 9 * * *"}), "has 6"),
         (json!({"cron": "@reboot"}), "@hourly"),
-        (json!({"cron": "60 * * * *"}), "is not valid"),
+        (json!({"cron": "60 * * * *"}), "minute \"60\""),
+        (json!({"cron": "0 22-2 * * *"}), "hour \"22-2\""),
         (json!({"cron": "*/0 * * * *"}), "is not valid"),
         (json!({"cron": "0 9 * * 1–5"}), "ASCII"),
         // The hour that is skipped on the last Sunday of March.
