@@ -219,6 +219,7 @@ carried!(
     queues::backlog::FindUnseen,
     queues::messages::Cancel,
     queues::messages::FindDelayed,
+    queues::chosen_letters::CutLetters,
     queues::chosen_letters::FindRemoved,
     queues::chosen_letters::RemoveLetters,
     stable_offset::Incomplete,

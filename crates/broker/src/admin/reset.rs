@@ -5,9 +5,10 @@ use futures_util::future::join_all;
 use super::consumers::{ListGroups, ListQueues};
 use crate::coordinators::error::Denial;
 use crate::groups::requests::Reset;
+use crate::queues::chosen_letters::cut_letters;
 use crate::queues::{CutQueue, ResetQueue};
 use crate::{Broker, FetchError, From, GroupDescription, GroupError, Place};
-use pilgrimage_core::group::{Offsets, REDRIVE};
+use pilgrimage_core::group::Offsets;
 use pilgrimage_core::queue::Position;
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, epoch_hint,
@@ -235,16 +236,18 @@ impl Broker {
                 offset,
             })
         };
+        for (group, described) in &groups.all {
+            if let Err(error) = cut_letters(self, group, &described.offsets, ends).await {
+                all = false;
+                tracing::error!(%group, %error, "new dead letters may be taken for discarded ones");
+            }
+        }
         let groups = groups.all.into_iter().filter_map(|(group, described)| {
-            let (mut offsets, is_redrive) = (Offsets::new(), group.as_str().ends_with(REDRIVE));
+            let mut offsets = Offsets::new();
             for (topic, partitions) in &described.offsets {
-                let ends = partitions.iter().filter_map(|(partition, at)| {
-                    // Q10: letters may be removed beyond the offset, and new ones will take their places.
-                    let seen = if is_redrive { Offset(u64::MAX) } else { *at };
-                    let end = end_before(*topic, *partition, seen)?;
-                    let offset = end.offset.min(*at);
-                    Some(Position { offset, ..end })
-                });
+                let ends = partitions
+                    .iter()
+                    .filter_map(|(partition, at)| end_before(*topic, *partition, *at));
                 for end in ends {
                     offsets
                         .entry(*topic)

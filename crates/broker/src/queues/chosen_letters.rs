@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::dead_letters::is_letter_of;
-use super::messages::{MessageError, QueueMessages};
+use super::messages::{LEVEL, MessageError, QueueMessages};
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
-use crate::{FetchError, GroupError};
-use pilgrimage_core::group::{Group, REDRIVE, REMOVED_RUNS, Removed};
+use crate::{Broker, FetchError, GroupError};
+use pilgrimage_core::group::{Group, Offsets, REDRIVE, REMOVED_RUNS, Removed};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
@@ -59,6 +59,39 @@ question!(
         Ok(count)
     }
 );
+
+/// Forgets the removed letters at and beyond these log ends.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CutLetters(GroupName, Offsets);
+
+question!(CutLetters, "/queue/cut-letters", (), |asked, desk| {
+    let subject = Subject::Group(asked.0);
+    if let Some(Held::Group(before)) = desk.held(&subject) {
+        let mut group = before.clone();
+        group.forget_letters_from(&asked.1);
+        if group != *before {
+            desk.put(subject, Held::Group(group));
+        }
+    }
+    Ok(())
+});
+
+/// After logs were cut to `ends`, new letters will take the places of lost ones, and must not count as removed.
+pub(crate) async fn cut_letters(
+    broker: &Broker,
+    group: &GroupName,
+    offsets: &Offsets,
+    ends: &Offsets,
+) -> Result<(), GroupError> {
+    if !group.as_str().ends_with(REDRIVE) || broker.node().store().catalog().level() < LEVEL {
+        return Ok(());
+    }
+    let ends = offsets
+        .keys()
+        .filter_map(|id| Some((*id, ends.get(id)?.clone())));
+    let request = CutLetters(group.clone(), ends.collect());
+    broker.consult(group, request).await
+}
 
 /// The letters of a request that are still to be handled.
 struct Chosen {

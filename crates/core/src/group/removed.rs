@@ -39,7 +39,7 @@ impl Removed {
         }
     }
 
-    pub(super) fn forget(&mut self, partition: Partition, range: std::ops::Range<u64>) {
+    fn forget(&mut self, partition: Partition, range: std::ops::Range<u64>) {
         if let Some(offsets) = self.0.get_mut(&partition) {
             offsets.remove(range);
             if offsets.iter().next().is_none() {
@@ -55,6 +55,16 @@ impl Group {
     pub fn removed_letters(&self, topic: TopicId) -> Removed {
         let finished = self.offsets.get(&topic);
         finished.map_or_else(Removed::default, |it| it.removed.clone())
+    }
+
+    /// Forgets the removed letters at and beyond these offsets.
+    #[doc(hidden)]
+    pub fn forget_letters_from(&mut self, offsets: &Offsets) {
+        for (topic, finished) in &mut self.offsets {
+            for (partition, offset) in offsets.get(topic).into_iter().flatten() {
+                finished.removed.forget(*partition, offset.0..u64::MAX);
+            }
+        }
     }
 
     /// Removes letters of a topic whose logs begin at `starts`. Returns how many were neither removed nor behind
@@ -117,6 +127,8 @@ mod tests {
         let mut group: Group = serde_json::from_str(&stored).unwrap();
         assert_eq!(removed(&group), [1, 3, 5, 6, 8]);
         assert_eq!(remove(&mut group, 2, []), 0);
+        group.forget_letters_from(&at(7));
+        assert_eq!(removed(&group), [3, 5, 6]);
         group.reset(&at(6), 0);
         assert_eq!(removed(&group), [3, 5]);
     }

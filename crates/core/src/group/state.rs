@@ -296,11 +296,9 @@ impl Group {
                 offsets,
             } => {
                 self.generation = *generation;
+                self.forget_letters_from(offsets);
                 for (topic, partitions) in offsets {
-                    for (partition, offset) in partitions {
-                        if let Some(finished) = self.offsets.get_mut(topic) {
-                            finished.removed.forget(*partition, offset.0..u64::MAX);
-                        }
+                    for partition in partitions.keys() {
                         let shared = self.shared.get_mut(topic);
                         let slot = shared.and_then(|s| s.slots.get_mut(partition.0 as usize));
                         if let Some(slot) = slot {
