@@ -86,8 +86,7 @@ impl Provider {
         let Proof::Oidc { key, .. } = proof else {
             return Ok(());
         };
-        let keys = &self.fetched.borrow().keys;
-        if keys.as_ref().is_some_and(|keys| keys.contains(key)) {
+        if self.keys()?.contains(key) {
             return Ok(());
         }
         Err(AuthError::unauthenticated(
@@ -242,4 +241,30 @@ pub(super) fn causes(error: &(dyn std::error::Error + 'static)) -> String {
         .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::auth::Subject;
+
+    #[test]
+    fn a_session_is_not_ended_because_the_keys_were_never_fetched() {
+        let provider = Provider::new(OidcOptions::new("http://127.0.0.1:1", "a")).unwrap();
+        let subject = Subject {
+            name: "oidc:a".into(),
+            roles: Vec::new(),
+            limits: Default::default(),
+        };
+        let proof = Proof::Oidc {
+            subject: subject.into(),
+            expires_at: Timestamp(0),
+            key: Default::default(),
+            session: None,
+        };
+        assert_eq!(
+            provider.check_key(&proof).unwrap_err().code(),
+            Code::NotReady
+        );
+    }
 }
