@@ -36,6 +36,8 @@ export function schedules(root, signal) {
   let known = new Map();
   /** @type {(of: (one: Schedule) => string) => (row: { found?: Schedule }) => string} */
   const text = (of) => ({ found }) => (found ? of(found) : "–");
+  /** @type {(field: "topic" | "next_time" | "last_time") => (row: { summary: Schedule }) => string | null | undefined} */
+  const by = (field) => ({ summary }) => summary[field];
   directory(root, signal, {
     title: "Schedules",
     noun: "schedule",
@@ -44,15 +46,15 @@ export function schedules(root, signal) {
       /** @type {Schedule[]} */
       const all = /** @type {any} */ (await listed("schedules", signal)).schedules;
       known = new Map(all.map((one) => [one.name, one]));
-      return { names: [...known.keys()] };
+      return { names: [...known.keys()], summaries: known };
     },
     describe: (/** @type {string} */ name) => known.get(name),
     stateOf,
     columns: [
-      { label: "Topic", align: "wrap anywhere", text: text((one) => one.topic) },
+      { label: "Topic", align: "wrap anywhere", sort: by("topic"), text: text((one) => one.topic) },
       { label: "Timing", align: "wrap", text: text(timingOf) },
-      { label: "Next", text: text((one) => when(one.next_time)) },
-      { label: "Last", text: text((one) => when(one.last_time)) },
+      { label: "Next", sort: by("next_time"), text: text((one) => when(one.next_time)) },
+      { label: "Last", sort: by("last_time"), text: text((one) => when(one.last_time)) },
     ],
     nothing: notice("empty", "No schedules yet", "A schedule writes a record to a topic on a timetable. To create one:",
       h("code", {}, "pilgrimage schedule set nightly tick --topic jobs --cron @daily")),
