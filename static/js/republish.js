@@ -5,12 +5,13 @@ import { FormError, formDialog } from "./dialog.js";
 import { button, field, h, iconButton, select, toast } from "./dom.js";
 import { members } from "./json.js";
 import { valueFields } from "./produce.js";
+import * as registry from "./schema_api.js";
 
 /**
  * `Fields` are members of a record, as raw JSON. A `Part` is the key or the value: its text in some format, and the
- * fields that store it unchanged.
+ * fields that store it unchanged. A decoded one has its `schemaId`.
  * @typedef {Record<string, string>} Fields
- * @typedef {{ format: string, text: string, fields: Fields }} Part
+ * @typedef {{ format: string, text: string, fields: Fields, schemaId?: string }} Part
  */
 
 const FORMATS = { text: "Text", json: "JSON", encoded: "JSON, encoded with the schema", base64: "Bytes (base64)" };
@@ -29,9 +30,10 @@ const toBytes = (/** @type {string} */ base64) => Uint8Array.from(atob(base64), 
 function partOf(name, stored, decoded) {
   const [raw, base64] = [stored.get(name), stored.get(`${name}_base64`)];
   const fields = Object.fromEntries([...stored].filter(([member]) => member === name || member === `${name}_base64`));
-  if (decoded.has(name === "key" ? "key_schema_id" : "schema_id")) {
+  const schemaId = decoded.get(name === "key" ? "key_schema_id" : "schema_id");
+  if (schemaId !== undefined) {
     const json = decoded.get(name) ?? "null";
-    return { format: "encoded", text: name === "key" ? JSON.parse(json) : json, fields };
+    return { format: "encoded", text: name === "key" ? JSON.parse(json) : json, fields, schemaId };
   }
   if (base64 !== undefined && raw === undefined) return { format: "base64", text: JSON.parse(base64), fields };
   // Beside `value`, the bytes are the stored text of a JSON value.
@@ -80,10 +82,55 @@ function partEditor(name, part) {
   const isEdited = () => format.value !== part.format || area.read() !== part.text;
   return {
     element: h("div", { class: "dialog-body" }, field(`${label} format`, format), textField),
+    name,
+    part,
     isEdited,
+    format: () => format.value,
     needsEncoding: () => isEdited() && format.value === "encoded",
     read: () => (isEdited() ? editedFields(name, format.value, area.read()) : part.fields),
   };
+}
+
+/** @type {(name: "key" | "value", header: string[]) => boolean} Whether a header holds this part's schema id. */
+const isSchemaHeader = (name, [header]) => header.replace(/;base64$/, "") === `__${name}_schema_id`;
+
+/**
+ * Whether a decoded part is a Protobuf message other than its schema's first, which is the one that the node encodes.
+ * @param {ReturnType<typeof partEditor>} editor
+ * @param {string[][]} headers The original record's.
+ */
+async function isLaterMessage({ name, part }, headers) {
+  if (part.schemaId === undefined || (await registry.byId(part.schemaId)).schemaType !== "PROTOBUF") return false;
+  const header = headers.findLast((pair) => isSchemaHeader(name, pair));
+  const [text, base64] = header
+    ? [header[1], header[0].endsWith(";base64") ? header[1].replace(/^base64:/, "") : null]
+    : [name, `${name}_base64`].map((field) => JSON.parse(part.fields[field] ?? "null"));
+  const prefix = base64 === null ? new TextEncoder().encode(text) : toBytes(base64);
+  // After the id or the GUID, the first message is written as no indexes, or as the one index 0.
+  const [count, index] = prefix.slice(prefix[0] === 0 ? 5 : 17);
+  return count !== 0 && !(count === 2 && index === 0);
+}
+
+/**
+ * The node encodes whatever the topic has a schema for. Refuses if that would do more, or less, than the user has chosen.
+ * @param {string} topic
+ * @param {ReturnType<typeof partEditor>[]} editors
+ * @param {string[][]} headers The original record's.
+ */
+async function checkEncoding(topic, editors, headers) {
+  const binding = await registry.binding(topic);
+  for (const editor of editors) {
+    const { name } = editor;
+    if (!editor.needsEncoding()) {
+      if (binding[name] && !["encoded", "none"].includes(editor.format())) {
+        throw new FormError(`${topic} would also encode the ${name}. To allow that, choose “${FORMATS.encoded}” as its format.`);
+      }
+    } else if (!binding[name]) {
+      throw new FormError(`${topic} has no schema to encode the ${name} with. Set one on its Schema tab, or choose another format.`);
+    } else if (await isLaterMessage(editor, headers)) {
+      throw new FormError(`The ${name} is not the first message of its Protobuf schema, and no other can be encoded here.`);
+    }
+  }
 }
 
 /**
@@ -148,7 +195,8 @@ export async function republishDialog(record) {
   const partition = h("input", { ...PLAIN, type: "text", name: "partition", inputmode: "numeric", value: String(record.partition), placeholder: "By key" });
   const key = partEditor("key", partOf("key", stored, decoded));
   const value = partEditor("value", partOf("value", stored, decoded));
-  const headers = headersEditor(JSON.parse(stored.get("headers") ?? "[]"));
+  const storedHeaders = JSON.parse(stored.get("headers") ?? "[]");
+  const headers = headersEditor(storedHeaders);
 
   // Another key or topic belongs into another partition, unless the user has chosen one.
   let isChosen = false;
@@ -164,12 +212,16 @@ export async function republishDialog(record) {
     const [name, number] = [topic.value.trim(), partition.value.trim()];
     if (name === "") throw new FormError("Name the topic.", topic);
     if (!/^\d{0,9}$/.test(number)) throw new FormError("Enter the partition as a whole number, or leave it empty.", partition);
+    const encoded = [key, value].filter((editor) => editor.needsEncoding());
+    // With such a header, the node would take the JSON for an encoded payload.
+    const pairs = headers.read().filter((pair) => !encoded.some((editor) => isSchemaHeader(editor.name, pair)));
     /** @type {Fields} */
-    const fields = { ...key.read(), ...value.read(), headers: JSON.stringify(headers.read()) };
+    const fields = { ...key.read(), ...value.read(), headers: JSON.stringify(pairs) };
     if (number !== "") fields.partition = String(Number(number));
     // Producing would create a mistyped topic.
     await api.topic(name);
-    const { records: [place] } = await api.produce(name, fields, key.needsEncoding() || value.needsEncoding() ? { encode: true } : {});
+    if (encoded.length !== 0) await checkEncoding(name, [key, value], storedHeaders);
+    const { records: [place] } = await api.produce(name, fields, encoded.length !== 0 ? { encode: true } : {});
     toast(`Republished to ${name}${place ? `, partition ${place.partition}, offset ${place.offset}` : ""}.`);
   }
   formDialog({

@@ -36,6 +36,9 @@ export const versions = (subject, signal) => get(`/subjects/${segment(subject)}/
 /** @type {(subject: string, version: number | string, signal: AbortSignal) => Promise<Version>} */
 export const version = (subject, number, signal) => get(`/subjects/${segment(subject)}/versions/${number}`, signal);
 
+/** @type {(id: string) => Promise<Definition>} */
+export const byId = (id) => get(`/schemas/ids/${id}`);
+
 /** @type {(subject: string, definition: Definition) => Promise<Version>} */
 export const register = (subject, definition) => send("POST", `/subjects/${segment(subject)}/versions`, definition);
 
@@ -53,7 +56,7 @@ export const setLevel = (subject, compatibility) => send("PUT", `/config/${segme
 
 const bindingPath = (/** @type {string} */ topic) => `/v1/topics/${encodeURIComponent(topic)}/schema`;
 
-/** @type {(topic: string, signal: AbortSignal) => Promise<Binding>} */
+/** @type {(topic: string, signal?: AbortSignal) => Promise<Binding>} */
 export const binding = (topic, signal) => get(bindingPath(topic), signal);
 
 /** @type {(topic: string, binding: Binding) => Promise<void>} */

@@ -1,5 +1,7 @@
 //! Republishing a record in the console changes what was edited, and no other byte.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::json;
 
@@ -126,4 +128,73 @@ async fn a_republished_record_differs_only_in_what_was_edited() {
     let mut troubles = browser.troubles().await;
     troubles.retain(|text| !text.contains("status of 404"));
     assert_eq!(troubles, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_is_refused_if_encoding_would_change_more_than_it() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let api = Caller::anonymous(&node);
+    let messages =
+        "syntax = 'proto3'; message Made { string id = 1; } message Gone { string id = 1; }";
+    for (subject, schema) in [
+        (
+            "event",
+            json!({"schemaType": "PROTOBUF", "schema": messages}),
+        ),
+        ("name", json!({"schema": "\"string\""})),
+    ] {
+        let path = format!("/subjects/{subject}/versions");
+        api.post(&path, schema).await.success();
+    }
+    let (event, name) = (json!({"subject": "event"}), json!({"subject": "name"}));
+    let wire = |bytes: &[u8]| STANDARD.encode(bytes);
+    let (gone, bern) = (
+        wire(b"\0\0\0\0\x01\x02\x02\x0a\x04Bern"),
+        wire(b"\0\0\0\0\x02\x08Bern"),
+    );
+    let in_header =
+        json!({"value": "\u{8}Bern", "headers": [["__value_schema_id", "\0\0\0\0\u{2}"]]});
+    for (topic, binding, record, refusal) in [
+        (
+            "later",
+            json!({"value": event}),
+            json!({"value_base64": gone}),
+            Some("not the first message"),
+        ),
+        (
+            "both",
+            json!({"key": name, "value": name}),
+            json!({"key": "k", "value_base64": bern}),
+            Some("would also encode the key"),
+        ),
+        (
+            "keys",
+            json!({"key": name}),
+            json!({"value_base64": bern}),
+            Some("no schema to encode the value"),
+        ),
+        ("header", json!({"value": name}), in_header, None),
+    ] {
+        put(&node, topic, json!({"partitions": 1})).await;
+        api.put(&format!("/v1/topics/{topic}/schema"), binding)
+            .await
+            .success();
+        api.post(&format!("/v1/topics/{topic}/records"), json!([record]))
+            .await
+            .success();
+        open_dialog(&browser, &node, topic, 0, 0).await;
+        edit_value(&browser, "Bern", "Oslo").await;
+        if let Some(refusal) = refusal {
+            browser.click("dialog button", Some("Republish")).await;
+            let alert = "document.querySelector('dialog [role=alert]')?.textContent";
+            browser
+                .until(&format!("return {alert}.includes('{refusal}') ?? false"))
+                .await;
+            browser.click("dialog button", Some("Cancel")).await;
+        } else {
+            submit(&browser).await;
+            let copy = stored(&api, topic, 0, 1).await;
+            assert!(copy.contains(&wire(b"\0\0\0\0\x02\x08Oslo")), "{copy}");
+        }
+    }
 }
