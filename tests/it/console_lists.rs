@@ -137,7 +137,7 @@ async fn the_charts_of_a_group_and_a_queue_show_what_was_before_the_page_opened(
     commit(&api, "billing", "jobs", 2).await;
     api.put("/v1/queues/jobs", json!({})).await.success();
     let browser = Browser::start().await;
-    let first = async |path: &str| -> Value { api.get(path).await.json()["points"][0].take() };
+    let first = async |path: &str| -> Value { api.get(path).await.json()["points"][0].clone() };
     wait_until("the first points", || async {
         first("/v1/groups/billing/history").await.is_object()
             && first("/v1/queues/jobs/history").await.is_object()

@@ -25,7 +25,7 @@ from common import (
     values,
     wait_for,
 )
-from confluent_kafka import KafkaError, Producer, ThrottleEvent
+from confluent_kafka import KafkaError, KafkaException, Producer, ThrottleEvent
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
 
@@ -56,7 +56,11 @@ class User:
 
 def outcome(producer: Producer, topic: str) -> int | None:
     """The error code of one write."""
-    (report,) = send(producer, topic, values([b"attempt"]))
+    try:
+        (report,) = send(producer, topic, values([b"attempt"]))
+    except KafkaException as refused:
+        # librdkafka refuses at once if the topic's metadata has arrived first.
+        return refused.args[0].code()
     return report.error().code() if report.error() else None
 
 
