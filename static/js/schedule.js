@@ -7,11 +7,9 @@ import { button, h, notice, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount } from "./format.js";
 import { members } from "./json.js";
+import { MISSED, scheduleDialog } from "./schedule_form.js";
 import { stateOf, timingOf, when } from "./schedules.js";
 import { facts } from "./settings.js";
-
-/** @type {Record<string, string>} */
-const MISSED = { latest: "The newest is written", all: "The newest 1,000 are written", skip: "None is written" };
 
 /**
  * Fills the page of the schedule `name`.
@@ -47,6 +45,7 @@ export function schedule(root, signal, name) {
   const pause = action("Pause", "pause", "pause");
   const resume = action("Resume", "play", "resume");
   const run = action("Run now", "send", "run", "The record was written.");
+  const change = button("Change", { icon: "edit" });
   const remove = button("Delete", {
     icon: "trash",
     kind: "quiet-danger",
@@ -62,6 +61,8 @@ export function schedule(root, signal, name) {
     pause.hidden = !one.may_change || one.state === "paused";
     resume.hidden = !one.may_change || one.state !== "paused";
     run.hidden = !one.may_run;
+    change.hidden = !one.may_change || record === undefined;
+    change.onclick = () => scheduleDialog(load, one, record);
     remove.hidden = !one.may_delete;
     health.update(one.error ? [{ severity: "critical", text: `the schedule cannot write: ${one.error.detail.replace(/\.$/, "")}` }] : []);
     next.set(when(one.next_time), "in your time zone");
@@ -89,7 +90,7 @@ export function schedule(root, signal, name) {
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),
-      h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings")), settings)),
+      h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings"), change), settings)),
     async load() {
       const text = await (await request("GET", path, { signal })).text();
       const one = JSON.parse(text);

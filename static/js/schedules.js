@@ -2,8 +2,10 @@
 
 import { listed } from "./api.js";
 import { directory } from "./directory.js";
-import { h, notice } from "./dom.js";
+import { button, h, notice } from "./dom.js";
 import { exactSpan, shortTime } from "./format.js";
+import { scheduleDialog } from "./schedule_form.js";
+import { mayAny } from "./session.js";
 
 /**
  * @typedef {{ name: string, state: string, error?: { detail: string }, topic: string, cron?: string, timezone?: string, every_ms?: number,
@@ -38,10 +40,12 @@ export function schedules(root, signal) {
   const text = (of) => ({ found }) => (found ? of(found) : "–");
   /** @type {(field: "topic" | "next_time" | "last_time") => (row: { summary: Schedule }) => string | null | undefined} */
   const by = (field) => ({ summary }) => summary[field];
+  const href = (/** @type {string} */ name) => `#/schedules/${encodeURIComponent(name)}`;
+  const create = button("New schedule", { icon: "plus", kind: "primary", onclick: () => scheduleDialog((name) => { location.hash = href(name); }) });
   directory(root, signal, {
     title: "Schedules",
     noun: "schedule",
-    href: (/** @type {string} */ name) => `#/schedules/${encodeURIComponent(name)}`,
+    href,
     async list() {
       /** @type {Schedule[]} */
       const all = /** @type {any} */ (await listed("schedules", signal)).schedules;
@@ -56,6 +60,7 @@ export function schedules(root, signal) {
       { label: "Next", sort: by("next_time"), text: text((one) => when(one.next_time)) },
       { label: "Last", sort: by("last_time"), text: text((one) => when(one.last_time)) },
     ],
+    actions: /** @type {any} */ (mayAny("read", "group") && mayAny("write", "topic") ? [create] : []),
     nothing: notice("empty", "No schedules yet", "A schedule writes a record to a topic on a timetable. To create one:",
       h("code", {}, "pilgrimage schedule set nightly tick --topic jobs --cron @daily")),
   });

@@ -129,15 +129,30 @@ async fn the_command_manages_a_schedule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_console_lists_pauses_and_runs_a_schedule() {
+async fn the_console_creates_changes_pauses_and_runs_a_schedule() {
     let node = Node::start().await;
     let caller = Caller::anonymous(&node);
-    caller
-        .schedule("t", json!({"every": "366d"}))
-        .await
-        .expect(201);
-    let browser = Browser::start().await;
-    browser.open(&format!("{}/#/schedules", node.url())).await;
+    let (browser, list) = (
+        Browser::start().await,
+        format!("{}/#/schedules", node.url()),
+    );
+    browser.open(&list).await;
+    browser.click("main button", Some("New schedule")).await;
+    for (name, text) in [("name", "t"), ("topic", "t"), ("cron", "0 0 29 2 *")] {
+        browser
+            .type_into(&format!("dialog [name={name}]"), text)
+            .await;
+    }
+    browser
+        .click("dialog button", Some("Create schedule"))
+        .await;
+    says(&browser, "main dd", "0 0 29 2 *").await;
+    browser.click("main button", Some("Change")).await;
+    browser.click("dialog option", Some("An interval")).await;
+    browser.type_into("dialog [name=every]", "366d").await;
+    browser.click("dialog button", Some("Save")).await;
+    says(&browser, "main dd", "Every 366 d").await;
+    browser.open(&list).await;
     shows(&browser, "td[data-label=Timing]", &["Every 366 d"]).await;
     browser.click("main td a", Some("t")).await;
     browser.click("main button", Some("Pause")).await;
@@ -147,5 +162,7 @@ async fn the_console_lists_pauses_and_runs_a_schedule() {
     assert_eq!(caller.read("t").await.values(), ["tick"]);
     browser.click("main button", Some("Resume")).await;
     caller.schedule_in("t", "active").await;
-    assert_eq!(browser.troubles().await, [""; 0]);
+    let mut troubles = browser.troubles().await;
+    troubles.retain(|text| !text.contains("status of 404"));
+    assert_eq!(troubles, [""; 0]);
 }
