@@ -15,7 +15,7 @@ use hyper::body::Body as HttpBody;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::client::{AskError, PATIENCE, Peering};
+use super::client::{AskError, Peering, REQUEST_TIMEOUT};
 use super::frames::{Messages, StreamError, body, frame};
 use super::{Append, Ask};
 use pilgrimage_cluster::Lane;
@@ -81,7 +81,7 @@ impl Peering {
             let stopped = |_| AskError::Lost("the node is shutting down".into());
             answer.await.map_err(stopped)?
         };
-        let answered = tokio::time::timeout(PATIENCE, answered).await;
+        let answered = tokio::time::timeout(REQUEST_TIMEOUT, answered).await;
         answered.map_err(|_| AskError::Lost("the request timed out".into()))?
     }
 
@@ -105,7 +105,8 @@ impl Peering {
         self.tasks.spawn("append-stream", async move {
             let streaming = async {
                 let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES);
-                let opening = peer.stream(Lane::Bulk, APPEND_STREAM, body(outgoing), PATIENCE);
+                let opening =
+                    peer.stream(Lane::Bulk, APPEND_STREAM, body(outgoing), REQUEST_TIMEOUT);
                 let opened = opening.await;
                 // It would keep the connection open after the node has moved to another address.
                 drop(peer);

@@ -57,7 +57,7 @@ pub struct Peering {
 }
 
 /// How long an answer may take: longer than a leader waits for its followers.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Peering {
     pub fn new(peers: Peers, view: watch::Receiver<Arc<View>>, tasks: Tasks) -> Self {
@@ -96,7 +96,7 @@ impl Peering {
     ) -> Result<(A::Answer, Bytes), AskError> {
         let unknown = || AskError::NotSent("its address is not known".into());
         let peer = self.peer(node).ok_or_else(unknown)?;
-        ask_at(&peer, ask, bytes, PATIENCE).await
+        ask_at(&peer, ask, bytes, REQUEST_TIMEOUT).await
     }
 
     /// Nodes were heard to be at these addresses.
