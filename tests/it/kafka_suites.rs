@@ -101,3 +101,8 @@ fn flink_has_one_result_per_input_after_recovering_from_checkpoints() {
 fn random_transactions_show_no_anomaly_through_kills_and_pauses() {
     run(&["anomalies"]);
 }
+
+#[test]
+fn no_open_record_is_committed_after_an_unclean_election_of_its_coordinator() {
+    run(&["lost_coordinators"]);
+}

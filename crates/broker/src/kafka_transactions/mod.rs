@@ -185,7 +185,7 @@ impl KafkaTransactions {
                 if fresh.is_some() {
                     desk.remove_idle_ids(most_idle - 1, None);
                 }
-                let absent = TransactionalId::new(&name, desk.restored_at);
+                let absent = TransactionalId::new(&name, desk.rollback());
                 desk.change_id(id, Some(&absent), |state| state.init(init))
             });
             match started.await {

@@ -1,12 +1,13 @@
 //! What a coordinator stores of one transactional id, and how requests change it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use super::{GROUPS, ID_BYTES, OPEN, PARTITIONS};
 use crate::record::{Decision, TransactionKey, hash_key};
-use crate::types::{GroupName, Partition, Timestamp, TopicId};
+use crate::types::{GroupName, LeaderEpoch, Partition, Timestamp, TopicId};
 
 /// The last epoch that a producer gets. One more is needed to fence it.
 const LAST_EPOCH: i16 = i16::MAX - 1;
@@ -80,6 +81,13 @@ pub enum Refusal {
     TooMany,
 }
 
+/// The last events in which a coordinator may have lost changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rollback {
+    pub restored_at: u64,
+    pub unclean_epoch: Option<LeaderEpoch>,
+}
+
 /// A producer's request to start.
 #[derive(Debug, Clone, Copy)]
 pub struct Init {
@@ -103,20 +111,20 @@ pub struct TransactionalId {
     serial: u64,
     pub phase: Phase,
     pub participants: Participants,
-    /// The producer id, serial and decision of the last transaction that ended.
-    last: Option<(u64, u64, Decision)>,
+    /// The last transactions that ended with the same producer id and decision, by their serials.
+    last: Option<(u64, RangeInclusive<u64>, Decision)>,
     /// When the last transaction began. Only for display.
     pub started: Option<Timestamp>,
     /// When it last changed.
     pub used: Timestamp,
-    /// The last restore that it has seen.
-    restored_at: u64,
+    /// The last one that it has seen.
+    rollback: Rollback,
     /// It has no producer id that may be used: it is new, or restored.
     is_vacant: bool,
 }
 
 impl TransactionalId {
-    pub fn new(name: &str, restored_at: u64) -> Self {
+    pub fn new(name: &str, rollback: Rollback) -> Self {
         Self {
             name: name.to_owned(),
             producer: ProducerEpoch { id: 0, epoch: -1 },
@@ -129,7 +137,7 @@ impl TransactionalId {
             last: None,
             started: None,
             used: Timestamp(0),
-            restored_at,
+            rollback,
             is_vacant: true,
         }
     }
@@ -152,15 +160,16 @@ impl TransactionalId {
         matches!(self.phase, Phase::Open | Phase::Ending(_))
     }
 
-    pub fn predates(&self, restored_at: u64) -> bool {
-        self.restored_at != restored_at
+    pub fn predates(&self, rollback: Rollback) -> bool {
+        self.rollback != rollback
     }
 
-    /// After a restore, the producer may be many transactions ahead, and must not commit what the backup has of this one.
-    pub fn on_restore(&mut self, restored_at: u64) {
-        if self.predates(restored_at) {
+    /// The producer may be many transactions ahead. It must not commit what is left of this one, and no serial may
+    /// be used again under its id.
+    pub fn on_rollback(&mut self, rollback: Rollback) {
+        if self.predates(rollback) {
             self.abort();
-            (self.restored_at, self.is_vacant, self.previous) = (restored_at, true, None);
+            (self.rollback, self.is_vacant, self.previous) = (rollback, true, None);
         }
     }
 
@@ -277,7 +286,12 @@ impl TransactionalId {
             && self.key() == key
         {
             (self.phase, self.participants) = (Phase::Ended(decision), Participants::default());
-            self.last = Some((key.producer, key.serial, decision));
+            let run = self
+                .last
+                .take()
+                .filter(|it| (it.0, it.2) == (key.producer, decision));
+            let first = run.map_or(key.serial, |it| *it.1.start());
+            self.last = Some((key.producer, first..=key.serial, decision));
         }
     }
 
@@ -285,8 +299,8 @@ impl TransactionalId {
     pub fn decision_for_orphan(&self, key: TransactionKey) -> Option<Decision> {
         match self.last {
             _ if self.is_active() && self.key() == key => None,
-            Some((producer, serial, decision))
-                if (producer, serial) == (key.producer, key.serial) =>
+            Some((producer, ref serials, decision))
+                if producer == key.producer && serials.contains(&key.serial) =>
             {
                 Some(decision)
             }

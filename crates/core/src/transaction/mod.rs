@@ -13,7 +13,7 @@ mod partition;
 mod tests;
 
 pub use coordinator::{
-    Init, Participants, Phase, ProducerEpoch, Refusal, TransactionalId, hash_id,
+    Init, Participants, Phase, ProducerEpoch, Refusal, Rollback, TransactionalId, hash_id,
 };
 pub use filter::{Filter, last_tag};
 pub use partition::{OpenTransaction, OpenTransactions};

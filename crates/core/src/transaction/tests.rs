@@ -25,7 +25,7 @@ fn partitions(count: usize) -> Participants {
 }
 
 fn open() -> (TransactionalId, ProducerEpoch) {
-    let mut state = TransactionalId::new("a", 0);
+    let mut state = TransactionalId::new("a", Default::default());
     assert_eq!(init(&mut state, None, None), Ok(None));
     let producer = init(&mut state, None, Some(7)).unwrap().unwrap();
     assert_eq!(producer, ProducerEpoch { id: 7, epoch: 0 });
@@ -76,7 +76,10 @@ fn a_restore_aborts_what_is_open_and_completes_what_is_decided() {
         if decision == Decision::Commit {
             state.end(producer, decision).unwrap();
         }
-        state.on_restore(5);
+        state.on_rollback(super::Rollback {
+            restored_at: 5,
+            unclean_epoch: None,
+        });
         assert_eq!(
             state.end(producer, Decision::Commit),
             Err(Refusal::UnknownProducer)
@@ -111,5 +114,21 @@ fn a_transaction_that_would_grow_too_large_stays_as_it_is() {
             Err(Refusal::TooLarge)
         );
         assert_eq!(state, before);
+    }
+}
+
+#[test]
+fn a_lost_commit_marker_is_replaced_after_later_commits() {
+    use Decision::{Abort, Commit};
+    let (mut state, producer) = open();
+    let ended = [Abort, Commit, Commit, Commit].map(|decision| {
+        let key = state.key();
+        state.end(producer, decision).unwrap();
+        state.on_complete(key);
+        state.add(producer, partitions(1), Timestamp(0)).unwrap();
+        (key, decision)
+    });
+    for (key, decision) in ended {
+        assert_eq!(state.decision_for_orphan(key), Some(decision));
     }
 }

@@ -8,7 +8,7 @@ use super::fold::{Entry, Fold, Held};
 use super::logged::Logged;
 use super::transaction::Transaction;
 use pilgrimage_core::group::Topics;
-use pilgrimage_core::types::{GroupName, Timestamp};
+use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
 
 /// The state, for as long as one request looks at it.
 pub struct Desk<'a> {
@@ -16,6 +16,8 @@ pub struct Desk<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) entries: Vec<(Subject, Logged)>,
     pub(super) stirs: bool,
+    /// The last unclean election of this coordinator.
+    pub(super) unclean_epoch: Option<LeaderEpoch>,
     /// The topics that exist, at least as new as the metadata that gave this node the lead.
     pub topics: Arc<Topics>,
     /// Milliseconds of this coordinator's monotonic clock.

@@ -45,6 +45,7 @@ pub fn spawn(
     let (has_chores, chores) = watch::channel(false);
     let restored_at = views.borrow().catalog.restored_at();
     let owner = Owner {
+        unclean_epoch: None,
         restored_at,
         partition,
         views,
@@ -89,6 +90,7 @@ struct Owner {
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
     shortened_to: u64,
     restored_at: u64,
+    unclean_epoch: Option<LeaderEpoch>,
 }
 
 /// Changes and answers that wait for the next append.
@@ -475,6 +477,11 @@ impl Owner {
     /// Has groups and queues take in which topics there are, if that is new.
     fn look_at_topics(&mut self, fold: &mut Fold, anew: bool) -> Vec<(Subject, Entry)> {
         let view = self.views.borrow_and_update().clone();
+        let record = view.partition(
+            self.partition.reader().topic_id(),
+            self.partition.name().partition,
+        );
+        self.unclean_epoch = record.and_then(|it| it.unclean_epochs.last().copied());
         if !anew && view.same_topics(&self.seen) {
             return Vec::new();
         }
@@ -501,6 +508,7 @@ impl Owner {
             now: self.now(),
             wall: self.clock.now(),
             restored_at: self.restored_at,
+            unclean_epoch: self.unclean_epoch,
         }
     }
 

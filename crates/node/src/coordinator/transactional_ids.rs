@@ -8,7 +8,7 @@ use super::Subject;
 use super::desk::Desk;
 use super::fold::Held;
 use pilgrimage_core::group::Group;
-use pilgrimage_core::transaction::{IDLE_MS, Phase, TransactionalId};
+use pilgrimage_core::transaction::{IDLE_MS, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::{Cutoff, Timestamp};
 
 /// Idle ids that are removed in one step.
@@ -53,6 +53,13 @@ impl IdIndex {
 
 #[doc(hidden)]
 impl Desk<'_> {
+    pub fn rollback(&self) -> Rollback {
+        Rollback {
+            restored_at: self.restored_at,
+            unclean_epoch: self.unclean_epoch,
+        }
+    }
+
     pub fn transactional_id(&self, id: u128) -> Option<&TransactionalId> {
         state_of(&self.fold.kept.get(&Subject::Transaction(id))?.held)
     }
@@ -89,7 +96,7 @@ impl Desk<'_> {
     ) -> Option<T> {
         let before = self.transactional_id(id).or(absent)?;
         let mut state = before.clone();
-        state.on_restore(self.restored_at);
+        state.on_rollback(self.rollback());
         let response = request(&mut state);
         if state != *before {
             state.used = self.wall;
@@ -128,9 +135,9 @@ impl Desk<'_> {
                 .get(&id)
                 .filter(|(serial, _)| *serial == state.serial());
             let timer = running.copied().unwrap_or((state.serial(), self.now));
-            if timer.1 + u64::from(state.timeout_ms) <= self.now || state.predates(self.restored_at)
+            if timer.1 + u64::from(state.timeout_ms) <= self.now || state.predates(self.rollback())
             {
-                tracing::warn!(id = ?state.name, "aborting a Kafka transaction that timed out or was restored");
+                tracing::warn!(id = ?state.name, "aborting a Kafka transaction that timed out, or whose coordinator lost changes");
                 self.change_id(id, None, TransactionalId::abort);
             } else {
                 self.fold.ids.timers.insert(id, timer);

@@ -336,7 +336,7 @@ fn every_transaction_has_one_outcome_and_none_hangs() {
             rng: Rng(seed),
             network: Vec::new(),
             clients: Vec::new(),
-            ids: ["a", "b"].map(|name| TransactionalId::new(name, 0)),
+            ids: ["a", "b"].map(|name| TransactionalId::new(name, Default::default())),
             told: BTreeSet::new(),
             logs: Default::default(),
             group: Group::default(),
