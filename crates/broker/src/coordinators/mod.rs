@@ -288,7 +288,9 @@ impl Coordinators {
         let partitions = self.node.find_topic(&name)?.entry.settings.partitions;
         let partition = Partition(partition_for_key(group.as_str().as_bytes(), partitions));
         let (handle, coordinator) = here.get(&partition)?;
-        handle.role().leads.then(|| coordinator.stirred())
+        let mut stirred = coordinator.stirred();
+        stirred.mark_unchanged();
+        handle.role().leads.then_some(stirred)
     }
 
     /// Whether anybody has ever made a group or a queue.

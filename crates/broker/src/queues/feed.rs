@@ -81,8 +81,7 @@ impl Feed {
         let (mut ends, mut is_refreshed) = (Vec::new(), false);
         loop {
             let stirred = (!self.is_early).then(|| self.queues.coordinators.stirred(&self.queue));
-            let mut stirred = stirred.flatten();
-            stirred.iter_mut().for_each(watch::Receiver::mark_unchanged);
+            let stirred = stirred.flatten();
             let reserve = Reserve {
                 queue: self.queue.clone(),
                 max: max.min(self.window),

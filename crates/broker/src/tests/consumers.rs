@@ -62,7 +62,10 @@ async fn who_waits_for_the_next_message_of_a_key_hears_when_the_one_before_is_ac
     assert_eq!(taken.len(), 1);
     assert_eq!(broker.acquire(&queue, &acquire).await.unwrap(), []);
     let mut stirred = broker.features.coordinators.stirred(&queue).unwrap();
-    stirred.borrow_and_update();
+    assert!(
+        !stirred.has_changed().unwrap(),
+        "a long poll would never sleep"
+    );
     let accept = vec![(taken[0].token, Action::Accept)];
     assert_eq!(broker.acknowledge(&queue, accept).await.unwrap(), [Ok(())]);
     let heard = tokio::time::timeout(PATIENCE, stirred.changed()).await;
