@@ -235,6 +235,8 @@ struct DumpedBatch<'a> {
     records: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_key: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -403,12 +405,13 @@ fn put_batch(
         bytes: header.batch_len,
         records: header.record_count,
         data_key: (header.key_id != 0).then_some(header.key_id),
+        transaction: seen.batch.describe_transaction(),
     };
     if output == Output::Table {
         let key = batch.data_key.map(|id| format!(", data key {id}"));
         writeln!(
             out,
-            "{} at byte {}: offsets {} to {}, {} records in {} bytes, codec {}, epoch {}, appended {}{}",
+            "{} at byte {}: offsets {} to {}, {} records in {} bytes, codec {}, epoch {}, appended {}{}{}",
             batch.segment.display(),
             batch.position,
             batch.base_offset,
@@ -419,6 +422,10 @@ fn put_batch(
             batch.leader_epoch,
             output::time(batch.append_time),
             key.unwrap_or_default(),
+            batch
+                .transaction
+                .map(|it| format!(", {it}"))
+                .unwrap_or_default(),
         )?;
     } else {
         put_one(out, &batch, output)?;

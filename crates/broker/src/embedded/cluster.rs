@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use crate::{
-    Asked, Broker, ClusterError, ClusterStatus, HeldPartition, ObjectStorage, Process, Recovered,
-    Status, Timekeeping,
+    AbortTransactionError, Asked, Broker, ClusterError, ClusterStatus, HeldPartition,
+    ObjectStorage, Process, Recovered, Status, Timekeeping,
 };
-use pilgrimage_api::v1::{Autoscaler, AutoscalerHistory, AutoscalerPolicy, ClusterLevel};
+use pilgrimage_api::v1::{
+    Autoscaler, AutoscalerHistory, AutoscalerPolicy, ClusterLevel, KafkaTransactionList,
+};
 use pilgrimage_core::types::{BrokerId, NodeId, Partition, PartitionRecord, TopicName};
 use pilgrimage_node::replica::DamagedRange;
 
@@ -14,6 +16,19 @@ impl Broker {
     #[doc(hidden)]
     pub fn is_refilling(&self) -> bool {
         self.features.admin.is_refilling()
+    }
+
+    /// The Kafka transactions that hold readers back, the oldest first.
+    pub async fn kafka_transactions(&self) -> KafkaTransactionList {
+        self.features.kafka_transactions.active().await
+    }
+
+    /// Aborts the open transaction of a transactional id, and fences its producer.
+    ///
+    /// # Errors
+    /// It has none, or it is committed.
+    pub async fn abort_kafka_transaction(&self, id: &str) -> Result<(), AbortTransactionError> {
+        self.features.kafka_transactions.abort(id).await
     }
 
     /// Its object store, and its backups.

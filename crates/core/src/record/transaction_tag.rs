@@ -100,3 +100,20 @@ impl TransactionKey {
         1 << (self.id >> 122) | 1 << ((self.id >> 116) & 63)
     }
 }
+
+impl Batch {
+    /// Its part in a Kafka transaction, for people who inspect a log.
+    #[doc(hidden)]
+    pub fn describe_transaction(&self) -> Option<String> {
+        let TransactionTag { key, marker } = TransactionTag::of(self.bytes())?;
+        let part = match marker {
+            None => "records",
+            Some(Decision::Commit) => "commit marker",
+            Some(Decision::Abort) => "abort marker",
+        };
+        Some(format!(
+            "{part} of transaction {} of producer {}",
+            key.serial, key.producer
+        ))
+    }
+}
