@@ -28,6 +28,9 @@ pub mod consumers {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("queues.md"))]
 pub mod queues {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("sqs.md"))]
+pub mod sqs {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("transactions.md"))]
 pub mod transactions {}
 

@@ -7,21 +7,23 @@ import { button, command, copyText, field, h, iconButton, select, toast } from "
 import { parseSpan } from "./format.js";
 import { minute, securityPage, textInput } from "./security.js";
 
-/** @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string }} ApiKey */
+/** @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string, access_key?: boolean }} ApiKey */
 
 /**
  * Shows a new key. It leaves the page with the dialog.
  * @param {ApiKey} created
  */
-function keyDialog({ key, name, user }) {
+function keyDialog({ id, key: secret, name, user, access_key: isAccessKey }) {
+  const key = isAccessKey ? `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${secret}` : secret;
   const copy = button("Copy", { icon: "copy", onclick: () => copyText(key).then((done) => { if (done) copy.lastChild.textContent = "Copied"; }) });
   formDialog({
     title: `API key ${name}`,
     intro: `Copy the key now: it is shown only once. It has the rights of user ${user}.`,
     content: [
       h("div", { class: "secret" }, h("pre", { class: "code", tabindex: "0", "aria-label": "API key" }, key), copy),
-      h("p", { class: "hint" }, "Set PILGRIMAGE_TOKEN to it for the pilgrimage command, or send it as a bearer token:"),
-      command(`curl -H "Authorization: Bearer $PILGRIMAGE_TOKEN" ${BASE_URL}/v1/whoami`),
+      h("p", { class: "hint" }, isAccessKey ? "Set these variables for your SQS client, with this endpoint:"
+        : "Set PILGRIMAGE_TOKEN to it for the pilgrimage command, or send it as a bearer token:"),
+      command(isAccessKey ? BASE_URL : `curl -H "Authorization: Bearer $PILGRIMAGE_TOKEN" ${BASE_URL}/v1/whoami`),
     ],
     action: "Done",
     cancel: false,
@@ -46,17 +48,20 @@ function createDialog(done) {
   const user = select([["", "Choose a user"]], "", { name: "user", required: true });
   const name = textInput("name", { required: true, maxlength: 128, placeholder: "billing service" });
   const lifetime = textInput("expires_in", { placeholder: "never" });
+  const kind = select([["api", "HTTP and Kafka clients"], ["sqs", "SQS clients (access key)"]], "api", { name: "kind" });
   const dialog = formDialog({
     title: "Create an API key",
     content: [
       field("User", user, "The key has this user's rights and limits."),
       h("div", { class: "fields" }, field("Name", name, "What the key is for."), field("Expires after", lifetime, "Such as 90 d or 12 h.")),
+      field("For", kind),
     ],
     action: "Create key",
     async submit() {
       if (user.value === "") throw new FormError("Choose a user.", user);
       if (name.value.trim() === "") throw new FormError("Give the key a name.", name);
-      const created = await api.createApiKey({ user: user.value, name: name.value.trim(), expires_in: readLifetime(lifetime) });
+      const created = await api.createApiKey({ user: user.value, name: name.value.trim(), expires_in: readLifetime(lifetime),
+        access_key: kind.value === "sqs" || undefined });
       dialog.close();
       keyDialog(created);
       done();
@@ -104,7 +109,7 @@ function expiryOf({ expires_at: expires }) {
 export function apiKeys(root, signal) {
   /** @type {import("./security.js").Column<ApiKey>[]} */
   const columns = [
-    { label: "Name", align: "main", text: (key) => key.name },
+    { label: "Name", align: "main", text: (key) => key.name + (key.access_key ? " (SQS)" : "") },
     { label: "User", align: "wrap", text: (key) => key.user },
     { label: "ID", text: (key) => key.id },
     { label: "Created", text: (key) => minute(key.created_at) },

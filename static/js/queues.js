@@ -104,7 +104,7 @@ export function queueSettings(queue) {
   return facts([
     ["Topics", queue.topics.join(", "), "topics"],
     ["Lock duration", exactSpan(queue.lock_ms), "lock"],
-    ["Maximum deliveries", count(queue.max_deliveries), "max_deliveries"],
+    ["Maximum deliveries", queue.max_deliveries === 2 ** 32 - 1 ? "Unlimited" : count(queue.max_deliveries), "max_deliveries"],
     ["Retry backoff", `${exactSpan(queue.backoff_ms)}, doubled up to ${exactSpan(queue.max_backoff_ms)}`, "backoff, max_backoff"],
     ["Records per key", queue.latest_per_key ? "Latest only" : "Every record", "latest_per_key"],
     ["Ordering", queue.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],

@@ -32,6 +32,9 @@ enum Action {
         /// How long the key is valid, such as 90d. Default: until it is deleted.
         #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
         expires_in: Option<u64>,
+        /// Create an access key for SQS clients, and print it as two environment variables.
+        #[arg(long)]
+        access_key: bool,
     },
     /// List the keys, without their secrets.
     List {
@@ -54,8 +57,10 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
             name,
             user,
             expires_in,
+            access_key,
         } => {
             let mut new = NewApiKey::new(user, name);
+            new.access_key = access_key;
             new.expires_in = expires_in.map(output::millis);
             let created = client.create_api_key(&new).await;
             let created = created.map_err(|error| Failure::listed_by(error, "user"))?;
@@ -65,11 +70,14 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
                     "API key {} created for {}. Store it now: it cannot be shown again.",
                     created.id, created.user
                 ));
-                created
-                    .key
-                    .as_ref()
-                    .map_or("", |key| key.expose())
-                    .to_owned()
+                let key = created.key.as_ref().map_or("", |key| key.expose());
+                match access_key {
+                    true => format!(
+                        "AWS_ACCESS_KEY_ID={}\nAWS_SECRET_ACCESS_KEY={key}",
+                        created.id
+                    ),
+                    false => key.to_owned(),
+                }
             })
         }
         Action::List { user } => {
@@ -95,7 +103,8 @@ fn list(keys: &[ApiKey]) -> String {
         vec![
             key.id.clone(),
             key.user.clone(),
-            printer::shown(key.name.as_bytes()).into_owned(),
+            printer::shown(key.name.as_bytes()).into_owned()
+                + if key.access_key { " (SQS)" } else { "" },
             key.created_at.clone(),
             key.expires_at.clone().unwrap_or_else(|| "never".into()),
         ]

@@ -301,7 +301,13 @@ fn describe(details: &QueueDetails) -> String {
         ("Queue", queue.queue.clone()),
         ("Topics", settings.topics.join(", ")),
         ("Lock", millis(settings.lock_ms.into())),
-        ("Deliveries", format!("at most {}", settings.max_deliveries)),
+        (
+            "Deliveries",
+            match settings.max_deliveries {
+                limits::QUEUE_DELIVERIES_UNLIMITED => "unlimited".into(),
+                most => format!("at most {most}"),
+            },
+        ),
         (
             "Backoff",
             format!(

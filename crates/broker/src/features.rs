@@ -132,7 +132,6 @@ impl Features {
             &writer,
             &transactions,
             &access,
-            &subscriptions,
         );
 
         let object_storage = ObjectStorage::new(&node, &tiering, &shutdown);

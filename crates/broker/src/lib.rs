@@ -49,7 +49,7 @@ pub use admin::{
 };
 pub use admission::{Admission, Admitted, Forwarded};
 pub use auth::AuditEvent;
-pub use auth::{Access, AccessError, AuthOptions, Authenticated, Logins, gate};
+pub use auth::{Access, AccessError, AuthOptions, Authenticated, ClaimedKey, Logins, gate};
 pub use auth::{ScramLogin, SingleSignOn};
 pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use consumers::{Lags, ListedGroup, ListedQueue, OffsetReset, Page, ResetOffsets};
@@ -86,7 +86,7 @@ pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessa
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use schemas::Schemas;
-pub use topics::{PartitionStatus, TopicDescription};
+pub use topics::{PartitionStatus, SqsEntry, SqsStore, TopicDescription};
 pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
 pub use write::{
     Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,

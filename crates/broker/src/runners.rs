@@ -36,3 +36,17 @@ pub fn start_autoscaler(
     };
     tasks.spawn("autoscaler", autoscaler.run(stop.clone()));
 }
+
+/// Encrypts the secrets of access keys once encryption at rest is on, until `stop`.
+pub fn start_access_key_encryption(
+    Broker { features }: &Broker,
+    tasks: &Tasks,
+    stop: &CancellationToken,
+) {
+    let encrypting = stop
+        .clone()
+        .run_until_cancelled_owned(features.access.clone().encrypt_access_keys());
+    tasks.spawn("access-keys", async {
+        encrypting.await.unwrap_or_default()
+    });
+}

@@ -27,6 +27,7 @@ mod routes;
 mod schedules;
 mod schemas;
 pub mod serve;
+mod sqs;
 mod subscriptions;
 
 use std::sync::Arc;
@@ -69,6 +70,8 @@ pub struct App {
     /// The allowed origins as browsers write them.
     cors: Vec<HeaderValue>,
     sockets: tcp_acks::Sockets,
+    sqs: pilgrimage_sqs::Sqs,
+    sqs_meter: router::Meter,
     /// Fires when the node begins to shut down: long answers end.
     stop: CancellationToken,
     console: Console,
@@ -144,6 +147,8 @@ impl App {
             .filter_map(|origin| HeaderValue::try_from(origin).ok())
             .collect();
         Ok(Self {
+            sqs: pilgrimage_sqs::Sqs::new(admission.clone(), stop.clone()),
+            sqs_meter: router::Meter::new("sqs".into()),
             admission,
             policy,
             hosts,

@@ -389,7 +389,7 @@ fn unknown_sender() -> ApiError {
 const COMMON: [u16; 6] = [200, 201, 202, 204, 404, 429];
 
 /// Counts the answers of one route.
-struct Meter {
+pub(super) struct Meter {
     route: String,
     /// By index of [`COMMON`]; made at the first answer of that status.
     common: [OnceLock<Counter>; COMMON.len()],
@@ -397,7 +397,7 @@ struct Meter {
 }
 
 impl Meter {
-    fn new(route: String) -> Self {
+    pub(super) fn new(route: String) -> Self {
         Self {
             route,
             common: Default::default(),
@@ -405,7 +405,7 @@ impl Meter {
         }
     }
 
-    fn count(&self, method: &str, status: StatusCode, began: Instant) {
+    pub(super) fn count(&self, method: &str, status: StatusCode, began: Instant) {
         let counter = || {
             metrics::counter!(
                 telemetry::REQUESTS,

@@ -192,6 +192,9 @@ pub struct NewApiKey {
     /// How long the key is valid, such as `90d`. Without it the key does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,
+    /// Creates an access key, which only signs SQS requests. Needs cluster level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub access_key: bool,
 }
 
 impl NewApiKey {
@@ -201,6 +204,7 @@ impl NewApiKey {
             user: user.into(),
             name: name.into(),
             expires_in: None,
+            access_key: false,
         }
     }
 }
@@ -224,6 +228,9 @@ pub struct ApiKey {
     /// When the key expires (RFC 3339), if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// Whether it only signs SQS requests, with `id` as the access key id and `key` as the secret access key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub access_key: bool,
 }
 
 /// All API keys, by id.

@@ -30,6 +30,7 @@ fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
     ApiKey::from(ApiKeyFields {
         id: id.to_owned(),
         key: None,
+        access_key: key.signing.is_some(),
         user: key.user.clone(),
         name: key.name.clone(),
         created_at: key.created_at.rfc3339(),
@@ -98,7 +99,8 @@ impl Access {
         let id = random_hex::<8>();
         let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
         let has_scram = SCRAM_LEVEL <= self.node.latest_catalog().await.level();
-        let record = KeyRecord {
+        let mut record = KeyRecord {
+            signing: None,
             user: new.user.trim().to_owned(),
             name: new.name.clone(),
             hash: key_hash(&key, has_scram),
@@ -106,6 +108,9 @@ impl Access {
             expires_at: expires_at.transpose()?,
             scram: has_scram.then(|| Verifiers::new(&key, id.as_bytes())),
         };
+        if new.access_key {
+            Box::pin(self.make_access_key(&id, &key, &mut record)).await?;
+        }
         self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
             .await?;
         let mut created = key_of(&id, &record);

@@ -1,5 +1,6 @@
 //! Authentication and authorization: the state that they need, and switching them on.
 
+mod access_keys;
 mod accounts;
 mod audit;
 mod authenticate;
@@ -23,6 +24,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
+pub use self::access_keys::ClaimedKey;
 use self::audit::Audit;
 pub use self::audit::AuditEvent;
 use self::authenticate::ProofCache;

@@ -18,7 +18,7 @@ use crate::groups::offsets::{AT_ONCE, lag, places};
 use crate::queues::Queues;
 use crate::queues::backlog::Backlog;
 use crate::read::Reader;
-use crate::{Listed, QueuePartition};
+use crate::{GroupError, Listed, QueuePartition};
 use pilgrimage_core::group::{Description, Phase};
 use pilgrimage_core::queue::Standing;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
@@ -257,6 +257,22 @@ impl Consumers {
         };
         let listed = self.coordinators.consult_all(request).await;
         self.with_bounds(page.cut(listed)).await
+    }
+
+    /// The names of the queues that consume a topic of the same name.
+    pub async fn queues_with_own_topic(&self) -> Result<Vec<GroupName>, GroupError> {
+        self.node.latest_catalog().await;
+        let (listed, view) = (
+            self.coordinators.consult_all(ListQueues::default()).await,
+            self.node.view(),
+        );
+        let own = listed.all.into_iter().filter(|(name, standings)| {
+            standings
+                .iter()
+                .filter_map(|it| view.topic_by_id(it.topic))
+                .any(|it| it.name.as_str() == name.as_str())
+        });
+        listed.missing.map_or(Ok(own.map(|it| it.0).collect()), Err)
     }
 
     /// Those of them that are coordinated here.

@@ -286,7 +286,8 @@ impl Queues {
         Ok(!sent.await?.replayed)
     }
 
-    pub(super) async fn record_at(
+    /// The record at this position, unless it is gone.
+    pub async fn record_at(
         &self,
         topic: &TopicName,
         partition: Partition,

@@ -37,7 +37,9 @@ use crate::write::Writer;
 use pilgrimage_core::queue::{
     Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
 };
-use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{
+    GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
+};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
 use pilgrimage_node::replica::Replicas;
@@ -409,6 +411,17 @@ impl Queues {
         let sound = settings.check().and_then(|()| Settings::check_name(queue));
         let sound = sound.map_err(pilgrimage_core::queue::Refusal::Settings);
         sound.map_err(|refusal| GroupError::Denied(refusal.into()))?;
+        if settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
+            && !self.topics.sqs().is_available().await
+        {
+            let (setting, why) = (
+                "max_deliveries".into(),
+                "can be unlimited only from cluster level 4".into(),
+            );
+            return Err(GroupError::Denied(Denial::Queue(
+                InvalidSettings { setting, why }.into(),
+            )));
+        }
         let mut starts = Vec::new();
         for name in &settings.topics {
             let topic = self.topics.topic_for_produce(name).await?;
@@ -480,6 +493,7 @@ impl Queues {
     /// Forgets a queue.
     pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
         self.note_full(queue, false);
+        Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         self.coordinators
             .consult(queue, DeleteQueue(queue.clone()))
             .await

@@ -40,7 +40,6 @@ pub struct Schedules {
     writer: Arc<Writer>,
     transactions: Arc<Transactions>,
     access: Arc<Access>,
-    subscriptions: Arc<Subscriptions>,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     /// The schedules on this node that cannot write.
@@ -50,7 +49,6 @@ pub struct Schedules {
 }
 
 impl Schedules {
-    #[expect(clippy::too_many_arguments, reason = "one for each field")]
     pub(crate) fn new(
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,
@@ -59,7 +57,6 @@ impl Schedules {
         writer: &Arc<Writer>,
         transactions: &Arc<Transactions>,
         access: &Arc<Access>,
-        subscriptions: &Arc<Subscriptions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -69,7 +66,6 @@ impl Schedules {
             writer: writer.clone(),
             transactions: transactions.clone(),
             access: access.clone(),
-            subscriptions: subscriptions.clone(),
             editing: Semaphore::new(1),
             failing: ArcSwap::default(),
             blocked: ArcSwap::default(),

@@ -64,7 +64,7 @@ impl Definition {
     pub(super) fn record_json(&self, schedules: &Schedules) -> Result<String> {
         let decrypt = |text: &str| {
             let key = schedules
-                .subscriptions
+                .node
                 .secrets_key(&schedules.node.store().catalog())?;
             String::from_utf8(key.open(text, &key_of(self.name.as_str()))?.to_vec()).ok()
         };
@@ -92,7 +92,7 @@ impl Definition {
             && catalog.get(SUBSCRIPTION_KEY).is_some()
         {
             let (key, context) = (
-                schedules.subscriptions.secrets_key(catalog)?,
+                schedules.node.secrets_key(catalog)?,
                 key_of(self.name.as_str()),
             );
             stored.record = StoredRecord::Encrypted(key.wrap(None, json.as_bytes(), &context)?);
@@ -145,7 +145,11 @@ pub(super) async fn write(
     decide: impl Fn(&Catalog) -> Result<Option<Definition>>,
 ) -> Result<Option<Definition>> {
     let _permit = schedules.editing.acquire().await;
-    schedules.subscriptions.create_secrets_key().await?;
+    schedules
+        .node
+        .create_secrets_key()
+        .await
+        .map_err(|it| ScheduleError::Failed(it.code(), it.to_string()))?;
     let edit = |catalog: &Catalog| -> Result<_> {
         let (mut definition, revision, mut text) = (decide(catalog)?, random_id(), None);
         if let Some(definition) = &mut definition {

@@ -19,8 +19,8 @@ use crate::From as Start;
 use crate::auth::Owner;
 use pilgrimage_core::queue;
 use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName, limits};
+use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
-use pilgrimage_metadata::{Catalog, MasterKeys};
 
 /// What the keys of the definitions start with.
 const PREFIX: &str = "subscription/name/";
@@ -151,7 +151,7 @@ impl Subscriptions {
         decide: impl Fn(&Catalog, Uuid) -> Result<(Option<Definition>, T), SubscriptionError>,
     ) -> Result<T, SubscriptionError> {
         let _permit = self.editing.acquire().await;
-        self.create_secrets_key().await?;
+        self.node.create_secrets_key().await?;
         let edit = |catalog: &Catalog| -> Result<_, SubscriptionError> {
             let revision = Uuid::new_v4();
             let (definition, result) = decide(catalog, revision)?;
@@ -168,32 +168,6 @@ impl Subscriptions {
         self.node.edit_catalog(Catalog::SUBSCRIPTIONS, edit).await
     }
 
-    /// Does nothing while encryption is off.
-    pub(crate) async fn create_secrets_key(&self) -> Result<(), SubscriptionError> {
-        let is_due = |catalog: &Catalog| {
-            catalog.get(STATE).is_some() && catalog.get(SUBSCRIPTION_KEY).is_none()
-        };
-        if !is_due(&self.node.store().catalog()) {
-            return Ok(());
-        }
-        let edit = |catalog: &Catalog| -> Result<_, SubscriptionError> {
-            if !is_due(catalog) {
-                return Ok((Vec::new(), ()));
-            }
-            let (state, masters) = self.node.key_state(catalog)?;
-            let key = state.generate(&masters, SUBSCRIPTION_KEY.to_owned())?;
-            Ok((vec![key, state.write()], ()))
-        };
-        let edit = |catalog: Arc<Catalog>| ready(edit(&catalog));
-        self.node.edit_catalog(STATE, edit).await
-    }
-
-    pub(crate) fn secrets_key(&self, catalog: &Catalog) -> Option<MasterKeys> {
-        let masters = self.node.keyring().masters()?;
-        let key = masters.open(catalog.get(SUBSCRIPTION_KEY)?, SUBSCRIPTION_KEY)?;
-        Some(MasterKeys::from_bytes(key.as_slice().try_into().ok()?))
-    }
-
     pub(super) fn load_secrets(
         &self,
         catalog: &Catalog,
@@ -201,6 +175,7 @@ impl Subscriptions {
     ) -> Result<Secrets, SubscriptionError> {
         let decrypt = |text: &str| -> Option<Secrets> {
             let json = self
+                .node
                 .secrets_key(catalog)?
                 .open(text, definition.queue.as_str())?;
             serde_json::from_slice(&json).ok()
@@ -235,7 +210,7 @@ impl Subscriptions {
             return Ok(());
         }
         let json = serde_json::to_vec(&secrets).ok().map(Zeroizing::new);
-        let text = self.secrets_key(catalog).zip(json);
+        let text = self.node.secrets_key(catalog).zip(json);
         let text = text.and_then(|(key, json)| key.wrap(None, &json, definition.queue.as_str()));
         let text = text.ok_or_else(|| unreadable(definition.name.as_str()))?;
         definition.secrets = StoredSecrets::Encrypted(text);

@@ -2,6 +2,9 @@
 
 mod changes;
 mod health;
+mod sqs;
+
+pub use sqs::{SqsEntry, SqsStore};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

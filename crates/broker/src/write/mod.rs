@@ -7,6 +7,7 @@ mod idempotence;
 pub(super) mod peer;
 pub(super) mod retry_check;
 mod retry_lookup;
+mod sqs;
 mod streamed;
 pub(super) mod streamed_leader;
 pub(super) mod validate;

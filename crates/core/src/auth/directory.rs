@@ -60,6 +60,16 @@ pub struct KeyRecord {
     /// Salted with the key's id. None for a key that was created below cluster level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scram: Option<Verifiers>,
+    /// Only an access key has it, and then no `hash`. From cluster level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signing: Option<SigningSecret>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SigningSecret {
+    Plain(Secret),
+    Encrypted(String),
 }
 
 impl KeyRecord {
@@ -235,10 +245,19 @@ impl Directory {
         Ok(stored.proof(id))
     }
 
+    /// The access keys whose secrets are not encrypted.
+    pub fn plain_secrets(&self) -> impl Iterator<Item = (&String, &KeyRecord, &Secret)> {
+        self.keys.iter().filter_map(|(id, key)| match &key.signing {
+            Some(SigningSecret::Plain(secret)) => Some((id, key, secret)),
+            _ => None,
+        })
+    }
+
     /// The API key that a SCRAM client names.
     pub fn scram_key(&self, id: &str) -> Result<(&KeyRecord, &Verifiers), AuthError> {
         let why = match self.keys.get(id).map(|key| (key, &key.scram)) {
             Some((key, Some(verifiers))) => return Ok((key, verifiers)),
+            Some((key, _)) if key.signing.is_some() => "an access key only signs SQS requests",
             Some((_, None)) => {
                 "this API key was created before the cluster reached level 3, and does not work with SCRAM: create a \
                  new key, or use PLAIN"

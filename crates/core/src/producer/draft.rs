@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::state::{
-    EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Keyed, Place, Producer, Producers, Recent, WINDOW, is_over,
+    EXPIRE_PRODUCERS_MS, Keyed, Place, Producer, Producers, Recent, WINDOW, is_over,
 };
 use crate::record::Mark;
 use crate::types::{Offset, Timestamp};
@@ -192,6 +192,6 @@ impl<'a> Draft<'a> {
         let known = self.keys.get(hash);
         known
             .or_else(|| self.base.keys.get(hash))
-            .filter(|known| !is_over(self.age, known.at, EXPIRE_KEYS_MS))
+            .filter(|known| !is_over(self.age, known.at, known.life_ms()))
     }
 }

@@ -76,6 +76,16 @@ pub(super) struct Keyed {
     pub(super) place: Place,
 }
 
+impl Keyed {
+    /// How long it is remembered at most.
+    pub(super) fn life_ms(&self) -> i64 {
+        match self.fingerprint.ends_with(&Key::DEDUPLICATING) {
+            true => 5 * 60_000,
+            false => EXPIRE_KEYS_MS,
+        }
+    }
+}
+
 /// The time that has passed in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Age {
@@ -239,7 +249,7 @@ impl Producers {
                 place,
             };
             if self.keys.insert(key.hash, keyed).is_some() {
-                // No leader that judges first lets it come to this.
+                // A deduplicating key has expired behind an older key that has not.
                 self.order.retain(|hash| *hash != key.hash);
             }
             self.order.push_back(key.hash);
@@ -266,7 +276,7 @@ impl Producers {
                 keys if keys <= limits::YOUNG_KEYS_PER_PARTITION => YOUNG_KEYS_MS,
                 _ => -1,
             };
-            if !is_over(self.age.ms, oldest.at, after) {
+            if !is_over(self.age.ms, oldest.at, after.min(oldest.life_ms())) {
                 return;
             }
             self.forget_key();

@@ -519,3 +519,24 @@ fn a_state_restored_at_any_point_and_led_on_is_the_one_that_never_stopped() {
         assert_eq!(state, whole);
     }
 }
+
+#[test]
+fn a_deduplicating_key_lasts_five_minutes_from_each_append() {
+    let sent = Mark {
+        key: Some(Key::deduplicating("a", Timestamp(7))),
+        ..keyed(0, 0)
+    };
+    for first in [keyed(1, 1), mark(1, 0, 0, 1)] {
+        let mut state = Producers::default();
+        state.apply(&first, Offset(0), Timestamp(1));
+        for offset in 1..4 {
+            let time = offset as i64 * (5 * MINUTE + 1);
+            assert_eq!(judge(&state, time, &sent), Verdict::Fresh);
+            state.apply(&sent, Offset(offset), Timestamp(time));
+            state = Producers::from_bytes(&state.to_bytes()).unwrap();
+            assert!(
+                matches!(judge(&state, time + 5 * MINUTE, &sent), Verdict::Again(it) if it.offset.0 == offset)
+            );
+        }
+    }
+}

@@ -103,7 +103,10 @@ impl Settings {
             ),
             (
                 "max_deliveries",
-                self.max_deliveries.into(),
+                match self.max_deliveries {
+                    limits::QUEUE_DELIVERIES_UNLIMITED => 1,
+                    limited => limited.into(),
+                },
                 1,
                 limits::QUEUE_DELIVERIES_MAX.into(),
             ),

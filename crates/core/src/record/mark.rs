@@ -45,6 +45,22 @@ pub struct Key {
 }
 
 impl Key {
+    /// Ends the fingerprint of a [deduplicating](Self::deduplicating) key. No topic has so many partitions.
+    pub(crate) const DEDUPLICATING: [u8; 4] = [0xff; 4];
+
+    /// A key that matches whatever its records are, for five minutes. From cluster level 4.
+    #[doc(hidden)]
+    pub fn deduplicating(identity: &str, arrived: Timestamp) -> Self {
+        let mut fingerprint = [0; 16];
+        fingerprint[12..].copy_from_slice(&Self::DEDUPLICATING);
+        // The prefix is not UTF-8, so no idempotency key has this hash.
+        Self {
+            hash: hash_key(&[&Self::DEDUPLICATING, identity.as_bytes()].concat()),
+            fingerprint,
+            arrived,
+        }
+    }
+
     /// Whether a fingerprint is that of the same request, however it was spread.
     pub fn is_of_same_request(&self, fingerprint: &[u8; 16]) -> bool {
         self.fingerprint[..12] == fingerprint[..12]

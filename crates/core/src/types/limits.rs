@@ -142,6 +142,8 @@ pub const QUEUE_LOCK_MS_MAX: u32 = 12 * 3_600_000;
 pub const QUEUE_DELAY_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// Most deliveries of one message.
 pub const QUEUE_DELIVERIES_MAX: u32 = 1_000;
+/// The `max_deliveries` that stands for no limit. From cluster level 4.
+pub const QUEUE_DELIVERIES_UNLIMITED: u32 = u32::MAX;
 /// Longest reason for which a message is rejected, in bytes; what is longer is cut.
 pub const QUEUE_REASON_BYTES: usize = 1_024;
 

@@ -23,7 +23,7 @@ use crate::admin::legacy::Stopping;
 use crate::codec::body::{Pace, PacedBody};
 use crate::error::ApiError;
 use crate::extract::records_type;
-use crate::{App, Router, assets, registry};
+use crate::{App, Router, assets, registry, sqs};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
 use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
 use pilgrimage_core::auth::{Policy, Principal};
@@ -92,15 +92,22 @@ pub(crate) async fn answer(
     let is_upload = request.version() < Version::HTTP_2
         && body_bytes.is_none_or(|bytes| SMALL_BODY_BYTES < bytes);
     let is_registry = registry::protocol::is_route(request.uri().path());
+    let sqs = sqs::Protocol::of(&request);
     let mut response = match admit(app, &peer, &request) {
-        Err(refused) => refused.into_response(),
+        Err(refused) => sqs::refusal(sqs, refused),
         Ok(()) if origin.is_some() && is_preflight(&request) => preflight(&request),
         Ok(()) => {
             let mut request = with_paced_body(request);
             if is_registry {
                 registry::protocol::normalize_path(&mut request);
             }
-            let handled = router.serve(Some(peer.clone()), request);
+            let handled = match sqs {
+                Some(sqs) => sqs
+                    .serve(app, router, peer.clone(), request)
+                    .boxed()
+                    .left_future(),
+                None => router.serve(Some(peer.clone()), request).right_future(),
+            };
             match AssertUnwindSafe(handled).catch_unwind().await {
                 Ok(response) => response,
                 Err(_) => {
@@ -119,6 +126,7 @@ pub(crate) async fn answer(
     let status = response.status();
     if status.is_client_error() || status.is_server_error() {
         response = match is_registry {
+            _ if response.extensions().get::<sqs::SqsResponse>().is_some() => response,
             true => Box::pin(registry::protocol::as_registry_error(response)).await,
             false => as_problem(response),
         };
@@ -339,7 +347,7 @@ fn share_with(headers: &mut HeaderMap, origin: HeaderValue) {
         HeaderValue::from_static(
             "pilgrimage-durability, pilgrimage-next, pilgrimage-high-watermark, pilgrimage-offset, \
              pilgrimage-partition, pilgrimage-timestamp, pilgrimage-key, idempotent-replayed, \
-             pilgrimage-schema-id, retry-after",
+             pilgrimage-schema-id, retry-after, x-amzn-query-error, x-amzn-requestid",
         ),
     );
 }

@@ -86,13 +86,7 @@ pub(crate) struct Desk {
 impl FromRequestParts<Arc<App>> for Desk {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
-        Ok(Self {
-            reads: app.admission.budgets().reads.clone(),
-            timeout: RESPONSE_TIMEOUT,
-            has_begun: false.into(),
-            memory: app.admission.budgets().responses.clone(),
-            connection: known_peer(&parts.extensions)?.untaken.clone(),
-        })
+        Ok(Self::new(app, known_peer(&parts.extensions)?))
     }
 }
 
@@ -111,6 +105,16 @@ impl Room {
 }
 
 impl Desk {
+    pub(crate) fn new(app: &App, peer: &Peer) -> Self {
+        Self {
+            reads: app.admission.budgets().reads.clone(),
+            timeout: RESPONSE_TIMEOUT,
+            has_begun: false.into(),
+            memory: app.admission.budgets().responses.clone(),
+            connection: peer.untaken.clone(),
+        }
+    }
+
     /// Takes room for about `bytes` that are to be read. To be given back while there is nothing to
     /// read.
     ///

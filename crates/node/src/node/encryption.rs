@@ -16,7 +16,9 @@ use pilgrimage_cluster::{PeerError, body_of, decode};
 use pilgrimage_core::auth::directory::SIGNING_KEY;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{BrokerId, Code, NodeId, TopicId};
-use pilgrimage_metadata::data_keys::{self, EDIT_KEYS, KeyState, SESSION_KEY, STATE};
+use pilgrimage_metadata::data_keys::{
+    self, EDIT_KEYS, KeyState, SESSION_KEY, STATE, SUBSCRIPTION_KEY,
+};
 use pilgrimage_metadata::{Catalog, CatalogEntry, EncryptionError, MasterKeys, View};
 use pilgrimage_storage::KeySource;
 
@@ -210,6 +212,32 @@ impl Node {
         let added = writes.len() as u64;
         writes.extend((added != 0).then(|| state.write()));
         Ok((writes, added))
+    }
+
+    /// Creates the key for the secrets of subscriptions, schedules and access keys. Does nothing while encryption is off.
+    pub async fn create_secrets_key(&self) -> Result<(), EncryptionError> {
+        let is_due = |catalog: &Catalog| {
+            catalog.get(STATE).is_some() && catalog.get(SUBSCRIPTION_KEY).is_none()
+        };
+        if !is_due(&self.store().catalog()) {
+            return Ok(());
+        }
+        let edit = |catalog: &Catalog| -> Result<_, EncryptionError> {
+            if !is_due(catalog) {
+                return Ok((Vec::new(), ()));
+            }
+            let (state, masters) = self.key_state(catalog)?;
+            let key = state.generate(&masters, SUBSCRIPTION_KEY.to_owned())?;
+            Ok((vec![key, state.write()], ()))
+        };
+        let edit = |catalog: Arc<Catalog>| ready(edit(&catalog));
+        self.edit_catalog(STATE, edit).await
+    }
+
+    pub fn secrets_key(&self, catalog: &Catalog) -> Option<MasterKeys> {
+        let masters = self.keyring().masters()?;
+        let key = masters.open(catalog.get(SUBSCRIPTION_KEY)?, SUBSCRIPTION_KEY)?;
+        Some(MasterKeys::from_bytes(key.as_slice().try_into().ok()?))
     }
 
     pub fn key_state(

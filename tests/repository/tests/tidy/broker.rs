@@ -139,7 +139,7 @@ fn naming(folders: &[&str], words: &[&str]) -> Vec<String> {
 fn protocols_have_no_broker_with_which_to_bypass_admission() {
     assert_eq!(
         naming(
-            &["crates/http/src/", "crates/kafka/src/"],
+            &["crates/http/src/", "crates/kafka/src/", "crates/sqs/src/"],
             &["Broker", "Brokers"]
         ),
         [""; 0]

@@ -53,6 +53,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/queue/",
     "crates/schema/src/",
     "crates/kafka-wire/src/",
+    "crates/sqs/src/protocol/",
     "crates/kafka/src/acls.rs",
     "crates/kafka/src/configs/",
     "crates/kafka/src/error.rs",

@@ -1,0 +1,146 @@
+//! API keys that sign SQS requests. Verifying a signature needs the secret, so it is stored, as a webhook's is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Access, Authenticated, Logins};
+use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::auth::directory::{self, Directory, KeyRecord, SigningSecret};
+use pilgrimage_core::types::{Code, Secret, Timestamp};
+use pilgrimage_metadata::data_keys::STATE;
+
+/// Secrets that one metadata command encrypts.
+const AT_ONCE: usize = 100;
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Binds a ciphertext to its key.
+fn context(id: &str) -> String {
+    format!("access-key/{id}")
+}
+
+fn no_master_key() -> AuthError {
+    AuthError::Failed(
+        Code::NotReady,
+        "this node lacks the master key for the secrets of access keys".into(),
+    )
+}
+
+/// A current access key that a request names, before its signature is verified.
+pub struct ClaimedKey {
+    secret: Secret,
+    user: Authenticated,
+}
+
+impl ClaimedKey {
+    /// Cluster time, for the signature's age.
+    pub fn now(&self) -> Timestamp {
+        self.user.access.node.now()
+    }
+
+    /// The caller, if `check` accepts the signature under the secret.
+    pub fn verify<E>(self, check: impl FnOnce(&str) -> Result<(), E>) -> Result<Authenticated, E> {
+        check(self.secret.expose()).map(|()| self.user)
+    }
+}
+
+impl Logins<'_> {
+    /// With a signature by the access key `id`.
+    pub async fn access_key(self, id: &str) -> Result<ClaimedKey, AuthError> {
+        let access = self.access;
+        access.refuse_if_behind()?;
+        access.with_directory(|directory| {
+            let found = directory.keys.get(id).and_then(|key| Some((key.proof(id), key.signing.as_ref()?)));
+            // A longer one may be a secret in the wrong field.
+            let shown = if id.len() <= 20 { id } else { "with this id" };
+            let (proof, stored) = found.ok_or_else(|| AuthError::unauthenticated(format!(
+                "there is no access key {shown}; create one with `pilgrimage api-key create --access-key`")))?;
+            Ok(ClaimedKey {
+                secret: access.open_secret(id, stored).ok_or_else(no_master_key)?,
+                user: Authenticated::new(access, directory, proof.into(), Some(self.from))?,
+            })
+        }).await
+    }
+}
+
+impl Access {
+    fn open_secret(&self, id: &str, stored: &SigningSecret) -> Option<Secret> {
+        match stored {
+            SigningSecret::Plain(secret) => Some(secret.clone()),
+            SigningSecret::Encrypted(text) => {
+                let bytes = self
+                    .node
+                    .secrets_key(&self.node.store().catalog())?
+                    .open(text, &context(id))?;
+                Some(str::from_utf8(&bytes).ok()?.into())
+            }
+        }
+    }
+
+    fn seal_secret(&self, id: &str, secret: &str) -> Result<SigningSecret, AuthError> {
+        let catalog = self.node.store().catalog();
+        if catalog.get(STATE).is_none() {
+            return Ok(SigningSecret::Plain(secret.into()));
+        }
+        let text = self
+            .node
+            .secrets_key(&catalog)
+            .and_then(|key| key.wrap(None, secret.as_bytes(), &context(id)));
+        text.map(SigningSecret::Encrypted).ok_or_else(no_master_key)
+    }
+
+    /// Turns a new API key into an access key. It loses its hashes, so the stored secret opens no other protocol.
+    pub(super) async fn make_access_key(
+        &self,
+        id: &str,
+        secret: &str,
+        record: &mut KeyRecord,
+    ) -> Result<(), AuthError> {
+        if !self.topics.sqs().is_available().await {
+            return Err(AuthError::Failed(
+                Code::Conflict,
+                "access keys need cluster level 4: run `pilgrimage cluster finalize`".into(),
+            ));
+        }
+        self.node
+            .create_secrets_key()
+            .await
+            .map_err(|it| AuthError::Failed(it.code(), it.to_string()))?;
+        (record.hash, record.scram, record.signing) =
+            (String::new(), None, Some(self.seal_secret(id, secret)?));
+        Ok(())
+    }
+
+    /// Encrypts the secrets that were stored before encryption at rest was switched on.
+    pub(crate) async fn encrypt_access_keys(self: Arc<Self>) {
+        let encrypt = |directory: &Directory| {
+            let writes = directory
+                .plain_secrets()
+                .take(AT_ONCE)
+                .map(|(id, key, secret)| {
+                    let signing = Some(self.seal_secret(id, secret.expose())?);
+                    Ok(directory::put(
+                        &format!("key/{id}"),
+                        &KeyRecord {
+                            signing,
+                            ..key.clone()
+                        },
+                    ))
+                });
+            Ok((writes.collect::<Result<_, AuthError>>()?, ()))
+        };
+        let mut views = self.node.store().view();
+        loop {
+            if self.node.store().catalog().get(STATE).is_none()
+                || self.directory().plain_secrets().next().is_none()
+            {
+                let Ok(()) = views.changed().await else {
+                    return;
+                };
+            } else if self.node.create_secrets_key().await.is_err()
+                || self.edit_directory(encrypt).await.is_err()
+            {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What the SQS protocol stores with a queue's topic, and the cluster state that it reads.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use super::Topics;
+use pilgrimage_core::types::{Timestamp, TopicId, TopicName};
+use pilgrimage_metadata::{Catalog, TopicEntry};
+use pilgrimage_node::node::{CatalogError, Node, TopicError};
+
+/// The cluster level that has these entries, access keys, deduplication and unlimited deliveries.
+const LEVEL: u32 = 4;
+
+/// A catalog entry that is deleted with its topic or its queue.
+#[derive(Debug, Clone, Copy)]
+pub enum SqsEntry {
+    /// The attributes that are not among our settings.
+    Profile,
+    /// The tags.
+    Tags,
+}
+
+impl SqsEntry {
+    fn key(self, topic: TopicId) -> String {
+        Catalog::topic_key(
+            topic,
+            match self {
+                Self::Profile => "sqs",
+                Self::Tags => "sqs-tags",
+            },
+        )
+    }
+}
+
+/// The metadata of SQS queues.
+#[derive(Clone, Copy)]
+pub struct SqsStore<'a>(&'a Node);
+
+impl Topics {
+    /// The metadata of SQS queues.
+    pub fn sqs(&self) -> SqsStore<'_> {
+        SqsStore(&self.node)
+    }
+}
+
+impl SqsStore<'_> {
+    /// Whether the cluster's level allows SQS.
+    pub async fn is_available(self) -> bool {
+        LEVEL <= self.0.store().catalog().level()
+            || LEVEL <= Box::pin(self.0.latest_catalog()).await.level()
+    }
+
+    /// Cluster time.
+    pub fn now(self) -> Timestamp {
+        self.0.now()
+    }
+
+    /// The time before which records have outlived this retention; none while deletion by age is on hold.
+    pub fn expired_before(self, retention_ms: u64) -> Option<Timestamp> {
+        Some(self.0.clock().cutoff()?.ago(retention_ms))
+    }
+
+    /// Catches up with changes through other nodes. Fails if the topic does not exist.
+    pub async fn refresh(self, topic: &TopicName) -> Result<(), TopicError> {
+        self.0.latest_catalog().await;
+        self.0.existing_topic(topic).await.map(drop)
+    }
+
+    /// A topic, as this node knows it.
+    pub fn topic(self, name: &TopicName) -> Option<Arc<TopicEntry>> {
+        self.0.view().topic(name).cloned()
+    }
+
+    /// An entry, as this node knows it.
+    pub fn get(self, topic: TopicId, entry: SqsEntry) -> Option<Arc<str>> {
+        self.0.store().catalog().get(&entry.key(topic)).cloned()
+    }
+
+    /// Stores what `change` makes of the latest entry.
+    pub async fn edit<E: From<CatalogError>>(
+        self,
+        topic: TopicId,
+        entry: SqsEntry,
+        change: impl Fn(Option<&str>) -> Result<Option<String>, E>,
+    ) -> Result<(), E> {
+        let key = entry.key(topic);
+        let decide = |catalog: Arc<Catalog>| {
+            let before = catalog.get(&key).map(|it| &**it);
+            ready(change(before).map(|after| {
+                let write =
+                    (after.as_deref() != before).then(|| (key.clone(), after.map(Into::into)));
+                (Vec::from_iter(write), ())
+            }))
+        };
+        self.0.edit_catalog(&key, decide).await
+    }
+
+    /// Deletes the entries of a queue that is being deleted.
+    pub(crate) async fn clear(self, queue: &str) -> Result<(), TopicError> {
+        let Some(topic) = queue.parse().ok().and_then(|name| self.topic(&name)) else {
+            return Ok(());
+        };
+        for entry in [SqsEntry::Profile, SqsEntry::Tags] {
+            if self.get(topic.id, entry).is_some() {
+                let cleared = self
+                    .edit::<CatalogError>(topic.id, entry, |_| Ok(None))
+                    .await;
+                cleared.map_err(|error| TopicError::Metadata(error.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
+
+use super::{Call, Done, reply_for_each};
+use crate::protocol::error::{Kind, Result, invalid};
+use crate::protocol::queue_attributes::Queue;
+use crate::protocol::requests::{Entries, VISIBILITY, within};
+use crate::service::Reply;
+use pilgrimage_core::queue::{Action, Token};
+
+impl Call<'_> {
+    pub(super) async fn delete_messages(
+        &self,
+        queue: &Queue,
+        Entries { ids, items }: Entries<String>,
+    ) -> Result<Reply> {
+        let actions = items
+            .iter()
+            .map(|receipt| Ok((queue.name.token(receipt)?, Action::Accept)))
+            .collect();
+        // In a standard queue, SQS reports success for an old receipt handle.
+        let outdated = || match queue.profile.is_fifo {
+            true => Err(invalid("the receipt handle has expired")),
+            false => Ok(Done {}),
+        };
+        reply_for_each(ids, self.acknowledge(queue, actions, outdated).await?)
+    }
+
+    /// A timeout of 0 is a renewal too: after a release, the receipt handle could not delete the message.
+    pub(super) async fn change_visibility(
+        &self,
+        queue: &Queue,
+        Entries { ids, items }: Entries<(String, i64)>,
+    ) -> Result<Reply> {
+        let renew = |(receipt, seconds): (String, i64)| {
+            let lock_ms = within("VisibilityTimeout", seconds, VISIBILITY)? * 1000;
+            Ok((queue.name.token(&receipt)?, Action::Renew { lock_ms }))
+        };
+        let outdated = || {
+            Err(Kind::MessageNotInflight
+                .because("the message was deleted, moved or received again"))
+        };
+        reply_for_each(
+            ids,
+            self.acknowledge(queue, items.into_iter().map(renew).collect(), outdated)
+                .await?,
+        )
+    }
+
+    async fn acknowledge(
+        &self,
+        queue: &Queue,
+        actions: Vec<Result<(Token, Action)>>,
+        outdated: impl Fn() -> Result<Done>,
+    ) -> Result<Vec<Result<Done>>> {
+        if let Some(user) = self.user {
+            user.authorize_acknowledge(&queue.name.queue).await?;
+        }
+        let valid = actions.iter().flatten().cloned().collect();
+        let mut outcomes = self
+            .features
+            .queues
+            .acknowledge(&queue.name.queue, valid)
+            .await?
+            .into_iter();
+        let results = actions.into_iter().map(|action| {
+            action.and_then(|_| match outcomes.next() {
+                Some(Ok(())) => Ok(Done {}),
+                _ => outdated(),
+            })
+        });
+        Ok(results.collect())
+    }
+}

@@ -1,0 +1,324 @@
+//! The calls that create, describe, change and delete queues.
+
+use serde_json::json;
+
+use super::{Call, Done, reply, reply_with};
+use crate::protocol::error::{Error, Kind, Result, invalid};
+use crate::protocol::names::QueueName;
+use crate::protocol::queue_attributes::{
+    COORDINATED, Configuration, DEFAULT_RETENTION_MS, Queue, check_tags, coordinated,
+};
+use crate::protocol::requests::{List, Strings};
+use crate::service::Reply;
+use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::queue::Settings;
+use pilgrimage_core::types::{Code, TimestampType, TopicId, TopicPatch};
+
+fn retention_patch(retention_ms: Option<u64>, owns_topic: bool) -> TopicPatch {
+    TopicPatch {
+        retention_ms: Some(retention_ms),
+        // Expired messages stay until their segment is deleted.
+        segment_ms: retention_ms.filter(|_| owns_topic).map(|ms| ms / 20),
+        ..TopicPatch::default()
+    }
+}
+
+fn if_exists<T>(found: Result<T>) -> Result<Option<T>> {
+    match found {
+        Err(error) if error.kind == Kind::QueueDoesNotExist => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+impl Call<'_> {
+    pub(super) fn url(&self, name: &QueueName) -> Result<Reply> {
+        reply(json!({"QueueUrl": self.endpoint.url(&name.queue)}))
+    }
+
+    pub(super) async fn list(&self, List { prefix, after, max }: List) -> Result<Reply> {
+        let names = self.features.consumers.queues_with_own_topic().await?;
+        let names = names
+            .iter()
+            .map(|it| it.as_str())
+            .filter(|it| it.starts_with(&prefix) && after.as_str() < *it);
+        let mut visible = names.flat_map(QueueName::parse).filter(|name| {
+            self.user.is_none_or(|user| {
+                user.may(Operation::Describe, &Resource::Topic(name.topic.clone()))
+                    && !user.is_denied(Operation::Describe, &Resource::Group(name.queue.clone()))
+            })
+        });
+        let page = Vec::from_iter(visible.by_ref().take(max.unwrap_or(1000) as usize));
+        let urls = Vec::from_iter(page.iter().map(|it| self.endpoint.url(&it.queue)));
+        match page
+            .last()
+            .filter(|_| max.is_some() && visible.next().is_some())
+        {
+            Some(last) => reply(json!({"QueueUrls": urls, "NextToken": last.queue})),
+            None => reply_with::<Vec<_>>("QueueUrls", urls),
+        }
+    }
+
+    /// The queue itself is stored last, so a retry completes what a failure left.
+    pub(super) async fn create(
+        &self,
+        name: &QueueName,
+        attributes: &Strings,
+        tags: Strings,
+    ) -> Result<Reply> {
+        if name.is_fifo()
+            != attributes
+                .get("FifoQueue")
+                .is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        {
+            return Err(invalid(
+                "a FIFO queue needs both FifoQueue=true and a name that ends in .fifo",
+            ));
+        }
+        check_tags(&tags)?;
+        let taken =
+            |why| Kind::QueueNameExists.because(format!("queue {} exists, {why}", name.queue));
+        if let Some((queue, settings)) = if_exists(self.latest_queue(name).await)? {
+            let current = Configuration::of(&queue, settings);
+            return if current.with(attributes)? == current {
+                self.url(name)
+            } else {
+                Err(taken("with other attributes"))
+            };
+        }
+        let (topics, queues) = (&self.features.topics, &self.features.queues);
+        let existing = topics.sqs().topic(&name.topic);
+        let defaults = Configuration::new(
+            name,
+            existing
+                .as_ref()
+                .map_or(Some(DEFAULT_RETENTION_MS), |it| it.settings.retention_ms),
+        );
+        let mut wanted = defaults.with(attributes)?;
+        // A queue can outlive its topic.
+        if let Some(settings) = if_exists(
+            queues
+                .queue_settings(&name.queue)
+                .await
+                .map_err(Error::from),
+        )? && settings != wanted.settings
+        {
+            if settings.topics != wanted.settings.topics {
+                return Err(taken("and consumes other topics"));
+            }
+            self.require(Operation::Alter, Resource::Group(name.queue.clone()))
+                .await?;
+        }
+        self.check_settings(&defaults, &wanted).await?;
+        let topic = match existing {
+            Some(topic) => self
+                .change_retention(name, &defaults, &wanted)
+                .await
+                .map(|()| topic.id)?,
+            None => {
+                self.require(Operation::Create, Resource::Topic(name.topic.clone()))
+                    .await?;
+                let patch = TopicPatch {
+                    partitions: name.is_fifo().then_some(1),
+                    timestamp_type: Some(TimestampType::Append),
+                    ..retention_patch(wanted.retention_ms, true)
+                };
+                wanted.profile.owns_topic = true;
+                topics.put_topic(&name.topic, &patch).await?.1.id
+            }
+        };
+        self.store_profile(topic, &wanted, attributes).await?;
+        self.change_tags(topic, &tags, &[]).await?;
+        queues
+            .put_queue(&name.queue, wanted.settings, From::Earliest, None)
+            .await?;
+        self.url(name)
+    }
+
+    pub(super) async fn set_attributes(
+        &self,
+        (queue, settings): (Queue, Settings),
+        attributes: &Strings,
+    ) -> Result<Reply> {
+        let current = Configuration::of(&queue, settings);
+        let wanted = current.with(attributes)?;
+        self.check_settings(&current, &wanted).await?;
+        self.change_retention(&queue.name, &current, &wanted)
+            .await?;
+        self.store_profile(queue.topic_id, &wanted, attributes)
+            .await?;
+        if wanted.settings != current.settings {
+            self.features
+                .queues
+                .put_queue(&queue.name.queue, wanted.settings, From::Earliest, None)
+                .await?;
+        }
+        reply(Done {})
+    }
+
+    async fn check_settings(&self, current: &Configuration, wanted: &Configuration) -> Result<()> {
+        let settings = &wanted.settings;
+        if let Some(user) = self.user {
+            user.authorize_queue(settings).await?;
+        }
+        let Some(target) = settings
+            .dead_letter
+            .as_ref()
+            .filter(|_| settings.dead_letter != current.settings.dead_letter)
+        else {
+            return Ok(());
+        };
+        let why = match if_exists(self.latest_queue(&QueueName::parse(target.as_str())?).await)? {
+            _ if settings.topics.contains(target) => "must be another queue",
+            None => "does not exist",
+            Some((target, _)) if target.profile.is_fifo != wanted.profile.is_fifo => {
+                "must be of the same type, FIFO or standard"
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(invalid(format!(
+            "RedrivePolicy: the dead-letter queue {target} {why}"
+        )))
+    }
+
+    async fn change_retention(
+        &self,
+        name: &QueueName,
+        current: &Configuration,
+        wanted: &Configuration,
+    ) -> Result<()> {
+        if wanted.retention_ms != current.retention_ms {
+            self.require(Operation::Alter, Resource::Topic(name.topic.clone()))
+                .await?;
+            self.features
+                .topics
+                .alter_topic(
+                    &name.topic,
+                    &retention_patch(wanted.retention_ms, wanted.profile.owns_topic),
+                )
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the attributes to the stored profile, which a concurrent call may have changed.
+    async fn store_profile(
+        &self,
+        topic: TopicId,
+        wanted: &Configuration,
+        attributes: &Strings,
+    ) -> Result<()> {
+        let store = self.features.topics.sqs();
+        store
+            .edit(topic, SqsEntry::Profile, |stored| {
+                let profile = stored.map_or(Ok(wanted.profile.clone()), serde_json::from_str)?;
+                let mut profile = Configuration {
+                    profile,
+                    ..wanted.clone()
+                }
+                .with(attributes)?
+                .profile;
+                profile.owns_topic |= wanted.profile.owns_topic;
+                profile.modified_at = Some(store.now());
+                Ok(Some(serde_json::to_string(&profile)?))
+            })
+            .await
+    }
+
+    pub(super) async fn attributes(&self, queue: &Queue, wanted: &[String]) -> Result<Reply> {
+        let mut values = Default::default();
+        if wanted
+            .iter()
+            .any(|it| it == "All" || COORDINATED.contains(&it.as_str()))
+        {
+            self.require(
+                Operation::Describe,
+                Resource::Group(queue.name.queue.clone()),
+            )
+            .await?;
+            let described = self
+                .features
+                .queues
+                .describe_queue(&queue.name.queue)
+                .await?;
+            let counts =
+                described
+                    .partitions
+                    .iter()
+                    .fold([0; 3], |[ready, in_flight, delayed], at| {
+                        let counts = at.standing.counts;
+                        [
+                            ready + at.unseen() + counts.waiting,
+                            in_flight + counts.in_flight,
+                            delayed + counts.delayed,
+                        ]
+                    });
+            values = coordinated(&described.settings, counts, self.endpoint);
+        }
+        reply_with::<Strings>(
+            "Attributes",
+            queue.attributes(wanted, values, self.endpoint)?,
+        )
+    }
+
+    pub(super) fn tags(&self, queue: &Queue) -> Result<Reply> {
+        let stored = self
+            .features
+            .topics
+            .sqs()
+            .get(queue.topic_id, SqsEntry::Tags);
+        reply_with::<Strings>(
+            "Tags",
+            serde_json::from_str(stored.as_deref().unwrap_or("{}"))?,
+        )
+    }
+
+    pub(super) async fn change_tags(
+        &self,
+        topic: TopicId,
+        added: &Strings,
+        removed: &[String],
+    ) -> Result<Reply> {
+        let change = |stored: Option<&str>| -> Result<_> {
+            let mut tags: Strings = serde_json::from_str(stored.unwrap_or("{}"))?;
+            tags.retain(|key, _| !removed.contains(key));
+            tags.extend(added.clone());
+            check_tags(&tags)?;
+            Ok((!tags.is_empty()).then(|| json!(tags).to_string()))
+        };
+        Box::pin(
+            self.features
+                .topics
+                .sqs()
+                .edit(topic, SqsEntry::Tags, change),
+        )
+        .await?;
+        reply(Done {})
+    }
+
+    pub(super) async fn purge(&self, Queue { name, .. }: &Queue) -> Result<Reply> {
+        let reset = ResetOffsets {
+            to: Some(From::Latest),
+            ..ResetOffsets::default()
+        };
+        if let Some(user) = self.user {
+            user.authorize_queue_reset(&name.queue, &reset).await?;
+        }
+        self.features
+            .consumers
+            .reset_queue(&name.queue, &reset)
+            .await?;
+        reply(Done {})
+    }
+
+    /// The topic goes first: if it remained, a new queue would deliver its messages again.
+    pub(super) async fn delete(&self, Queue { name, profile, .. }: &Queue) -> Result<Reply> {
+        if profile.owns_topic {
+            self.require(Operation::Delete, Resource::Topic(name.topic.clone()))
+                .await?;
+            self.features.topics.delete_topic(&name.topic).await?;
+        }
+        self.features.queues.delete_queue(&name.queue).await?;
+        reply(Done {})
+    }
+}

@@ -1,0 +1,237 @@
+//! `ReceiveMessage`.
+
+use std::time::Duration;
+
+use quick_cache::sync::Cache;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::{Call, reply_with};
+use crate::protocol::error::Result;
+use crate::protocol::message::{Origin, Received, check_id};
+use crate::protocol::queue_attributes::Queue;
+use crate::protocol::requests::Receive;
+use crate::service::Reply;
+use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
+use pilgrimage_broker::{Acquire, AuthError, Message};
+use pilgrimage_core::queue::{Action, Token};
+use pilgrimage_core::record::hash_key;
+use pilgrimage_core::types::{Partition, Timestamp, TopicName};
+
+/// How often a long poll checks its caller's key and rights.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a short poll goes on skipping expired messages.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a `ReceiveRequestAttemptId` is valid.
+const ATTEMPT_LIFE: Duration = Duration::from_secs(300);
+
+/// A receive that its client may retry.
+#[derive(Clone)]
+struct Attempt {
+    at: Instant,
+    bytes: usize,
+    deliveries: Vec<(TopicName, Partition, Token)>,
+}
+
+/// What SQS reports about earlier receives, and queues do not store.
+pub(crate) struct RecentReceives {
+    first: Cache<Uuid, Timestamp>,
+    attempts: Cache<[u8; 16], Attempt>,
+}
+
+impl Default for RecentReceives {
+    fn default() -> Self {
+        Self {
+            first: Cache::new(20_000),
+            attempts: Cache::new(2_000),
+        }
+    }
+}
+
+impl Call<'_> {
+    pub(super) async fn receive(&self, queue: &Queue, request: &Receive) -> Result<Reply> {
+        check_id("ReceiveRequestAttemptId", request.attempt_id.as_deref())?;
+        let seconds = |it: u32| Duration::from_secs(it.into());
+        let acquire = Acquire {
+            max: request.max as usize,
+            lock: request.visibility.map(seconds),
+            wait: seconds(request.wait.unwrap_or(queue.profile.wait)),
+            make: None,
+        };
+        if let Some(user) = self.user {
+            user.authorize_acquire(&queue.name.queue, &acquire).await?;
+        }
+        // Once messages are locked, a refusal would use up one of their receives. Under a memory limit, the read waits.
+        let budgets = &self.features.budgets;
+        if !budgets.is_limited() {
+            budgets
+                .responses
+                .take_within(queue.profile.max_bytes as usize, RESPONSE_TIMEOUT)
+                .await?;
+        }
+        let acquired = async {
+            match request
+                .attempt_id
+                .as_ref()
+                .filter(|_| queue.profile.is_fifo)
+            {
+                Some(id) => Box::pin(self.acquire_once(queue, acquire, id)).await,
+                None => self.acquire(queue, acquire).await,
+            }
+        };
+        let (messages, memory) = tokio::select! {
+            acquired = acquired => acquired?,
+            error = self.revoked() => return Err(error.into()),
+            () = self.sqs.stop.cancelled() => Default::default(),
+        };
+        if let Some(user) = self.user {
+            user.recheck()?;
+            user.authorize_messages(&messages).await?;
+        }
+        let received = Vec::from_iter(
+            messages
+                .into_iter()
+                .map(|it| self.render(queue, request, &it)),
+        );
+        Ok(Reply {
+            memory,
+            ..reply_with::<Vec<_>>("Messages", received)?
+        })
+    }
+
+    async fn revoked(&self) -> AuthError {
+        let Some(user) = self.user else {
+            return std::future::pending().await;
+        };
+        loop {
+            sleep(RECHECK_INTERVAL).await;
+            if let Err(error) = user.recheck() {
+                return error;
+            }
+        }
+    }
+
+    fn render(&self, queue: &Queue, request: &Receive, message: &Message) -> Received {
+        let (origin, first) = (Origin::of(message), &self.sqs.recent.first);
+        if origin.receives == 1 {
+            first.insert(origin.id, self.features.topics.sqs().now());
+        }
+        request.render(
+            queue,
+            self.endpoint,
+            message,
+            &origin,
+            first.peek(&origin.id).unwrap_or(origin.sent),
+        )
+    }
+
+    /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
+    async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
+        let (queues, began, wait) = (&self.features.queues, Instant::now(), acquire.wait);
+        let retention = queue
+            .retention_ms
+            .filter(|_| queue.profile.owns_topic && queue.has_append_times);
+        loop {
+            let (mut messages, memory) = queues.acquire(&queue.name.queue, &acquire).await?;
+            let oldest = retention.and_then(|ms| self.features.topics.sqs().expired_before(ms));
+            let expired = messages.extract_if(.., |it| {
+                it.topic == queue.name.topic && Some(it.record.timestamp) < oldest
+            });
+            let expired = Vec::from_iter(expired.map(|it| (it.token, Action::Accept)));
+            if expired.is_empty() {
+                return Ok((messages, memory));
+            }
+            queues.acknowledge(&queue.name.queue, expired).await?;
+            if !messages.is_empty() || wait.max(SKIP_TIMEOUT) <= began.elapsed() {
+                return Ok((messages, memory));
+            }
+            acquire.wait = wait.saturating_sub(began.elapsed());
+        }
+    }
+
+    /// A retry under the same id gets the same deliveries.
+    async fn acquire_once(
+        &self,
+        queue: &Queue,
+        acquire: Acquire,
+        id: &str,
+    ) -> Result<(Vec<Message>, Share)> {
+        let key = hash_key(
+            format!(
+                "{} {id} {}",
+                queue.topic_id,
+                self.user.map_or("", |it| it.name())
+            )
+            .as_bytes(),
+        );
+        let attempts = &self.sqs.recent.attempts;
+        if let Some(attempt) = attempts
+            .get(&key)
+            .filter(|it| it.at.elapsed() < ATTEMPT_LIFE)
+        {
+            let memory = self.features.budgets.reads.take(attempt.bytes).await;
+            let messages = self.repeat(queue, attempt, acquire.lock).await?;
+            if !messages.is_empty() {
+                return Ok((messages, memory));
+            }
+        }
+        let (messages, memory) = self.acquire(queue, acquire).await?;
+        if !messages.is_empty() {
+            let deliveries = messages
+                .iter()
+                .map(|it| (it.topic.clone(), it.partition, it.token))
+                .collect();
+            let bytes = messages.iter().map(|it| it.record.record.size()).sum();
+            attempts.insert(
+                key,
+                Attempt {
+                    at: Instant::now(),
+                    bytes,
+                    deliveries,
+                },
+            );
+        }
+        Ok((messages, memory))
+    }
+
+    /// The deliveries that are still current, with renewed locks.
+    async fn repeat(
+        &self,
+        queue: &Queue,
+        attempt: Attempt,
+        lock: Option<Duration>,
+    ) -> Result<Vec<Message>> {
+        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        let lock = lock.unwrap_or(Duration::from_millis(
+            queues.queue_settings(name).await?.lock_ms.into(),
+        ));
+        let renewals = attempt
+            .deliveries
+            .iter()
+            .map(|it| {
+                (
+                    it.2,
+                    Action::Renew {
+                        lock_ms: lock.as_millis() as u32,
+                    },
+                )
+            })
+            .collect();
+        let (renewed, mut messages) = (queues.acknowledge(name, renewals).await?, Vec::new());
+        for ((topic, partition, token), renewed) in attempt.deliveries.into_iter().zip(renewed) {
+            if renewed.is_ok()
+                && let Some(record) = queues.record_at(&topic, partition, token.offset()).await?
+            {
+                messages.push(Message {
+                    topic,
+                    partition,
+                    record,
+                    token,
+                    attempt: token.attempt(),
+                    lock,
+                });
+            }
+        }
+        Ok(messages)
+    }
+}

@@ -1,0 +1,331 @@
+//! Converts between messages and records.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::error::{Kind, Result, invalid, missing};
+use super::message_attributes::{
+    self as attributes, Attribute, Attributes, as_text, is_text, md5, md5_of,
+};
+use super::names::{ACCOUNT, Endpoint};
+use super::queue_attributes::Queue;
+use super::requests::{DELAY, Outgoing, Receive, within};
+use pilgrimage_broker::{DEAD_LETTER_HEADERS, Message, Placed};
+use pilgrimage_core::auth::directory::hex;
+use pilgrimage_core::record::{DELIVER_AFTER, Format, Record, hash_key};
+use pilgrimage_core::types::{Offset, Partition, Timestamp};
+
+const DEDUPLICATION_ID: &str = "aws.deduplication-id";
+const TRACE_HEADER: &str = "aws.trace-header";
+
+/// Stored nowhere, so that every record has one. The time tells apart the records of a topic that was created again.
+fn id_at(
+    topic: &str,
+    Placed {
+        partition,
+        offset,
+        timestamp,
+    }: Placed,
+) -> Uuid {
+    let hash = hash_key(format!("{topic}/{partition}/{offset}/{}", timestamp.0).as_bytes());
+    uuid::Builder::from_random_bytes(hash).into_uuid()
+}
+
+/// Has a fixed length, so that it sorts as a number and as text.
+fn sequence_number(offset: Offset) -> String {
+    format!("1{:019}", offset.0)
+}
+
+pub(crate) fn check_id(name: &str, id: Option<&str>) -> Result<()> {
+    match id.is_none_or(|id| {
+        (1..=128).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_graphic())
+    }) {
+        true => Ok(()),
+        false => Err(invalid(format!(
+            "{name} has 1 to 128 ASCII letters, digits and punctuation marks"
+        ))),
+    }
+}
+
+/// The result of sending one message.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Sent {
+    message_id: Uuid,
+    #[serde(rename = "MD5OfMessageBody")]
+    body_md5: String,
+    #[serde(
+        rename = "MD5OfMessageAttributes",
+        skip_serializing_if = "Option::is_none"
+    )]
+    attributes_md5: Option<String>,
+    #[serde(
+        rename = "MD5OfMessageSystemAttributes",
+        skip_serializing_if = "Option::is_none"
+    )]
+    system_attributes_md5: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence_number: Option<String>,
+}
+
+/// A valid message that is to be appended.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    pub(crate) record: Record,
+    /// Equal for duplicates in a FIFO queue.
+    pub(crate) identity: String,
+    sent: Sent,
+}
+
+impl Prepared {
+    pub(crate) fn placed(self, queue: &Queue, place: Placed) -> Sent {
+        Sent {
+            message_id: id_at(queue.name.topic.as_str(), place),
+            sequence_number: queue.profile.is_fifo.then(|| sequence_number(place.offset)),
+            ..self.sent
+        }
+    }
+}
+
+impl Outgoing {
+    pub(crate) fn size(&self) -> usize {
+        self.body.len() + attributes::size(&self.attributes)
+    }
+
+    fn check(&self, max_bytes: u32) -> Result<()> {
+        if self.body.is_empty() {
+            return Err(missing("MessageBody"));
+        }
+        if (max_bytes as usize) < self.size() {
+            return Err(invalid(format!(
+                "the message has {} bytes, and the queue's MaximumMessageSize is {max_bytes}",
+                self.size()
+            )));
+        }
+        if !is_text(&self.body) {
+            return Err(Kind::InvalidMessageContents
+                .because("the body has control characters that SQS does not allow"));
+        }
+        check_id("MessageGroupId", self.group.as_deref())?;
+        check_id("MessageDeduplicationId", self.deduplication_id.as_deref())
+    }
+
+    fn delay_seconds(&self, queue: &Queue) -> Result<u32> {
+        let seconds = match (self.delay, queue.profile.is_fifo) {
+            (None, _) | (Some(0), true) => queue.profile.delay,
+            (Some(seconds), false) => within("DelaySeconds", seconds, DELAY)?,
+            (Some(_), true) => {
+                return Err(invalid(
+                    "a FIFO queue takes DelaySeconds only as an attribute of the queue",
+                ));
+            }
+        };
+        match queue
+            .retention_ms
+            .is_some_and(|ms| ms <= u64::from(seconds) * 1000)
+        {
+            true => Err(invalid(
+                "DelaySeconds must be less than the queue's MessageRetentionPeriod",
+            )),
+            false => Ok(seconds),
+        }
+    }
+
+    fn effective_deduplication_id(&self, Queue { profile, .. }: &Queue) -> Result<Option<String>> {
+        match (&self.deduplication_id, profile.is_fifo) {
+            (None, false) => Ok(None),
+            (Some(_), false) => Err(invalid("only a FIFO queue takes a MessageDeduplicationId")),
+            _ if self.group.is_none() => Err(missing("MessageGroupId")),
+            (Some(id), _) => Ok(Some(id.clone())),
+            _ if profile.deduplicates_content => Ok(Some(hex(&Sha256::digest(&self.body)))),
+            _ => Err(invalid(
+                "the message needs a MessageDeduplicationId, or the queue ContentBasedDeduplication",
+            )),
+        }
+    }
+
+    pub(crate) fn prepare(self, queue: &Queue) -> Result<Prepared> {
+        self.check(queue.profile.max_bytes)?;
+        let mut headers = attributes::to_headers(&self.attributes)?;
+        for (name, it) in &self.system_attributes {
+            if name != "AWSTraceHeader" || !it.is_string() {
+                return Err(invalid(format!(
+                    "the system attribute {name} is not supported: only AWSTraceHeader is, as a String"
+                )));
+            }
+            headers.push((TRACE_HEADER.into(), it.value().into()));
+        }
+        if let seconds @ 1.. = self.delay_seconds(queue)? {
+            headers.push((DELIVER_AFTER.into(), format!("{seconds}s").into()));
+        }
+        let mut identity = String::new();
+        if let Some(id) = self.effective_deduplication_id(queue)? {
+            let scope = self
+                .group
+                .as_deref()
+                .filter(|_| queue.profile.deduplicates_per_group);
+            identity = format!("{} {id}", scope.unwrap_or_default());
+            headers.push((DEDUPLICATION_ID.into(), id.into()));
+        }
+        let sent = Sent {
+            body_md5: md5(self.body.as_bytes()),
+            attributes_md5: md5_of(&self.attributes),
+            system_attributes_md5: md5_of(&self.system_attributes),
+            ..Sent::default()
+        };
+        let record = Record {
+            key: self.group.map(Into::into),
+            headers,
+            ..Record::text(self.body)
+        };
+        Ok(Prepared {
+            record,
+            identity,
+            sent,
+        })
+    }
+}
+
+fn header<T: FromStr>(record: &Record, name: &str) -> Option<T> {
+    let (_, value) = record.headers.iter().rfind(|it| it.0 == name)?;
+    as_text(value)?.parse().ok()
+}
+
+/// Where a message was sent. A dead letter keeps the id, time and receives of its original.
+pub(crate) struct Origin {
+    pub(crate) id: Uuid,
+    pub(crate) sent: Timestamp,
+    pub(crate) receives: u32,
+    source_queue: Option<String>,
+}
+
+impl Origin {
+    pub(crate) fn of(message: &Message) -> Self {
+        let (partition, offset, timestamp) = (
+            message.partition,
+            message.record.offset,
+            message.record.timestamp,
+        );
+        Self::of_dead_letter(message).unwrap_or_else(|| Self {
+            id: id_at(
+                message.topic.as_str(),
+                Placed {
+                    partition,
+                    offset,
+                    timestamp,
+                },
+            ),
+            sent: timestamp,
+            receives: message.attempt,
+            source_queue: None,
+        })
+    }
+
+    fn of_dead_letter(message: &Message) -> Option<Self> {
+        let [queue, topic, partition, offset, timestamp, attempts, _] = DEAD_LETTER_HEADERS;
+        let record = &message.record.record;
+        let place = Placed {
+            partition: Partition(header(record, partition)?),
+            offset: Offset(header(record, offset)?),
+            timestamp: Timestamp(header(record, timestamp)?),
+        };
+        Some(Self {
+            id: id_at(&header::<String>(record, topic)?, place),
+            sent: place.timestamp,
+            receives: message.attempt.saturating_add(header(record, attempts)?),
+            source_queue: header(record, queue),
+        })
+    }
+}
+
+/// A message as a receive returns it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Received {
+    message_id: Uuid,
+    receipt_handle: String,
+    #[serde(rename = "MD5OfBody")]
+    body_md5: String,
+    body: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    attributes: BTreeMap<&'static str, String>,
+    #[serde(
+        rename = "MD5OfMessageAttributes",
+        skip_serializing_if = "Option::is_none"
+    )]
+    attributes_md5: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    message_attributes: Attributes,
+}
+
+impl Receive {
+    pub(crate) fn render(
+        &self,
+        queue: &Queue,
+        endpoint: Endpoint<'_>,
+        message: &Message,
+        origin: &Origin,
+        first_received: Timestamp,
+    ) -> Received {
+        let (record, is_fifo) = (&message.record.record, queue.profile.is_fifo);
+        let mut message_attributes = attributes::from_headers(&record.headers, &self.attributes);
+        let value = record.value.as_deref().unwrap_or_default();
+        let body = match str::from_utf8(value) {
+            Ok(text) if record.format != Format::Binary || is_text(text) => text.to_owned(),
+            _ => {
+                message_attributes.insert(
+                    "pilgrimage.encoding".into(),
+                    Attribute::new(b"base64", None),
+                );
+                BASE64_STANDARD.encode(value)
+            }
+        };
+        let group = || match record.key.as_deref() {
+            Some(key) => Some(as_text(key).map_or_else(|| BASE64_STANDARD.encode(key), Into::into)),
+            // Consumers of FIFO queues expect one, and a record without a key is in no order with others.
+            None => is_fifo.then(|| origin.id.to_string()),
+        };
+        let system: [(_, &dyn Fn() -> Option<String>); _] = [
+            ("SenderId", &|| Some(ACCOUNT.into())),
+            ("SentTimestamp", &|| Some(origin.sent.0.to_string())),
+            ("ApproximateReceiveCount", &|| {
+                Some(origin.receives.to_string())
+            }),
+            ("ApproximateFirstReceiveTimestamp", &|| {
+                Some(first_received.0.to_string())
+            }),
+            ("MessageGroupId", &group),
+            ("SequenceNumber", &|| {
+                is_fifo.then(|| sequence_number(message.record.offset))
+            }),
+            ("MessageDeduplicationId", &|| {
+                header(record, DEDUPLICATION_ID)
+            }),
+            ("AWSTraceHeader", &|| header(record, TRACE_HEADER)),
+            ("DeadLetterQueueSourceArn", &|| {
+                origin.source_queue.as_ref().map(|it| endpoint.arn(it))
+            }),
+        ];
+        let wanted = system.into_iter().filter(|(name, _)| {
+            self.system_attributes
+                .iter()
+                .any(|it| it == name || it == "All")
+        });
+        Received {
+            message_id: origin.id,
+            receipt_handle: queue.name.receipt(message.token),
+            body_md5: md5(body.as_bytes()),
+            body,
+            attributes: wanted
+                .filter_map(|(name, value)| Some((name, value()?)))
+                .collect(),
+            attributes_md5: md5_of(&message_attributes),
+            message_attributes,
+        }
+    }
+}

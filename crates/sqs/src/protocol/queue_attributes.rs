@@ -1,0 +1,303 @@
+//! The attributes and tags of a queue. Those with an equivalent are our own settings, and the others its [`Profile`].
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::error::{Kind, Result, invalid};
+use super::names::{Endpoint, QueueName};
+use super::requests::{DELAY, Strings, VISIBILITY, WAIT, check_values, within};
+use pilgrimage_core::queue::Settings;
+use pilgrimage_core::types::{Timestamp, TopicId, TopicName, limits};
+
+/// The largest message, and the largest batch.
+pub(crate) const MESSAGE_BYTES: u32 = 1024 * 1024;
+pub(crate) const DEFAULT_RETENTION_MS: u64 = 4 * 24 * 3_600_000;
+
+/// What only SQS clients set. It is stored as JSON with the queue's topic. Durations are in seconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Profile {
+    pub(crate) is_fifo: bool,
+    /// `CreateQueue` created the topic, so `DeleteQueue` deletes it.
+    pub(crate) owns_topic: bool,
+    pub(crate) delay: u32,
+    pub(crate) wait: u32,
+    pub(crate) max_bytes: u32,
+    pub(crate) deduplicates_content: bool,
+    pub(crate) deduplicates_per_group: bool,
+    is_limited_per_group: bool,
+    pub(crate) modified_at: Option<Timestamp>,
+}
+
+impl Profile {
+    pub(crate) fn new(is_fifo: bool) -> Self {
+        Self {
+            is_fifo,
+            owns_topic: false,
+            delay: 0,
+            wait: 0,
+            max_bytes: MESSAGE_BYTES,
+            deduplicates_content: false,
+            deduplicates_per_group: false,
+            is_limited_per_group: false,
+            modified_at: None,
+        }
+    }
+}
+
+/// What any node knows of a queue without asking its coordinator.
+#[derive(Debug, Clone)]
+pub(crate) struct Queue {
+    pub(crate) name: QueueName,
+    pub(crate) topic_id: TopicId,
+    pub(crate) created_at: Timestamp,
+    pub(crate) retention_ms: Option<u64>,
+    /// Whether the timestamps of records are those by which retention goes.
+    pub(crate) has_append_times: bool,
+    pub(crate) profile: Profile,
+}
+
+/// Everything that attributes can change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Configuration {
+    pub(crate) settings: Settings,
+    pub(crate) retention_ms: Option<u64>,
+    pub(crate) profile: Profile,
+}
+
+/// Attributes of SQS that no queue here has.
+const UNSUPPORTED: [&str; 5] = [
+    "Policy",
+    "RedriveAllowPolicy",
+    "KmsMasterKeyId",
+    "KmsDataKeyReusePeriodSeconds",
+    "SqsManagedSseEnabled",
+];
+
+impl Configuration {
+    /// The defaults of SQS.
+    pub(crate) fn new(name: &QueueName, retention_ms: Option<u64>) -> Self {
+        let settings = Settings {
+            topics: [name.topic.clone()].into(),
+            max_deliveries: limits::QUEUE_DELIVERIES_UNLIMITED,
+            backoff_ms: 0,
+            key_ordered: name.is_fifo(),
+            max_in_flight: 120_000,
+            keep_unfinished: false,
+            ..Settings::default()
+        };
+        Self {
+            settings,
+            retention_ms,
+            profile: Profile::new(name.is_fifo()),
+        }
+    }
+
+    pub(crate) fn of(queue: &Queue, settings: Settings) -> Self {
+        Self {
+            settings,
+            retention_ms: queue.retention_ms,
+            profile: queue.profile.clone(),
+        }
+    }
+
+    pub(crate) fn with(&self, attributes: &Strings) -> Result<Self> {
+        let mut next = self.clone();
+        attributes
+            .iter()
+            .try_for_each(|(name, value)| next.set(name, value.trim()))?;
+        if next.profile.is_limited_per_group && !next.profile.deduplicates_per_group {
+            return Err(Kind::InvalidAttributeValue.because(
+                "FifoThroughputLimit perMessageGroupId needs DeduplicationScope messageGroup",
+            ));
+        }
+        Ok(next)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<()> {
+        let refuse = |why: String| Kind::InvalidAttributeValue.because(why);
+        let number = |range| {
+            within(name, value.parse().unwrap_or(-1), range).map_err(|it| refuse(it.message))
+        };
+        let choice = |no: &str, yes: &str| {
+            let index = [no, yes]
+                .iter()
+                .position(|it| it.eq_ignore_ascii_case(value));
+            index
+                .map(|it| it == 1)
+                .ok_or_else(|| refuse(format!("{name} must be {no} or {yes}")))
+        };
+        let (profile, settings) = (&mut self.profile, &mut self.settings);
+        match name {
+            // A queue's shortest lock is 1 ms.
+            "VisibilityTimeout" => settings.lock_ms = (number(VISIBILITY)? * 1000).max(1),
+            "MessageRetentionPeriod" => {
+                self.retention_ms = Some(u64::from(number(60..=1_209_600)?) * 1000)
+            }
+            "DelaySeconds" => profile.delay = number(DELAY)?,
+            "ReceiveMessageWaitTimeSeconds" => profile.wait = number(WAIT)?,
+            "MaximumMessageSize" => profile.max_bytes = number(1024..=MESSAGE_BYTES)?,
+            "RedrivePolicy" => {
+                (settings.dead_letter, settings.max_deliveries) = redrive_policy(value)?
+            }
+            "FifoQueue" if choice("false", "true")? == profile.is_fifo => {}
+            "FifoQueue" => return Err(refuse("FifoQueue cannot be changed".into())),
+            "ContentBasedDeduplication" | "DeduplicationScope" | "FifoThroughputLimit"
+                if !profile.is_fifo =>
+            {
+                return Err(Kind::InvalidAttributeName
+                    .because(format!("only a FIFO queue has the attribute {name}")));
+            }
+            "ContentBasedDeduplication" => profile.deduplicates_content = choice("false", "true")?,
+            "DeduplicationScope" => {
+                profile.deduplicates_per_group = choice("queue", "messageGroup")?
+            }
+            "FifoThroughputLimit" => {
+                profile.is_limited_per_group = choice("perQueue", "perMessageGroupId")?
+            }
+            // These values switch the feature off.
+            _ if UNSUPPORTED.contains(&name) && ["", "false"].contains(&value) => {}
+            _ => {
+                return Err(Kind::InvalidAttributeName
+                    .because(format!("Pilgrimage cannot set the attribute {name}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn redrive_policy(text: &str) -> Result<(Option<TopicName>, u32)> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    struct Policy {
+        dead_letter_target_arn: String,
+        max_receive_count: Option<Value>,
+    }
+
+    if text.is_empty() {
+        return Ok((None, limits::QUEUE_DELIVERIES_UNLIMITED));
+    }
+    check_values(text.as_bytes())?;
+    let policy: Policy =
+        serde_json::from_str(text).map_err(|error| invalid(format!("RedrivePolicy: {error}")))?;
+    let target = QueueName::from_arn(&policy.dead_letter_target_arn);
+    let target = target
+        .ok_or_else(|| invalid("RedrivePolicy: deadLetterTargetArn is not the ARN of a queue"))?;
+    let count = policy.max_receive_count.map_or(Some(10), |it| {
+        it.as_i64().or_else(|| it.as_str()?.parse().ok())
+    });
+    Ok((
+        Some(target.topic),
+        within(
+            "RedrivePolicy: maxReceiveCount",
+            count.unwrap_or(-1),
+            1..=limits::QUEUE_DELIVERIES_MAX,
+        )?,
+    ))
+}
+
+/// The attributes that only the coordinator knows.
+pub(crate) const COORDINATED: [&str; 5] = [
+    "ApproximateNumberOfMessages",
+    "ApproximateNumberOfMessagesNotVisible",
+    "ApproximateNumberOfMessagesDelayed",
+    "VisibilityTimeout",
+    "RedrivePolicy",
+];
+
+/// Their values, in the same order.
+pub(crate) fn coordinated(
+    settings: &Settings,
+    counts: [u64; 3],
+    endpoint: Endpoint<'_>,
+) -> [Option<String>; 5] {
+    let [ready, in_flight, delayed] = counts.map(|it| Some(it.to_string()));
+    let policy = settings.dead_letter.as_ref().map(|target| json!({"deadLetterTargetArn": endpoint.arn(target), "maxReceiveCount": settings.max_deliveries}));
+    [
+        ready,
+        in_flight,
+        delayed,
+        Some((settings.lock_ms / 1000).to_string()),
+        policy.map(|it| it.to_string()),
+    ]
+}
+
+impl Queue {
+    /// Those of the `wanted` attributes that the queue has.
+    pub(crate) fn attributes(
+        &self,
+        wanted: &[String],
+        coordinated: [Option<String>; 5],
+        endpoint: Endpoint<'_>,
+    ) -> Result<Strings> {
+        let profile = &self.profile;
+        let fifo = |is_on, no: &str, yes| {
+            profile
+                .is_fifo
+                .then(|| if is_on { yes } else { no }.to_owned())
+        };
+        let seconds = |time: Timestamp| Some((time.0 / 1000).to_string());
+        let mut all = vec![
+            ("QueueArn", Some(endpoint.arn(&self.name.queue))),
+            ("CreatedTimestamp", seconds(self.created_at)),
+            (
+                "LastModifiedTimestamp",
+                seconds(profile.modified_at.unwrap_or(self.created_at)),
+            ),
+            (
+                "MessageRetentionPeriod",
+                self.retention_ms.map(|ms| (ms / 1000).to_string()),
+            ),
+            ("DelaySeconds", Some(profile.delay.to_string())),
+            (
+                "ReceiveMessageWaitTimeSeconds",
+                Some(profile.wait.to_string()),
+            ),
+            ("MaximumMessageSize", Some(profile.max_bytes.to_string())),
+            ("FifoQueue", fifo(true, "false", "true")),
+            (
+                "ContentBasedDeduplication",
+                fifo(profile.deduplicates_content, "false", "true"),
+            ),
+            (
+                "DeduplicationScope",
+                fifo(profile.deduplicates_per_group, "queue", "messageGroup"),
+            ),
+            (
+                "FifoThroughputLimit",
+                fifo(
+                    profile.is_limited_per_group,
+                    "perQueue",
+                    "perMessageGroupId",
+                ),
+            ),
+            ("All", None),
+        ];
+        all.extend(COORDINATED.into_iter().zip(coordinated));
+        all.extend(UNSUPPORTED.map(|name| (name, None)));
+        if let Some(unknown) = wanted
+            .iter()
+            .find(|it| all.iter().all(|(name, _)| name != it))
+        {
+            return Err(
+                Kind::InvalidAttributeName.because(format!("there is no attribute {unknown}"))
+            );
+        }
+        all.retain(|(name, _)| wanted.iter().any(|it| it == name || it == "All"));
+        Ok(all
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect())
+    }
+}
+
+pub(crate) fn check_tags(tags: &Strings) -> Result<()> {
+    let fits = |(key, value): (&String, &String)| {
+        (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256
+    };
+    match tags.len() <= 50 && tags.iter().all(fits) {
+        true => Ok(()),
+        false => Err(invalid(
+            "a queue has at most 50 tags, with keys of 1 to 128 characters and values of up to 256",
+        )),
+    }
+}
