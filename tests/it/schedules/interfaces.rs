@@ -202,3 +202,16 @@ async fn a_schedule_takes_a_record_from_a_read_and_its_own_description() {
         .await
         .expect(400);
 }
+
+#[tokio::test]
+async fn a_new_schedule_with_an_ambiguous_delay_is_refused() {
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    for (delay, status) in [("5M", 400), ("5m", 201)] {
+        let record = json!({"value": 1, "headers": {"deliver-after": delay}});
+        caller
+            .schedule("t", json!({"record": record}))
+            .await
+            .expect(status);
+    }
+}

@@ -19,14 +19,17 @@ use pilgrimage_core::types::GroupName;
 const PAUSE: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// Checks that the topic would take the record now.
+/// Checks that the topic would take the record now. A draft, which is not stored yet, creates a missing topic.
 pub(super) async fn check_record(
     schedules: &Schedules,
     of: &Definition,
-    creates_topic: bool,
+    is_draft: bool,
 ) -> Result<()> {
     let now = schedules.node.now();
-    let records = vec![of.record_at(schedules, now)?];
+    let records = vec![match is_draft {
+        true => of.given_record_at(schedules, now)?,
+        false => of.record_at(schedules, now)?,
+    }];
     let checked = schedules
         .enforcement
         .check_records(&of.topic, records, of.encode)
@@ -34,11 +37,11 @@ pub(super) async fn check_record(
     if let Some(refusal) = checked.refusal {
         return Err(refusal.into());
     }
-    if checked.was_missing && creates_topic {
+    if checked.was_missing && is_draft {
         let defaults = &schedules.node.options().defaults;
         crate::write::validate::for_new_topic(&of.topic, defaults, &checked.records, now)?;
     }
-    let topic = match creates_topic {
+    let topic = match is_draft {
         true => schedules.topics.topic_for_produce(&of.topic).await?,
         false => schedules.node.existing_topic(&of.topic).await?,
     };

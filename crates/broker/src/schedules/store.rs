@@ -76,8 +76,18 @@ impl Definition {
         }
     }
 
-    /// The record for a due time.
+    /// The record to write at a due time. An earlier release may have stored a delay that writes now refuse.
     pub(super) fn record_at(&self, schedules: &Schedules, time: Timestamp) -> Result<Addressed> {
+        let (partition, record) = self.given_record_at(schedules, time)?;
+        Ok((partition, record.with_clear_due(time)))
+    }
+
+    /// The record for a due time, with its delay as it was given.
+    pub(super) fn given_record_at(
+        &self,
+        schedules: &Schedules,
+        time: Timestamp,
+    ) -> Result<Addressed> {
         let record = record_of_line(&Bytes::from(self.record_json(schedules)?));
         let (partition, record) =
             record.map_err(|why| ScheduleError::invalid(format!("record: {why}")))?;

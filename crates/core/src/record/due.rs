@@ -1,6 +1,6 @@
 //! When a message of a queue is to be delivered, as its headers say it.
 
-use super::InvalidRecord;
+use super::{InvalidRecord, Record};
 use crate::types::{
     EPOCH_SECONDS, Timestamp, TimestampType, TopicSettings, is_other_notation, parse_span,
     parse_stored_span, parse_time,
@@ -11,6 +11,8 @@ use crate::types::{
 pub const DELIVER_AT: &str = "deliver-at";
 /// The same, counted from the record's own time: milliseconds, or with a unit, such as `90s`.
 pub const DELIVER_AFTER: &str = "deliver-after";
+/// The start of 9999, the last year that RFC 3339 can name.
+const FAR_FUTURE: Timestamp = Timestamp(253_370_764_800_000);
 
 /// When a message with this header is due, by its own time; none if the header is another one, or says
 /// nothing that can be understood.
@@ -70,15 +72,7 @@ pub(super) fn check_due<'a>(
 ) -> Result<(), InvalidRecord> {
     for (name, value) in headers.filter(|(name, _)| says_when(name)) {
         let header = || name.to_owned();
-        let is_clear =
-            |text: &str| match (name.eq_ignore_ascii_case(DELIVER_AT), text.parse::<i64>()) {
-                (true, Ok(_)) => !is_other_notation(text),
-                (true, Err(_)) => parse_time(text, sent).is_some(),
-                (false, number) => number.is_ok() || parse_span(text).is_some(),
-            };
-        let Some(due) =
-            due(name, value, sent).filter(|_| std::str::from_utf8(value).is_ok_and(is_clear))
-        else {
+        let Some(due) = due(name, value, sent).filter(|_| is_clear(name, value, sent)) else {
             return Err(InvalidRecord::Due { header: header() });
         };
         let kept = retention_ms.and_then(|kept| i64::try_from(kept).ok());
@@ -87,6 +81,36 @@ pub(super) fn check_due<'a>(
         }
     }
     Ok(())
+}
+
+/// Whether the value of a delivery header has only one likely meaning.
+fn is_clear(name: &str, value: &[u8], sent: Timestamp) -> bool {
+    let Ok(text) = std::str::from_utf8(value) else {
+        return false;
+    };
+    match (name.eq_ignore_ascii_case(DELIVER_AT), text.parse::<i64>()) {
+        (true, Ok(_)) => !is_other_notation(text),
+        (true, Err(_)) => parse_time(text, sent).is_some(),
+        (false, number) => number.is_ok() || parse_span(text).is_some(),
+    }
+}
+
+impl Record {
+    /// Rewrites the delivery times that only earlier releases accepted, such as `5M`, as queues read them.
+    #[doc(hidden)]
+    pub fn with_clear_due(mut self, sent: Timestamp) -> Self {
+        for (name, value) in &mut self.headers {
+            if says_when(name) && !is_clear(name, value, sent) {
+                let at = due(name, value, sent).unwrap_or(sent);
+                let text = match name.eq_ignore_ascii_case(DELIVER_AT) {
+                    true => at.min(FAR_FUTURE).rfc3339(),
+                    false => format!("{}ms", at.0.saturating_sub(sent.0)),
+                };
+                *value = text.into();
+            }
+        }
+        self
+    }
 }
 
 /// Refuses a record's timestamp that looks like seconds since the epoch, with the message of `deliver-at`.
@@ -126,6 +150,25 @@ mod tests {
         };
         let headers = std::iter::once((name, value.as_bytes()));
         check_due_on_append(headers, Timestamp(NOW.0 + days * DAY), &settings, NOW)
+    }
+
+    #[test]
+    fn a_time_that_an_earlier_release_accepted_is_rewritten_with_its_meaning() {
+        for (name, stored, written) in [
+            (DELIVER_AFTER, "5M", "300000ms"),
+            (DELIVER_AFTER, "5m", "5m"),
+            (
+                DELIVER_AT,
+                "2026-12-28T09:00[Tokyo]",
+                "2026-12-28T09:00:00Z",
+            ),
+            (DELIVER_AT, "20261228", "1970-01-01T05:37:41.228Z"),
+            ("size", "5M", "5M"),
+        ] {
+            let record = |value: &str| Record::text("x").with_header(name, value.to_owned());
+            assert_eq!(record(stored).with_clear_due(NOW), record(written));
+            assert!(check(name, written, 0, TimestampType::default()).is_ok());
+        }
     }
 
     #[test]
