@@ -95,3 +95,26 @@ async fn a_tolerance_limits_create_times_and_records_keep_their_timestamp_type()
         [TimestampType::CreateTime, TimestampType::LogAppendTime]
     );
 }
+
+#[tokio::test]
+async fn a_delay_that_queues_would_not_honour_is_refused() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    kafka
+        .call(&create("t", 1, &[("retention.ms", "86400000")]))
+        .await;
+    for (name, value, code) in [
+        ("deliver-after", "1M", ErrorCode::INVALID_RECORD),
+        ("deliver-after", "30d", ErrorCode::INVALID_RECORD),
+        ("deliver-at", "1798300000", ErrorCode::INVALID_RECORD),
+        ("deliver-after", "1m", ErrorCode::NONE),
+        ("deliver-after", "lunch", ErrorCode::NONE),
+    ] {
+        let sent = Message {
+            headers: vec![(name.to_owned(), Some(value.as_bytes().to_vec()))],
+            ..text("v")
+        };
+        let produced = kafka.produce("t", batch(None, &[sent])).await;
+        assert_eq!(produced.error_code, code, "{name}: {value}");
+    }
+}

@@ -7,7 +7,8 @@ use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
 
 /// Validates the record at `index` of a request, and the partition that it names. `max_bytes` replaces the
-/// topic's size limit and allows any headers: it is for the records of Kafka clients, and for copies of stored ones.
+/// topic's size limit and allows any headers but a delay that queues would not honour: it is for the records of Kafka
+/// clients, and for copies of stored ones.
 pub(crate) fn record(
     topic: &Topic,
     index: usize,
@@ -74,7 +75,8 @@ fn content(
     max_bytes: Option<u32>,
 ) -> Result<(), InvalidRecord> {
     if let Some(max_bytes) = max_bytes {
-        return record.check_with_any_headers(max_bytes);
+        record.check_with_any_headers(max_bytes)?;
+        return record.check_readable_due(settings, now);
     }
     record.check(settings.max_record_bytes)?;
     record.check_due(settings, now)

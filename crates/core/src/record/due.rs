@@ -96,6 +96,21 @@ fn is_clear(name: &str, value: &[u8], sent: Timestamp) -> bool {
 }
 
 impl Record {
+    /// As [`check_due`](Self::check_due), but allows a delivery header that is no time at all, which queues ignore.
+    #[doc(hidden)]
+    pub fn check_readable_due(
+        &self,
+        settings: &TopicSettings,
+        now: Timestamp,
+    ) -> Result<(), InvalidRecord> {
+        let headers = self
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value[..]))
+            .filter(|(name, value)| says_when(name) && due(name, value, now).is_some());
+        check_due_on_append(headers, self.timestamp.unwrap_or(now), settings, now)
+    }
+
     /// Rewrites the delivery times that only earlier releases accepted, such as `5M`, as queues read them.
     #[doc(hidden)]
     pub fn with_clear_due(mut self, sent: Timestamp) -> Self {
