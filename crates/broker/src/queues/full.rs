@@ -20,7 +20,7 @@ pub(super) fn warning(queue: &GroupName) -> String {
         .subscription()
         .map_or(("queue", queue.as_str()), |name| ("subscription", name));
     format!(
-        "{kind} {name} is full: it has reached its limit of {} delayed or unfinished messages, and reads no newer \
+        "{kind} {name} is full: it has reached its limit of {} delayed or unfinished messages, and delivers no newer \
          records until some are finished; spread them over several topics and {kind}s",
         limits::QUEUE_MESSAGES
     )

@@ -166,12 +166,8 @@ impl Queue {
             };
             let room = reserved.max - leases.len();
             let (taken, mut steps) = if is_scan {
-                let steps = if has_room {
-                    bench.scan(found)
-                } else {
-                    BTreeMap::new()
-                };
-                if found.end <= found.to {
+                let steps = bench.scan(look.offsets.start, found, has_room);
+                if !bench.share.live.is_scanning {
                     unscanned.remove(&look.slot);
                 }
                 (Vec::new(), steps)
@@ -270,7 +266,10 @@ impl Bench<'_> {
             if self.share.replaced.contains(offset) {
                 continue;
             }
-            if !there.contains(offset) {
+            if self.share.live.replaced_ahead.contains(offset) {
+                let finished = steps.entry(Step::Accepted).or_default();
+                finished.insert(*offset..offset + 1);
+            } else if !there.contains(offset) {
                 let expired = steps.entry(Step::Expired).or_default();
                 expired.insert(*offset..offset + 1);
             } else if taken.len() < room {

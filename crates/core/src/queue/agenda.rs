@@ -267,6 +267,7 @@ impl Bench<'_> {
         self.detach(offset, &entry);
         self.agenda.forget_one();
         self.share.replaced.remove(&offset);
+        self.share.live.replaced_ahead.remove(&offset);
         if let Some(latest) = &mut self.share.live.latest
             && latest.get(&entry.key) == Some(&offset)
         {

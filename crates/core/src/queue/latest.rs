@@ -2,6 +2,8 @@
 //!
 //! They learn of records by *scans*, which hand nothing out. A reservation of messages also scans the rest of their
 //! partitions, and gets them only if that reaches the end of the log. Scans may overlap.
+//!
+//! A full queue *scans ahead*: it finishes the messages that newer records replace, and leaves those records unseen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -58,23 +60,18 @@ impl Queue {
         self.latest_per_key
     }
 
-    /// Whether a scan has stopped short of the end of its log, and the queue has room for the rest.
+    /// Whether a scan has stopped short of the end of its log.
     #[doc(hidden)]
     pub fn is_scanning(&self) -> bool {
-        0 < self.room()
-            && self
-                .slots()
-                .filter_map(|slot| self.share(slot))
-                .any(|share| share.live.is_scanning)
+        self.slots()
+            .filter_map(|slot| self.share(slot))
+            .any(|share| share.live.is_scanning)
     }
 
     /// A reservation without messages that scans all partitions, or those with messages in flight.
     #[doc(hidden)]
     pub fn reserve_scans(&mut self, only_in_flight: bool, now: u64) -> Option<Reservation> {
-        if !self.latest_per_key
-            || self.room() == 0
-            || limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len()
-        {
+        if !self.latest_per_key || limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
             return None;
         }
         let slots = self.slots().filter(|slot| {
@@ -94,18 +91,21 @@ impl Queue {
         let leases = shares.flat_map(|(slot, share)| {
             share
                 .replaced
-                .iter()
+                .union(&share.live.replaced_ahead)
                 .filter_map(move |offset| self.lease(slot, *offset, 0))
         });
         leases.map(|lease| lease.token).collect()
     }
 
-    /// Puts scans before the looks for messages. A full queue delivers without, or it would never get room again.
+    /// Puts scans before the looks for messages.
     pub(super) fn add_scans(&mut self, looks: &mut Vec<Look>) {
-        if self.room() == 0 {
-            return;
-        }
-        let fresh = turns(&self.agenda.fresh, self.agenda.turn, PARTITIONS);
+        let fresh = if self.room() == 0 {
+            let mut unscanned = self.agenda.fresh.clone();
+            unscanned.retain(|slot| self.share(*slot).is_some_and(Share::has_unscanned));
+            turns(&unscanned, self.agenda.turn, PARTITIONS)
+        } else {
+            turns(&self.agenda.fresh, self.agenda.turn, PARTITIONS)
+        };
         if let Some(last) = fresh.last() {
             self.agenda.turn = Slot(last.0, last.1 + 1);
         }
@@ -114,9 +114,13 @@ impl Queue {
     }
 
     fn scans(&mut self, slots: BTreeSet<Slot>) -> Vec<Look> {
+        let has_room = 0 < self.room();
         let scans = slots.into_iter().filter_map(|slot| {
             let mut bench = self.bench(slot)?;
-            let start = bench.share.unseen.first()?.start;
+            let start = match has_room {
+                true => bench.share.first_unseen(),
+                false => bench.share.first_unscanned(),
+            };
             let offsets = start..start.checked_add(TO_THE_END.into())?;
             bench.share.live.looking += 1;
             bench.settle();
@@ -131,6 +135,19 @@ impl Queue {
 }
 
 impl Share {
+    fn first_unseen(&self) -> u64 {
+        self.unseen.first().map_or(u64::MAX, |range| range.start)
+    }
+
+    /// The first record that may replace an open message without the queue knowing it.
+    fn first_unscanned(&self) -> u64 {
+        self.first_unseen().max(self.live.scanned_ahead)
+    }
+
+    fn has_unscanned(&self) -> bool {
+        self.first_unscanned() < self.live.end.unwrap_or(u64::MAX)
+    }
+
     /// The latest unfinished message of each key. Built on first use, because a replay needs it before `resume`.
     fn latest(&mut self) -> &mut BTreeMap<u64, u64> {
         self.live.latest.get_or_insert_with(|| {
@@ -144,12 +161,55 @@ impl Share {
 }
 
 impl Bench<'_> {
-    /// What becomes of the unseen offsets that a scan has covered. It keeps at most one message of each key.
-    pub(super) fn scan(&mut self, found: &Found) -> BTreeMap<Step, Ranges> {
+    /// The steps that follow from a scan that began at `from`.
+    pub(super) fn scan(
+        &mut self,
+        from: u64,
+        found: &Found,
+        has_room: bool,
+    ) -> BTreeMap<Step, Ranges> {
         let share = &mut *self.share;
         // If a later end was reported meanwhile, the next scan finds out which is right.
         share.live.end = Some(found.end.0).filter(|end| share.live.end <= Some(*end));
-        share.live.is_scanning = found.to < found.end;
+        // Another scan may have added messages since this one was sent ahead.
+        let leaves_gap = share.first_unscanned() < from;
+        share.live.is_scanning = leaves_gap || found.to < found.end;
+        if leaves_gap {
+            BTreeMap::new()
+        } else if has_room && from <= share.first_unseen() {
+            // The new messages have not been compared with the records ahead.
+            share.live.scanned_ahead = 0;
+            self.keep_latest(found)
+        } else {
+            share.live.scanned_ahead = share.live.scanned_ahead.max(found.to.0);
+            self.finish_replaced(found)
+        }
+    }
+
+    /// Finishes the open messages that the scanned records replace, or marks them if a consumer may have them.
+    fn finish_replaced(&mut self, found: &Found) -> BTreeMap<Step, Ranges> {
+        let mut finished = Ranges::default();
+        for message in &found.messages {
+            let Some(key) = message.key.filter(|_| message.deliver_at != REDRIVEN) else {
+                continue;
+            };
+            let latest = self.share.latest().get(&key.max(1)).copied();
+            let Some(older) = latest.filter(|offset| *offset < message.offset.0) else {
+                continue;
+            };
+            let stage = self.share.open.get(&older).map(|entry| entry.stage);
+            if matches!(stage, Some(Stage::Leased { .. } | Stage::Held)) {
+                self.share.live.replaced_ahead.insert(older);
+            } else {
+                finished.insert(older..older + 1);
+            }
+        }
+        BTreeMap::from([(Step::Accepted, finished)])
+    }
+
+    /// What becomes of the unseen offsets that a scan has covered. It keeps at most one message of each key.
+    fn keep_latest(&mut self, found: &Found) -> BTreeMap<Step, Ranges> {
+        let share = &mut *self.share;
         let mut steps = BTreeMap::<Step, Ranges>::new();
         let mut step = |step, offsets: Range<u64>| steps.entry(step).or_default().insert(offsets);
         let one = |message: &Candidate| message.offset.0..message.offset.0 + 1;

@@ -65,6 +65,10 @@ pub(super) struct Live {
     pub(super) latest: Option<BTreeMap<u64, u64>>,
     /// Whether the last scan stopped short of the end of the log.
     pub(super) is_scanning: bool,
+    /// Up to where a full queue has compared unseen records with its open messages.
+    pub(super) scanned_ahead: u64,
+    /// Messages that those records replaced while they were in flight. A new coordinator finds them again.
+    pub(super) replaced_ahead: BTreeSet<u64>,
     /// Number of leases that are not over.
     pub(super) leased: usize,
     /// Number of reservations of unseen messages.

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::types::limits::QUEUE_MESSAGES;
 
 fn bed(key_ordered: bool) -> Bed {
     let mut bed = Bed::new(
@@ -60,6 +61,44 @@ fn a_redriven_letter_does_not_replace_a_newer_message() {
         append(&mut bed, key, 0, false, is_redriven);
     }
     assert_eq!(bed.taken(9), [(0, 1), (2, 1)]);
+}
+
+#[test]
+fn a_full_queue_delivers_no_replaced_message() {
+    let mut bed = bed(false);
+    for (key, delay) in [(1, 0), (2, 10), (3, 10), (4, 10)] {
+        append(&mut bed, key, delay, false, false);
+    }
+    let in_flight = bed.take(9)[0].token;
+    bed.queue.agenda.messages += QUEUE_MESSAGES;
+    for _ in 0..12_000 {
+        append(&mut bed, 5, 0, false, false);
+    }
+    for key in [1, 2, 5] {
+        append(&mut bed, key, 0, true, false);
+    }
+    let replacement = append(&mut bed, 3, 0, false, false);
+    bed.pass(10);
+    assert_eq!(bed.taken(9), [(3, 1)]);
+    assert_eq!(bed.queue.replaced(), BTreeSet::from([in_flight]));
+    bed.say(in_flight, release(Some(0))).unwrap();
+    assert_eq!((bed.taken(9), bed.queue.is_full()), (vec![], true));
+    bed.queue.agenda.messages -= QUEUE_MESSAGES;
+    assert_eq!(bed.taken(9), [(replacement, 1)]);
+}
+
+#[test]
+fn a_queue_that_fills_up_again_scans_ahead_for_its_new_messages() {
+    let mut bed = bed(false);
+    for _ in 0..6_000 {
+        append(&mut bed, 1, 0, false, false);
+    }
+    append(&mut bed, 1, 0, true, false);
+    bed.queue.agenda.messages = QUEUE_MESSAGES;
+    assert_eq!(bed.taken(9), []);
+    bed.queue.agenda.messages -= 1;
+    assert_eq!(bed.taken(9), []);
+    assert_eq!(bed.counts(), json!({"done": 6_001}));
 }
 
 proptest! {
