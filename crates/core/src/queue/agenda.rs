@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::latest::REDRIVEN;
 use super::share::{Dying, End, Entry, Live, Share, Stage};
 use super::{Cause, Reservation, Settings, Slot, Step};
 use crate::types::Timestamp;
@@ -145,6 +146,9 @@ impl Bench<'_> {
                 Step::Kept(at, key) => {
                     if self.latest_per_key && *key != 0 {
                         self.replace(*key, offset);
+                        if Some(*at) == REDRIVEN {
+                            self.share.redriven.insert(offset);
+                        }
                     }
                     let stage = Stage::Kept { at: *at };
                     self.put(offset, *key, |entry| entry.stage = stage);
@@ -267,6 +271,7 @@ impl Bench<'_> {
         self.detach(offset, &entry);
         self.agenda.forget_one();
         self.share.replaced.remove(&offset);
+        self.share.redriven.remove(&offset);
         self.share.live.replaced_ahead.remove(&offset);
         if let Some(latest) = &mut self.share.live.latest
             && latest.get(&entry.key) == Some(&offset)

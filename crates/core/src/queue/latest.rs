@@ -17,7 +17,7 @@ use crate::types::{Timestamp, limits};
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
 const TOMBSTONE: Option<Timestamp> = Some(Timestamp(-1));
-const REDRIVEN: Option<Timestamp> = Some(Timestamp(-2));
+pub(super) const REDRIVEN: Option<Timestamp> = Some(Timestamp(-2));
 
 impl Read {
     /// Whether it asks for the rest of the log, as [scanned](Candidate::scanned) candidates.
@@ -229,11 +229,14 @@ impl Bench<'_> {
                 step(keep(message, 0), one(message));
                 continue;
             };
-            // A dead letter is older than the message that its key has now.
+            // A dead letter is older than the message that its key has now, unless that is an earlier letter.
             let is_outdated = message.deliver_at == REDRIVEN
                 && match newest.get(&key) {
-                    Some(newer) => newer.deliver_at != TOMBSTONE,
-                    None => share.latest().contains_key(&key),
+                    Some(newer) => ![TOMBSTONE, REDRIVEN].contains(&newer.deliver_at),
+                    None => {
+                        let latest = share.latest().get(&key).copied();
+                        latest.is_some_and(|offset| !share.redriven.contains(&offset))
+                    }
                 };
             if is_outdated {
                 step(Step::Accepted, one(message));

@@ -44,6 +44,9 @@ pub(super) struct Share {
     /// Open messages that a newer record replaced while they were in flight. They are not delivered again.
     #[serde(rename = "r", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) replaced: BTreeSet<u64>,
+    /// With `latest_per_key`, the open messages that are redriven dead letters.
+    #[serde(rename = "v", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) redriven: BTreeSet<u64>,
     #[serde(skip)]
     pub(super) live: Live,
 }
@@ -190,6 +193,7 @@ impl Share {
             dead: 0,
             expired: 0,
             replaced: BTreeSet::new(),
+            redriven: BTreeSet::new(),
             live: Live::default(),
         }
     }
@@ -202,6 +206,7 @@ impl Share {
         self.open.split_off(&end);
         self.dying.split_off(&end);
         self.replaced.split_off(&end);
+        self.redriven.split_off(&end);
         self.ends.split_off(&end);
         self.live.end = None;
     }

@@ -101,6 +101,18 @@ fn a_queue_that_fills_up_again_scans_ahead_for_its_new_messages() {
     assert_eq!(bed.counts(), json!({"done": 6_001}));
 }
 
+#[test]
+fn the_last_redriven_letter_of_a_key_is_delivered() {
+    let mut bed = bed(false);
+    append(&mut bed, 1, 0, false, true);
+    append(&mut bed, 1, 0, false, true);
+    assert_eq!(bed.taken(9), [(1, 1)]);
+    // Also while an earlier letter is in flight.
+    append(&mut bed, 1, 0, false, true);
+    bed.queue.grown(TOPIC, P0, Offset(3));
+    assert_eq!(bed.taken(9), [(2, 1)]);
+}
+
 proptest! {
     #[test]
     fn exactly_the_latest_record_of_each_key_is_delivered(
