@@ -81,6 +81,20 @@ async fn a_key_is_replaced_and_cancelled_across_a_kill() {
     assert_eq!(api.get(QUEUE).await.json()["counts"], counts(0, 1));
 }
 
+#[tokio::test]
+async fn cancelling_a_message_does_not_bring_back_the_one_that_it_replaced() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    api.topic("t", &[]).await;
+    api.put(QUEUE, json!({"latest_per_key": true}))
+        .await
+        .success();
+    write(&api, "a", Some("old"), "0").await.success();
+    write(&api, "a", Some("new"), "1h").await.success();
+    api.delete("/v1/queues/t/messages/t/0/1").await.expect(204);
+    assert_eq!(acquire(&api).await.json()["messages"], json!([]));
+}
+
 /// Waits until any one node may fail.
 pub(crate) async fn fully_replicated(node: &Node) {
     all_in_sync(&node.client(), &"t".parse().unwrap()).await;

@@ -200,6 +200,8 @@ impl QueueMessages {
             partition,
             offset,
         };
+        // Scans skip a cancelled record, so the message that it replaces would stay.
+        self.queues.apply_replacements(&self.queue, false).await?;
         let cancel = Cancel(self.queue.clone(), position);
         match self
             .queues
