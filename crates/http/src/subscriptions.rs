@@ -22,14 +22,14 @@ use pilgrimage_api::v1::{
     Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
     SubscriptionState,
 };
-use pilgrimage_broker::Decoded;
-use pilgrimage_broker::render::json_out::{Layout, put, put_stored};
 use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionStatus};
 use pilgrimage_core::telemetry::{
     SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
     SUBSCRIPTION_STATE,
 };
 use pilgrimage_core::types::{GroupName, InvalidName, Secret, Timestamp, limits};
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::json_out::{Layout, put, put_stored};
 
 /// The subscription of the path.
 pub(super) struct Name(pub(super) GroupName);

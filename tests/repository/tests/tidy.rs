@@ -117,7 +117,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
                 1,
             ),
             (
-                "crates/broker/src/subscriptions/delivery/pacing/mod.rs",
+                "crates/delivery/src/webhook/pacing/mod.rs",
                 "use pilgrimage_core::tasks::Tasks;",
                 1,
             ),

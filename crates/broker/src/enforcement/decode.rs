@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::binding::{binding, subject};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::{FetchError, TopicError};
-use pilgrimage_core::record::{Format, Record};
+use pilgrimage_core::record::Record;
 use pilgrimage_core::types::TopicName;
+use pilgrimage_delivery::render::Decoded;
 use pilgrimage_metadata::View;
 use pilgrimage_schema::wire::Framed;
 
@@ -24,34 +23,6 @@ pub struct DecodedRecord {
     pub schema_id: Option<u32>,
     /// The schema of the key; none if the key is as it was stored.
     pub key_schema_id: Option<u32>,
-}
-
-/// What was decoded of a record: the schema id and the JSON of each part.
-#[derive(Debug, Default)]
-pub struct Decoded {
-    pub key: Option<(u32, String)>,
-    pub value: Option<(u32, String)>,
-}
-
-impl Decoded {
-    /// Whether a header held the prefix of a decoded part. Sent back with the JSON, it would claim to be a payload.
-    pub(crate) fn replaces_header(&self, name: &str) -> bool {
-        (self.key.is_some() && name == Part::Key.header_name())
-            || (self.value.is_some() && name == Part::Value.header_name())
-    }
-
-    /// Puts the JSON in place of what it was decoded from.
-    pub fn apply_to(&self, record: &mut Record) {
-        let bytes = |json: &String| Some(Bytes::from(json.clone()));
-        if let Some((_, json)) = &self.key {
-            record.key = bytes(json);
-        }
-        if let Some((_, json)) = &self.value {
-            (record.value, record.format) = (bytes(json), Format::Json);
-        }
-        let headers = &mut record.headers;
-        headers.retain(|(name, _)| !self.replaces_header(name));
-    }
 }
 
 /// Decodes records. It blocks.

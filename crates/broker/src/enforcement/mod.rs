@@ -10,7 +10,6 @@ mod lookup;
 
 pub use binding::TopicSchemaError;
 pub(crate) use check::Checked;
-pub use decode::Decoded;
 pub use decode::DecodedRecord;
 pub use decode::Decoder;
 pub(super) use keys::missing_key;

@@ -8,7 +8,6 @@ pub(super) mod progress;
 mod step;
 mod store;
 mod timers;
-mod timetable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ pub(crate) use self::timers::run;
 use crate::auth::{Access, Authenticated};
 use crate::coordinators::Coordinators;
 use crate::enforcement::Enforcement;
-use crate::subscriptions::{SubscriptionError, Subscriptions};
+use crate::subscriptions::SubscriptionError;
 use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;

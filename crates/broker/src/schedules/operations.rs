@@ -9,7 +9,6 @@ use super::check::{check_record, obstacle};
 use super::progress::{ReadProgress, is_ahead, rewind};
 use super::step::{gate, progress_for};
 use super::store::{self, Definition, StoredRecord};
-use super::timetable::Timing;
 use super::{Result, ScheduleError, Schedules};
 use crate::auth::Authenticated;
 use crate::gate::Metering;
@@ -24,6 +23,7 @@ use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, GroupName, Timestamp};
+use pilgrimage_delivery::timetable::Timing;
 use pilgrimage_metadata::Catalog;
 
 /// The cluster level that stores schedules.

@@ -2,7 +2,6 @@
 
 use super::progress::{Advance, ReadProgress, Written, is_ahead};
 use super::store::{self, Definition};
-use super::timetable::Timetable;
 use super::{Result, ScheduleError, Schedules};
 use crate::gate::{Ending, Gate, Metering};
 use crate::transactions::requests::Decided;
@@ -11,6 +10,7 @@ use pilgrimage_core::group::{ScheduleFailure, ScheduleProgress};
 use pilgrimage_core::record::PartOf;
 use pilgrimage_core::telemetry::{SCHEDULE_RECORDS, SCHEDULE_SKIPPED};
 use pilgrimage_core::types::{Code, GroupName, Partition, Timestamp};
+use pilgrimage_delivery::timetable::Timetable;
 use pilgrimage_metadata::Catalog;
 
 /// Most characters of a stored error.

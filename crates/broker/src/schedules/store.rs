@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::timetable::{Timetable, Timing};
 use super::{Result, ScheduleError, Schedules};
 use crate::auth::Owner;
 use pilgrimage_api::v1::{Addressed, MissedTimes, SCHEDULE_NAME, SCHEDULE_TIME, record_of_line};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName};
+use pilgrimage_delivery::timetable::{Timetable, Timing};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 

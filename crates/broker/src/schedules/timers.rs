@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::step::{self, Stepped};
-use super::timetable::GRACE_MS;
 use super::{Result, Schedules, progress, store};
 use crate::subscriptions::runner_of;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::{SCHEDULE_RECORDS, SCHEDULE_SKIPPED, SCHEDULES_FAILING};
 use pilgrimage_core::types::{GroupName, Timestamp};
+use pilgrimage_delivery::timetable::GRACE_MS;
 use pilgrimage_metadata::data_keys::STATE;
 
 /// Steps that run at once.

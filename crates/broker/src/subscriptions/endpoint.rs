@@ -10,16 +10,17 @@ use reqwest::Url;
 use uuid::Uuid;
 
 use super::payload::Payload;
-use super::sender::{Outcome, parse_url};
-use super::settings::{compile_filter, extra_headers};
-use super::signature::SigningKey;
 use super::store::{Definition, unreadable};
 use super::{SubscriptionError, Subscriptions};
-use crate::render::filter::Filter;
-use crate::{Decoded, Message};
+use crate::Message;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::{Record, TRACEPARENT};
 use pilgrimage_core::types::{GroupName, Secret, Timestamp};
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::filter::Filter;
+use pilgrimage_delivery::webhook::sender::{Outcome, parse_url};
+use pilgrimage_delivery::webhook::settings::{compile_filter, extra_headers};
+use pilgrimage_delivery::webhook::signature::SigningKey;
 
 /// The longest wait for the response to a test, whose caller waits too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,16 +2,11 @@
 //! which `delivery` consumes.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-mod address;
 mod assignment;
 pub(super) mod delivery;
 mod endpoint;
 mod operations;
 mod payload;
-mod secrets;
-mod sender;
-mod settings;
-mod signature;
 mod status;
 mod store;
 
@@ -26,9 +21,6 @@ pub(super) use self::assignment::runner_of;
 pub use self::endpoint::Endpoint;
 pub use self::operations::PutSubscription;
 pub use self::payload::is_event;
-pub use self::sender::Outcome;
-use self::sender::Sender;
-pub use self::settings::Settings;
 use self::status::Activities;
 pub use self::status::Activity;
 pub(super) use self::status::DescribeActivity;
@@ -45,6 +37,10 @@ use crate::queues::Queues;
 use crate::topics::Topics;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Code, InvalidName};
+use pilgrimage_delivery::webhook::Refused;
+pub use pilgrimage_delivery::webhook::sender::Outcome;
+use pilgrimage_delivery::webhook::sender::Sender;
+pub use pilgrimage_delivery::webhook::settings::Settings;
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_node::node::{CatalogError, ExtraOptions, Node};
 
@@ -122,5 +118,11 @@ impl From<EncryptionError> for SubscriptionError {
 impl From<InvalidName> for SubscriptionError {
     fn from(error: InvalidName) -> Self {
         Self::Failed(Code::InvalidName, error.to_string())
+    }
+}
+
+impl From<Refused> for SubscriptionError {
+    fn from(Refused(code, detail): Refused) -> Self {
+        Self::Failed(code, detail)
     }
 }

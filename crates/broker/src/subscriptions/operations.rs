@@ -8,11 +8,8 @@ use std::time::Duration;
 use reqwest::Url;
 use uuid::Uuid;
 
-use super::secrets::Secrets;
-use super::sender::{parse_url, shown};
-use super::settings::{Settings, compile_filter, extra_headers, millis};
 use super::store::{self, Definition, StoredSecrets};
-use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions, signature};
+use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use crate::auth::Authenticated;
 use crate::gate::Metering;
 use crate::queues::latest;
@@ -23,6 +20,10 @@ use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
+use pilgrimage_delivery::webhook::secrets::Secrets;
+use pilgrimage_delivery::webhook::sender::{parse_url, shown};
+use pilgrimage_delivery::webhook::settings::{Settings, compile_filter, extra_headers, millis};
+use pilgrimage_delivery::webhook::signature;
 use pilgrimage_metadata::Catalog;
 
 /// Most subscriptions of a cluster.

@@ -7,15 +7,16 @@ use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::value::RawValue;
 
-use crate::render::headers::{attribute_out, content_type, put_record_headers};
-use crate::render::json_out::{Layout, put, put_base64, put_stored};
-use crate::{Decoded, Message};
+use crate::Message;
 use pilgrimage_api::v1::{
     CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
     HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
 };
 use pilgrimage_core::record::{Format, Record, TRACEPARENT, TraceContext, hash_key};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::headers::{attribute_out, content_type, put_record_headers};
+use pilgrimage_delivery::render::json_out::{Layout, put, put_base64, put_stored};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TRUE: HeaderValue = HeaderValue::from_static("true");

@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::secrets::{self, Secrets};
-use super::sender::{parse_url, shown};
-use super::settings::Settings;
 use super::{SubscriptionError, Subscriptions};
 use crate::From as Start;
 use crate::auth::Owner;
 use pilgrimage_core::queue;
 use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName, limits};
+use pilgrimage_delivery::webhook::secrets;
+use pilgrimage_delivery::webhook::secrets::Secrets;
+use pilgrimage_delivery::webhook::sender::{parse_url, shown};
+use pilgrimage_delivery::webhook::settings::Settings;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::stream;
 
 use crate::App;
+use crate::conn::middleware::Peer;
 use crate::error::ApiError;
 use crate::router::known_peer;
 use pilgrimage_broker::budget::{

@@ -28,10 +28,11 @@ use crate::error::ApiError;
 use crate::extract::{Group, Params, no_page};
 use pilgrimage_api::v1::{Problem, SSE};
 use pilgrimage_broker::budget::Share;
-use pilgrimage_broker::render::json_out::{Layout, put, put_fields};
-use pilgrimage_broker::{Admitted, Decoded, GroupError, Place, Poll, Polled};
+use pilgrimage_broker::{Admitted, GroupError, Place, Poll, Polled};
 use pilgrimage_core::group::{MemberId, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset};
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::json_out::{Layout, put, put_fields};
 
 /// Parameters of a group's event stream.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -25,14 +25,14 @@ use pilgrimage_api::v1::{
     GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
     PollRequest, Problem, SkippedRecords,
 };
-use pilgrimage_broker::render::json_out::{Layout, put, put_fields};
 use pilgrimage_broker::{
-    Decoded, Features, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion,
-    SESSION,
+    Features, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
 };
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::group::{MemberId, Phase, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::json_out::{Layout, put, put_fields};
 
 pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
     Ok(Place {

@@ -24,12 +24,11 @@ use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{
     ChosenLetters, DelayedMessages, Discarded, DiscardedFields, Problem, Redriven,
 };
-use pilgrimage_broker::render::json_out::{Layout, put, put_stored};
-use pilgrimage_broker::{
-    Authenticated, Decoded, GroupError, MessageError, QueueMessages, TopicError,
-};
+use pilgrimage_broker::{Authenticated, GroupError, MessageError, QueueMessages, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicName};
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::json_out::{Layout, put, put_stored};
 
 /// Most dead letters of one request.
 const LETTERS: usize = 1_000;

@@ -3,10 +3,10 @@
 use super::records::Shape;
 use super::scan::{Scan, Sink};
 use crate::error::ApiError;
-use pilgrimage_broker::Decoded;
-use pilgrimage_broker::render::json_out::{Layout, put_record};
 use pilgrimage_core::record::RecordRef;
 use pilgrimage_core::types::Partition;
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::json_out::{Layout, put_record};
 
 /// Writes records in one of the three JSON forms.
 pub(crate) struct Renderer {

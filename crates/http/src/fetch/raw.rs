@@ -24,13 +24,14 @@ use pilgrimage_api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_SCHEMA_ID,
     HEADER_TIMESTAMP, Problem,
 };
-use pilgrimage_broker::render::filter::Filter;
-use pilgrimage_broker::render::headers::{content_type, put_record_headers};
-use pilgrimage_broker::{Decoded, FetchError, Fetched, Source};
+use pilgrimage_broker::{FetchError, Fetched, Source};
 use pilgrimage_core::record::{Header, RecordRef, StoredRecord, count_records, seamless};
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits,
 };
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::filter::Filter;
+use pilgrimage_delivery::render::headers::{content_type, put_record_headers};
 
 /// Takes the first record that comes.
 #[derive(Default)]

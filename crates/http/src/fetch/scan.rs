@@ -6,12 +6,13 @@ use tokio::sync::watch;
 use super::position::{Cursor, From, Start};
 use crate::codec::decoded::{decode_portions, json_bytes};
 use crate::error::ApiError;
-use pilgrimage_broker::render::filter::Filter;
-use pilgrimage_broker::{Admitted, Decoded, FetchError, Portion};
+use pilgrimage_broker::{Admitted, FetchError, Portion};
 use pilgrimage_core::record::{Batch, RecordRef};
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
 };
+use pilgrimage_delivery::render::Decoded;
+use pilgrimage_delivery::render::filter::Filter;
 
 /// What takes the records of a scan.
 pub(crate) trait Sink {

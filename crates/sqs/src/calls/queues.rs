@@ -13,7 +13,7 @@ use crate::service::Reply;
 use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::queue::Settings;
-use pilgrimage_core::types::{Code, TimestampType, TopicId, TopicPatch};
+use pilgrimage_core::types::{TimestampType, TopicId, TopicPatch};
 
 fn retention_patch(retention_ms: Option<u64>, owns_topic: bool) -> TopicPatch {
     TopicPatch {

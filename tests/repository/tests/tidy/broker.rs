@@ -18,7 +18,6 @@ const ROWS: &[(&str, u8)] = &[
     ("encryption", 3),
     ("read", 4),
     ("enforcement", 5),
-    ("render", 6),
     ("write", 6),
     ("local", 7),
     ("groups", 7),
@@ -106,7 +105,7 @@ fn imports_and_re_exports_that_point_up_or_sideways_are_found() {
         ),
         ("groups/poll", "use crate::read::Reader;"),
         ("read/mod", "use super::{Poll, topics};"),
-        ("write/a", "use crate::render::X;\nuse crate::Broker;"),
+        ("local/a", "use crate::groups::X;\nuse crate::Broker;"),
         ("other", "fn f() {}"),
     ];
     let sources =
@@ -115,8 +114,8 @@ fn imports_and_re_exports_that_point_up_or_sideways_are_found() {
         violations(&sources),
         [
             "crates/broker/src/read/mod.rs:1: read may not use Poll of groups",
-            "crates/broker/src/write/a.rs:1: write may not use render of render",
-            "crates/broker/src/write/a.rs:2: write may not use Broker of embedded",
+            "crates/broker/src/local/a.rs:1: local may not use groups of groups",
+            "crates/broker/src/local/a.rs:2: local may not use Broker of embedded",
             "crates/broker/src/other.rs: other has no row",
         ]
     );

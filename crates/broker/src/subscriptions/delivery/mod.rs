@@ -3,10 +3,7 @@
 //! The locks of a subscription's queue, not this assignment, keep two nodes from sending one record at the same time.
 
 mod attempts;
-mod backoff;
 mod batching;
-mod lineup;
-mod pacing;
 mod runner;
 
 use std::collections::BTreeMap;

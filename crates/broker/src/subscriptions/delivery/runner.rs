@@ -14,11 +14,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::RETRY_BACKOFF;
 use super::attempts::Attempts;
 use super::batching::{Batching, Delivery, bytes_of};
-use super::lineup::Lineup;
-use super::pacing::{History, Pacing, Sent, Verdict};
-use super::{RETRY_BACKOFF, backoff};
 use crate::budget::{Budget, SMALL_BYTES, Share};
 use crate::gate::Metering;
 use crate::queues::feed::Feed;
@@ -30,6 +28,9 @@ use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{Timestamp, limits};
+use pilgrimage_delivery::webhook::backoff;
+use pilgrimage_delivery::webhook::lineup::Lineup;
+use pilgrimage_delivery::webhook::pacing::{History, Pacing, Sent, Verdict};
 
 /// No more is acquired while this many bytes of records wait or are in flight.
 const HELD_BYTES: usize = 32 * 1024 * 1024;

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::lineup::{Lineup, Turn};
-use crate::subscriptions::{Outcome, Settings};
+use crate::webhook::{Outcome, Settings};
 
 /// Unexpected failures in a row before the endpoint counts as down.
 const FAILURES_UNTIL_DOWN: u32 = 5;
@@ -41,7 +41,7 @@ enum Failure {
 
 /// What is known about a delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct History {
+pub struct History {
     /// When it was acquired or last held.
     since: Duration,
     is_retry: bool,
@@ -51,7 +51,7 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn new(now: Duration, is_retry: bool, is_blamed: bool) -> Self {
+    pub fn new(now: Duration, is_retry: bool, is_blamed: bool) -> Self {
         Self {
             since: now,
             is_retry,
@@ -63,7 +63,7 @@ impl History {
 
 /// What becomes of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     Accept,
     /// It has used an attempt.
     Fail {
@@ -80,7 +80,7 @@ pub(super) enum Verdict {
 
 /// A request in flight.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sent {
+pub struct Sent {
     at: Duration,
     turn: Turn,
     is_probe: bool,
@@ -88,7 +88,7 @@ pub(super) struct Sent {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Pacing {
+pub struct Pacing {
     concurrency: usize,
     rate_limit: u32,
     /// The first and the longest probe interval.
@@ -128,7 +128,7 @@ struct Probing {
 }
 
 impl Pacing {
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &Settings) -> Self {
         let millis = |millis: u32| Duration::from_millis(millis.into());
         let longest = millis(settings.max_backoff_ms).clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX);
         let first = (millis(settings.backoff_ms) * 3 / 2).clamp(PROBE_INTERVAL_MIN, longest);
@@ -141,7 +141,7 @@ impl Pacing {
     }
 
     /// Goes on probing an endpoint that an earlier runner found to be down, at once and with the oldest record.
-    pub(super) fn continue_outage(&mut self) {
+    pub fn continue_outage(&mut self) {
         self.failures = FAILURES_UNTIL_DOWN;
         self.probing = Some(Probing {
             interval: self.probe_intervals.0,
@@ -153,12 +153,12 @@ impl Pacing {
         });
     }
 
-    pub(super) fn is_probing(&self) -> bool {
+    pub fn is_probing(&self) -> bool {
         self.probing.is_some()
     }
 
     /// When the next request may start; none until one in flight has ended.
-    pub(super) fn ready_at(&self) -> Option<Duration> {
+    pub fn ready_at(&self) -> Option<Duration> {
         let probe = match &self.probing {
             Some(probing) => probing.next?,
             None => Duration::ZERO,
@@ -166,18 +166,18 @@ impl Pacing {
         (self.in_flight < self.concurrency).then(|| probe.max(self.next_send).max(self.held_until))
     }
 
-    pub(super) fn is_ready(&self, now: Duration) -> bool {
+    pub fn is_ready(&self, now: Duration) -> bool {
         self.ready_at().is_some_and(|at| at <= now)
     }
 
     /// The times at which [`turn`](Self::turn) may change without a response.
-    pub(super) fn timers<T>(&self, lineup: &Lineup<T>) -> [Option<Duration>; 3] {
+    pub fn timers<T>(&self, lineup: &Lineup<T>) -> [Option<Duration>; 3] {
         let retry_at = self.probing.as_ref().map(|probing| probing.retry_at);
         [self.ready_at(), retry_at, lineup.next_due()]
     }
 
     /// Which delivery to send now, if any.
-    pub(super) fn turn<T>(&self, now: Duration, lineup: &Lineup<T>) -> Option<Turn> {
+    pub fn turn<T>(&self, now: Duration, lineup: &Lineup<T>) -> Option<Turn> {
         if !self.is_ready(now) {
             return None;
         }
@@ -197,7 +197,7 @@ impl Pacing {
     }
 
     /// How many deliveries to acquire.
-    pub(super) fn wanted<T>(&self, now: Duration, lineup: &Lineup<T>) -> usize {
+    pub fn wanted<T>(&self, now: Duration, lineup: &Lineup<T>) -> usize {
         let (waiting, all) = (lineup.untried(), lineup.untried() + lineup.held());
         match &self.probing {
             _ if now < self.held_until => 0,
@@ -227,14 +227,14 @@ impl Pacing {
     }
 
     /// Notes that what was [`wanted`](Self::wanted) is being acquired.
-    pub(super) fn acquiring(&mut self) {
+    pub fn acquiring(&mut self) {
         if let Some(probing) = &mut self.probing {
             probing.wants_more = false;
         }
     }
 
     /// Counts deliveries that were accepted or filtered out.
-    pub(super) fn count_ended(&mut self, now: Duration, deliveries: usize) {
+    pub fn count_ended(&mut self, now: Duration, deliveries: usize) {
         let (since, current, _) = self.ended;
         if since + PREFETCH_WINDOW <= now {
             let is_adjacent = now < since + 2 * PREFETCH_WINDOW;
@@ -243,7 +243,7 @@ impl Pacing {
         self.ended.1 += deliveries;
     }
 
-    pub(super) fn start(&mut self, now: Duration, turn: Turn, mut history: History) -> Sent {
+    pub fn start(&mut self, now: Duration, turn: Turn, mut history: History) -> Sent {
         self.in_flight += 1;
         if let Some(interval) = Duration::from_secs(1).checked_div(self.rate_limit) {
             self.next_send = self.next_send.max(now.saturating_sub(RATE_SLACK)) + interval;
@@ -261,7 +261,7 @@ impl Pacing {
         }
     }
 
-    pub(super) fn finish(
+    pub fn finish(
         &mut self,
         now: Duration,
         sent: Sent,

@@ -8,7 +8,7 @@ const STRIDE: usize = 2_654_435_761;
 
 /// Which delivery to send next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub enum Turn {
     /// The oldest untried one.
     Oldest,
     /// The held one that is due first.
@@ -18,15 +18,21 @@ pub(super) enum Turn {
 }
 
 #[derive(Debug)]
-pub(super) struct Lineup<T> {
+pub struct Lineup<T> {
     untried: VecDeque<T>,
     /// Failed without using an attempt. By the time at which they are due, then in the order of their failures.
     held: BTreeMap<(Duration, u64), T>,
     holds: u64,
 }
 
+impl<T> Default for Lineup<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T> Lineup<T> {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             untried: VecDeque::new(),
             held: BTreeMap::new(),
@@ -34,35 +40,35 @@ impl<T> Lineup<T> {
         }
     }
 
-    pub(super) fn push(&mut self, delivery: T) {
+    pub fn push(&mut self, delivery: T) {
         self.untried.push_back(delivery);
     }
 
-    pub(super) fn hold(&mut self, delivery: T, due: Duration) {
+    pub fn hold(&mut self, delivery: T, due: Duration) {
         self.holds += 1;
         self.held.insert((due, self.holds), delivery);
     }
 
-    pub(super) fn untried(&self) -> usize {
+    pub fn untried(&self) -> usize {
         self.untried.len()
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.held.len()
     }
 
-    pub(super) fn next_due(&self) -> Option<Duration> {
+    pub fn next_due(&self) -> Option<Duration> {
         self.held.first_key_value().map(|((due, _), _)| *due)
     }
 
     /// Lets `keep` change every delivery, and removes those for which it returns false.
-    pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+    pub fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
         self.untried.retain_mut(&mut keep);
         self.held.retain(|_, delivery| keep(delivery));
     }
 
     /// Removes the delivery whose turn it is, if `may_send` accepts it.
-    pub(super) fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
+    pub fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
         let index = match turn {
             Turn::Held => {
                 let first = self.held.first_entry();

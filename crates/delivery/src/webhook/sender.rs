@@ -12,7 +12,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Url};
 use tokio::sync::{OnceCell, Semaphore};
 
-use super::{SubscriptionError, address};
+use super::{Refused, address};
 use pilgrimage_core::types::{AddressRange, Code, HostPattern, Secret};
 
 const URL_BYTES: usize = 4 * 1024;
@@ -39,7 +39,7 @@ pub enum Outcome {
 }
 
 /// Parses an endpoint. An error never quotes it.
-pub(super) fn parse_url(text: &Secret) -> Result<Url, SubscriptionError> {
+pub fn parse_url(text: &Secret) -> Result<Url, Refused> {
     let text = text.expose().trim();
     if URL_BYTES < text.len() {
         return Err(bad_url(format!("it is longer than {URL_BYTES} bytes")));
@@ -58,12 +58,12 @@ pub(super) fn parse_url(text: &Secret) -> Result<Url, SubscriptionError> {
     Ok(url)
 }
 
-fn bad_url(why: impl std::fmt::Display) -> SubscriptionError {
-    SubscriptionError::Failed(Code::InvalidRequest, format!("the url is not valid: {why}"))
+fn bad_url(why: impl std::fmt::Display) -> Refused {
+    Refused(Code::InvalidRequest, format!("the url is not valid: {why}"))
 }
 
 /// The URL without its user name, password and query, which no caller sees.
-pub(super) fn shown(url: &Url) -> String {
+pub fn shown(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }
 
@@ -126,7 +126,7 @@ impl Resolve for Resolver {
     }
 }
 
-pub(super) struct Sender {
+pub struct Sender {
     /// The only hosts that a URL may name; none for every host.
     hosts: Option<Vec<HostPattern>>,
     resolver: Resolver,
@@ -135,7 +135,7 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
+    pub fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
         let resolver = Resolver {
             allowed: allowed.into(),
             lookups: Arc::new(Semaphore::new(LOOKUPS)),
@@ -148,7 +148,7 @@ impl Sender {
     }
 
     /// Says why the operator does not let subscriptions send to this URL's host.
-    pub(super) fn check_host(&self, url: &Url) -> Result<(), String> {
+    pub fn check_host(&self, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default();
         match self.hosts.as_deref() {
             Some([]) => Err("push subscriptions are turned off by the node's push setting".into()),
@@ -168,7 +168,7 @@ impl Sender {
     }
 
     /// Refuses a URL whose host is forbidden now. A name that does not resolve yet passes.
-    pub(super) async fn check(&self, url: &Url) -> Result<(), SubscriptionError> {
+    pub async fn check(&self, url: &Url) -> Result<(), Refused> {
         let checked = match self.check_unresolved(url) {
             Some(checked) => checked,
             None => {
@@ -181,7 +181,7 @@ impl Sender {
             }
         };
         checked.map_err(|why| {
-            SubscriptionError::Failed(
+            Refused(
                 Code::InvalidRequest,
                 format!("the url is not allowed: {why}"),
             )
@@ -197,7 +197,7 @@ impl Sender {
         self.client.get_or_try_init(build).await
     }
 
-    pub(super) async fn post(
+    pub async fn post(
         &self,
         url: &Url,
         headers: HeaderMap,

@@ -1,5 +1,4 @@
 //! The settings of a subscription, and their validation.
-#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
-use super::SubscriptionError;
+use super::Refused;
 use crate::render::filter::Filter;
 use pilgrimage_api::v1::{SubscriptionFilter, SubscriptionPatch};
 use pilgrimage_core::types::{Code, Secret, TopicName, duration_hint, limits, parse_span};
@@ -82,8 +81,8 @@ impl Default for Settings {
 
 impl Settings {
     /// These settings with the fields of `patch`.
-    pub(super) fn with(&self, patch: &SubscriptionPatch) -> Result<Self, SubscriptionError> {
-        let topics: Result<_, SubscriptionError> = match &patch.topics {
+    pub fn with(&self, patch: &SubscriptionPatch) -> Result<Self, Refused> {
+        let topics: Result<_, Refused> = match &patch.topics {
             Some(names) => names.iter().map(|name| topic(name)).collect(),
             None => Ok(self.topics.clone()),
         };
@@ -124,7 +123,7 @@ impl Settings {
         Ok(settings)
     }
 
-    fn check(&self) -> Result<(), SubscriptionError> {
+    fn check(&self) -> Result<(), Refused> {
         let (topics, max_topics) = (self.topics.len() as u32, limits::QUEUE_TOPICS as u32);
         for (name, value, min, max) in [
             ("the number of topics", topics, 1, max_topics),
@@ -146,7 +145,7 @@ impl Settings {
     }
 }
 
-pub(super) fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, SubscriptionError> {
+pub fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, Refused> {
     let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
     let (header, json) = (lines(&filter.header), lines(&filter.json));
     let texts = [&filter.key, &header, &json, &filter.text];
@@ -161,18 +160,18 @@ pub(super) fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, Subs
     Ok(parsed.containing(filter.text.as_deref()))
 }
 
-fn invalid(detail: impl Into<String>) -> SubscriptionError {
-    SubscriptionError::Failed(Code::InvalidSettings, detail.into())
+fn invalid(detail: impl Into<String>) -> Refused {
+    Refused(Code::InvalidSettings, detail.into())
 }
 
-fn topic(name: &str) -> Result<TopicName, SubscriptionError> {
+fn topic(name: &str) -> Result<TopicName, Refused> {
     match TopicName::try_from(name) {
         Ok(topic) if topic.is_internal() => Err(invalid(format!("topic {topic} is internal"))),
         parsed => Ok(parsed?),
     }
 }
 
-fn give_up_after(text: &str) -> Result<Option<u64>, SubscriptionError> {
+fn give_up_after(text: &str) -> Result<Option<u64>, Refused> {
     match parse_span(text) {
         Some(after) if !after.is_zero() && after <= GIVE_UP_MAX => {
             Ok(Some(after.as_millis() as u64))
@@ -186,7 +185,7 @@ fn give_up_after(text: &str) -> Result<Option<u64>, SubscriptionError> {
 }
 
 /// A duration of at most `max`, in milliseconds.
-pub(super) fn millis(name: &str, text: &str, max: Duration) -> Result<u32, SubscriptionError> {
+pub fn millis(name: &str, text: &str, max: Duration) -> Result<u32, Refused> {
     let duration = parse_span(text).filter(|duration| *duration <= max);
     let millis = duration.and_then(|duration| u32::try_from(duration.as_millis()).ok());
     millis.ok_or_else(|| {
@@ -199,9 +198,7 @@ pub(super) fn millis(name: &str, text: &str, max: Duration) -> Result<u32, Subsc
 }
 
 /// Validates extra headers. An error quotes no value, and no name that could be a whole header line.
-pub(super) fn extra_headers(
-    given: &BTreeMap<String, Secret>,
-) -> Result<HeaderMap, SubscriptionError> {
+pub fn extra_headers(given: &BTreeMap<String, Secret>) -> Result<HeaderMap, Refused> {
     let sizes = given.iter();
     let bytes: usize = sizes
         .map(|(name, value)| name.len() + value.expose().len())

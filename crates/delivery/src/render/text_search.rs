@@ -1,7 +1,7 @@
 //! The `text` filter: a case-insensitive substring search in a record's key, headers and value.
 
+use super::Decoded;
 use super::filter::Fields;
-use crate::Decoded;
 
 /// The text to look for, in lower case.
 #[derive(Debug)]

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::SubscriptionError;
+use super::Refused;
 use pilgrimage_api::v1::SubscriptionFilter;
 use pilgrimage_core::types::{Code, Secret, Timestamp};
 
 /// The cluster level that stores `filter` and `earlier_signing`. Release 6db1ad5 would ignore both.
-pub(super) const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 3;
 /// Most replaced secrets that sign at once. Each adds a signature to every request.
 const OVERLAPS: usize = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Secrets {
-    pub(super) url: Secret,
-    pub(super) headers: BTreeMap<String, Secret>,
+pub struct Secrets {
+    pub url: Secret,
+    pub headers: BTreeMap<String, Secret>,
     #[serde(default, skip_serializing_if = "is_empty")]
-    pub(super) filter: SubscriptionFilter,
-    pub(super) signing: Secret,
+    pub filter: SubscriptionFilter,
+    pub signing: Secret,
     /// The secret before the last rotation. The definition has its expiry.
     previous_signing: Option<Secret>,
     /// Those before it, each with its expiry.
@@ -27,12 +27,12 @@ pub(super) struct Secrets {
     earlier_signing: Vec<(Secret, Timestamp)>,
 }
 
-pub(super) fn is_empty(filter: &SubscriptionFilter) -> bool {
+pub fn is_empty(filter: &SubscriptionFilter) -> bool {
     *filter == SubscriptionFilter::default()
 }
 
 impl Secrets {
-    pub(super) fn new(signing: Secret) -> Self {
+    pub fn new(signing: Secret) -> Self {
         Self {
             url: "".into(),
             headers: BTreeMap::new(),
@@ -44,7 +44,7 @@ impl Secrets {
     }
 
     /// The replaced signing secrets with their expiries, newest first.
-    pub(super) fn replaced(&self, previous_expiry: Option<Timestamp>) -> Vec<(Secret, Timestamp)> {
+    pub fn replaced(&self, previous_expiry: Option<Timestamp>) -> Vec<(Secret, Timestamp)> {
         let previous = self.previous_signing.clone().zip(previous_expiry);
         previous
             .into_iter()
@@ -53,13 +53,13 @@ impl Secrets {
     }
 
     /// Replaces the signing secret. Earlier overlaps go on.
-    pub(super) fn rotate(
+    pub fn rotate(
         &mut self,
         secret: Secret,
         previous_expiry: Option<Timestamp>,
         now: Timestamp,
         level: u32,
-    ) -> Result<(), SubscriptionError> {
+    ) -> Result<(), Refused> {
         let mut earlier = self.replaced(previous_expiry);
         earlier.retain(|(_, expiry)| now < *expiry);
         let (max, limit) = match level {
@@ -79,7 +79,7 @@ impl Secrets {
                 "{limit}: rotate after {}, or with an overlap of 0s, which ends all overlaps",
                 expiry.rfc3339()
             );
-            return Err(SubscriptionError::Failed(Code::Conflict, detail));
+            return Err(Refused(Code::Conflict, detail));
         }
         self.earlier_signing = earlier;
         self.previous_signing = Some(std::mem::replace(&mut self.signing, secret));
@@ -87,7 +87,7 @@ impl Secrets {
     }
 
     /// Replaces the signing secret, and ends all overlaps.
-    pub(super) fn revoke(&mut self, secret: Secret) {
+    pub fn revoke(&mut self, secret: Secret) {
         (self.signing, self.previous_signing) = (secret, None);
         self.earlier_signing.clear();
     }

@@ -1,12 +1,11 @@
 //! Filters on a record's key, headers and value.
-#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
+use super::Decoded;
 use super::json_pointer;
 use super::text_search::TextSearch;
-use crate::Decoded;
 use pilgrimage_core::record::{Format, Record, RecordRef, check_json};
 
 /// Most headers and JSON values that a filter asks for.

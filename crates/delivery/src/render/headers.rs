@@ -12,7 +12,7 @@ use pilgrimage_core::types::limits;
 const ENCODED: AsciiSet = CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// An attribute as it goes into a header.
-pub(crate) fn attribute_out(value: &[u8]) -> String {
+pub fn attribute_out(value: &[u8]) -> String {
     percent_encode(value, &ENCODED).to_string()
 }
 

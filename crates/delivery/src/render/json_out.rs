@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use serde::Serialize;
 
-use crate::Decoded;
+use super::Decoded;
 use pilgrimage_api::v1::HEADER_VALUES;
 use pilgrimage_core::record::{Format, RecordRef, StoredRecord};
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
@@ -16,7 +16,7 @@ pub fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     let _ = serde_json::to_writer(out, value);
 }
 
-pub(crate) fn put_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+pub fn put_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let start = out.len();
     let room = base64::encoded_len(bytes.len(), true).unwrap_or(0);
     out.resize(start + room, 0);

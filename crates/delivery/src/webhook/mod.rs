@@ -1,0 +1,25 @@
+//! Webhooks: their settings and secrets, the address policy, signing, sending and pacing.
+
+mod address;
+pub mod backoff;
+pub mod lineup;
+pub mod pacing;
+pub mod secrets;
+pub mod sender;
+pub mod settings;
+pub mod signature;
+
+use self::sender::Outcome;
+use self::settings::Settings;
+use pilgrimage_core::types::{Code, InvalidName};
+
+/// Why a setting, URL or secret is not accepted.
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+pub struct Refused(pub Code, pub String);
+
+impl From<InvalidName> for Refused {
+    fn from(error: InvalidName) -> Self {
+        Self(Code::InvalidName, error.to_string())
+    }
+}
