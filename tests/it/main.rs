@@ -87,6 +87,7 @@ mod sdk_python;
 mod sdk_typescript;
 mod sharing;
 mod shell;
+mod sqs;
 mod start_times;
 mod streams;
 mod support;

@@ -1,4 +1,4 @@
-//! The same rules at every entrance: HTTP, Kafka, schedules and push.
+//! The same rules at every entrance: HTTP, Kafka, SQS, schedules and push.
 
 mod members;
 mod writes;
@@ -15,12 +15,14 @@ use crate::kafka_wire::client::{Connection, batch, produce, text};
 use crate::kafka_wire::kafka_address;
 use crate::kafka_wire::security::login;
 use crate::push::receiver::{Receiver, status};
+use crate::sqs::AccessKey;
 use crate::support::wait_until;
 
 #[derive(Debug, Clone, Copy)]
 enum Entrance {
     Http,
     Kafka,
+    Sqs,
     Schedule,
     Push,
 }
@@ -64,6 +66,7 @@ struct Flow<'a> {
     admin: &'a Caller,
     user: Caller,
     kafka: Connection,
+    access_key: AccessKey,
     receiver: &'a Receiver,
 }
 
@@ -76,6 +79,14 @@ impl Flow<'_> {
         let name = &self.name;
         let (path, settings) = match self.entrance {
             Entrance::Http | Entrance::Kafka => return,
+            Entrance::Sqs => {
+                return drop(
+                    self.admin
+                        .put(&format!("/v1/queues/{name}"), json!({}))
+                        .await
+                        .expect(201),
+                );
+            }
             Entrance::Schedule => (
                 "schedules",
                 json!({"topic": name, "record": {"value": Self::value()}, "every": "1s"}),
@@ -101,6 +112,15 @@ impl Flow<'_> {
                     .send(&produce(name, -1, batch(None, &[text(&value)])))
                     .await
             }
+            Entrance::Sqs => drop(
+                self.access_key
+                    .call(
+                        &self.user,
+                        "SendMessage",
+                        json!({"QueueUrl": name, "MessageBody": value}),
+                    )
+                    .await,
+            ),
             Entrance::Schedule => {}
             Entrance::Push => drop(self.admin.publish(name, &value).await.success()),
         }
@@ -127,7 +147,12 @@ impl Flow<'_> {
         wait_until(&format!("the denial of {}", self.name), || async {
             let log = self.admin.read("__audit").await.json();
             let mut events = log["records"].as_array().into_iter().flatten();
-            events.any(|it| it["value"]["event"] == "denied" && it.to_string().contains(&self.name))
+            events.any(|it| {
+                it["value"]["event"] == "denied"
+                    && [&self.name, &self.access_key.id]
+                        .iter()
+                        .any(|name| it.to_string().contains(*name))
+            })
         })
         .await;
     }
@@ -155,6 +180,7 @@ async fn check(
         admin,
         user,
         kafka,
+        access_key: AccessKey::create(admin, name).await,
         receiver,
     };
     flow.open().await;
@@ -162,6 +188,9 @@ async fn check(
     flow.passes(1).await;
 
     let removed = match change {
+        Change::RevokeKey if matches!(entrance, Entrance::Sqs) => {
+            format!("/v1/api-keys/{}", flow.access_key.id)
+        }
         Change::RevokeKey => key,
         Change::DeleteUser => format!("/v1/users/{name}"),
         Change::RemoveRight => right,
@@ -198,7 +227,7 @@ async fn check_quota(mut flow: Flow<'_>) {
 async fn a_change_of_keys_users_rights_or_quotas_reaches_every_entrance() {
     use {Change::*, Entrance::*};
     let ((server, address), receiver) = (start().await, Receiver::start(|_| status(200)));
-    let rows = [Http, Kafka, Schedule, Push].map(|entrance| {
+    let rows = [Http, Kafka, Sqs, Schedule, Push].map(|entrance| {
         [RevokeKey, DeleteUser, RemoveRight, LimitBytes]
             .map(|change| check(&server.admin, &address, &receiver, entrance, change))
     });

@@ -215,7 +215,7 @@ async fn permissions_hold_at_creation_and_while_it_runs_and_secrets_stay_hidden(
     }
 }
 
-fn metadata_has(storage: &Path, text: &str) -> bool {
+pub fn metadata_has(storage: &Path, text: &str) -> bool {
     let files = std::fs::read_dir(storage)
         .unwrap()
         .map(|entry| entry.unwrap().path());

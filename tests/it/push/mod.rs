@@ -1,6 +1,6 @@
 //! Push subscriptions, as real endpoints on loopback see them.
 
-mod access;
+pub(crate) mod access;
 mod cluster;
 mod delivery;
 mod failures;

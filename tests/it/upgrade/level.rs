@@ -55,6 +55,7 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     let hook = json!({"topics": ["plain"], "url": url, "give_up_after": "1h"});
     for (path, settings) in [
         ("/v1/queues/new", json!({"latest_per_key": true})),
+        ("/v1/queues/unlimited", json!({"max_deliveries": u32::MAX})),
         ("/v1/subscriptions/new", hook),
     ] {
         assert!(
@@ -66,6 +67,15 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
                 .contains("cluster level 4")
         );
     }
+    let refused = crate::sqs::AccessKey::default()
+        .call(&caller, "ListQueues", json!({}))
+        .await;
+    assert!(
+        refused
+            .expect(400)
+            .field("message")
+            .contains("cluster level 4")
+    );
     let jobs = nodes[0].client().queue_messages(&"jobs".parse().unwrap());
     let refused = jobs.delayed(1).await.unwrap_err().to_string();
     assert!(refused.contains("need cluster level 3"), "{refused}");
