@@ -171,6 +171,13 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
     browser.click("dialog button", Some("Revoke key")).await;
     browser.find(".notice-title", Some("No API keys yet")).await;
     assert_eq!(secured.publish(key, "revoked").await, 401);
+    browser.click("main button", Some("Create API key")).await;
+    browser.click("dialog option", Some("ada")).await;
+    browser.click("dialog option[value=sqs]", None).await;
+    submit(&browser, &[("name", "mailer")]).await;
+    browser.until("return /^AWS_ACCESS_KEY_ID=.+\\nAWS_SECRET/.test(document.querySelector('.secret pre')?.textContent)").await;
+    browser.click("dialog button", Some("Done")).await;
+    browser.find("td", Some("mailer (SQS)")).await;
 
     let stored = "return [document.cookie, localStorage.length, sessionStorage.length]";
     assert_eq!(browser.run(stored).await, json!(["", 0, 0]));
