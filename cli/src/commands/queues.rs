@@ -5,7 +5,7 @@ use pilgrimage::api::v1::{
     self, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueList, QueuePatch,
     QueueSummary, RedriveRequest, ReleaseWithReason,
 };
-use pilgrimage::types::{GroupName, TopicName};
+use pilgrimage::types::{GroupName, TopicName, limits};
 use serde::Serialize;
 
 use crate::commands::groups::{ResetArgs, moved};
