@@ -11,7 +11,9 @@ use futures_util::{StreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{
+    Error, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, PutMode, PutPayload,
+};
 
 use crate::link::{Link, TIMEOUT};
 use crate::options::Location;
@@ -145,6 +147,22 @@ impl Bucket {
         Ok(bytes)
     }
 
+    /// Starts to read a range part by part. None if that fails, or the store is a directory, where it saves nothing.
+    pub(crate) async fn download(&self, path: &str, range: Range<u64>) -> Option<Download<'_>> {
+        let (location, options) = (path.into(), GetOptions::new().with_range(Some(range)));
+        let found = self
+            .within(TIMEOUT, path, self.store.get_opts(&location, options))
+            .await;
+        match count("get", found).ok()?.payload {
+            GetResultPayload::Stream(body) => Some(Download {
+                link: &self.down,
+                body,
+                rest: Bytes::new(),
+            }),
+            GetResultPayload::File(..) => None,
+        }
+    }
+
     /// An object's size; none if it is missing.
     pub(crate) async fn size(&self, path: &str) -> Result<Option<u64>, StoreError> {
         let location = path.into();
@@ -261,6 +279,33 @@ fn is_unsupported(error: &Error) -> bool {
     matches!(error, Error::NotImplemented { .. })
         || has_status(error, 405)
         || (has_status(error, 400) && !error.to_string().contains("RequestTimeout"))
+}
+
+/// The body of a response that is being read.
+pub(crate) struct Download<'a> {
+    link: &'a Link,
+    body: stream::BoxStream<'static, Result<Bytes, Error>>,
+    rest: Bytes,
+}
+
+impl Download<'_> {
+    /// The next `len` bytes, in a buffer of their own. None after an error or a timeout.
+    pub(crate) async fn next(&mut self, len: u64) -> Option<Bytes> {
+        let size = (len <= MAX_BYTES).then_some(len as usize)?;
+        let read = async {
+            let mut part = Vec::with_capacity(size);
+            while part.len() < size {
+                if self.rest.is_empty() {
+                    self.rest = self.body.next().await.and_then(Result::ok).ok_or(())?;
+                }
+                part.extend_from_slice(&self.rest.split_to(self.rest.len().min(size - part.len())));
+            }
+            Ok::<_, ()>(part)
+        };
+        let part = self.link.transfer(len, read).await.ok()?.ok()?;
+        metrics::counter!(OBJECT_STORE_BYTES, "direction" => "down").increment(len);
+        Some(part.into())
+    }
 }
 
 fn count<T>(operation: &'static str, result: Result<T, StoreError>) -> Result<T, StoreError> {

@@ -15,6 +15,7 @@ mod link;
 mod manifest;
 mod names;
 mod options;
+mod read_ahead;
 mod reader;
 mod remote_log;
 mod repair;

@@ -8,9 +8,11 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use crate::bucket::Download;
 use crate::manifest::Manifest;
+use crate::read_ahead::{MIN_BLOCKS, RUN_BLOCKS, ReadAhead};
 use crate::{Bucket, StoreError, claim, envelope};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::OBJECT_STORE_CACHE_BYTES;
@@ -57,10 +59,36 @@ impl Weighter<Key, Item> for ByMemory {
 
 type Loading = Shared<BoxFuture<'static, Result<Item, StoreError>>>;
 
+/// An item to fetch, and the way to those who wait for it.
+struct Order {
+    key: Key,
+    piece: Option<Piece>,
+    reply: oneshot::Sender<Result<Item, StoreError>>,
+}
+
+impl Order {
+    fn new(key: Key, piece: Option<&Piece>) -> (Self, Loading) {
+        let (reply, loaded) = oneshot::channel();
+        let closing = |_| Err(StoreError::interrupted("the node is shutting down"));
+        (
+            Self {
+                key,
+                piece: piece.cloned(),
+                reply,
+            },
+            loaded
+                .map(move |sent| sent.unwrap_or_else(closing))
+                .boxed()
+                .shared(),
+        )
+    }
+}
+
 pub struct Reader {
     bucket: Bucket,
     cache: Cache<Key, Item, ByMemory>,
     loading: Cache<Key, Loading>,
+    pub(crate) read_ahead: ReadAhead,
     gets: Semaphore,
     pending: Arc<Semaphore>,
     tasks: Tasks,
@@ -87,6 +115,7 @@ impl Reader {
             bucket,
             cache,
             loading: Cache::new(2 * PENDING),
+            read_ahead: ReadAhead::new(cache_bytes),
             gets: Semaphore::new(GETS),
             pending: Arc::new(Semaphore::new(PENDING)),
             tasks,
@@ -112,14 +141,32 @@ impl Reader {
         }
     }
 
-    pub(crate) fn has(&self, piece: &Piece) -> bool {
-        self.cache.contains_key(&piece.key())
-    }
-
-    /// Starts to fetch a block, unless the store is busy.
-    pub(crate) fn prefetch(self: &Arc<Self>, piece: &Piece) {
-        if PENDING - GETS / 2 < self.pending.available_permits() && !self.has(piece) {
-            let _ = self.load(piece.key(), Some(piece));
+    /// Starts to fetch the blocks that follow a reader's, unless the store is busy. Adjacent ones share a request.
+    pub(crate) fn prefetch(self: &Arc<Self>, next: impl Iterator<Item = Piece>) {
+        let next = Vec::from_iter(next.enumerate());
+        let missing = Vec::from_iter(next.iter().filter(|(_, it)| {
+            !self.loading.contains_key(&it.key()) && !self.cache.contains_key(&it.key())
+        }));
+        let adjacent = missing.chunk_by(|(_, one), (_, other)| {
+            one.path == other.path && one.range.end == other.range.start
+        });
+        for run in adjacent.flat_map(|it| it.chunks(RUN_BLOCKS)) {
+            let distance = run[0].0;
+            let may_grow = MIN_BLOCKS <= distance
+                && run.len() < RUN_BLOCKS
+                && distance + run.len() == next.len();
+            if may_grow || self.pending.available_permits() <= PENDING - GETS / 2 {
+                return;
+            }
+            let Ok(permit) = self.pending.clone().try_acquire_owned() else {
+                return;
+            };
+            let orders = run.iter().map(|(_, piece)| {
+                let (order, loading) = Order::new(piece.key(), Some(piece));
+                self.loading.insert(piece.key(), loading);
+                order
+            });
+            self.start(orders.collect(), permit);
         }
     }
 
@@ -150,26 +197,68 @@ impl Reader {
             let permit = permit.or(Err(StoreError::Unavailable(
                 "too many reads are waiting".into(),
             )))?;
-            let (reply, loaded) = oneshot::channel();
-            let (reader, key, piece) = (self.clone(), key.clone(), piece.cloned());
-            self.tasks.spawn("object-read", async move {
-                let stop = reader.tasks.stopping();
-                let fetched = stop.run_until_cancelled(reader.fetch(&key.0, piece)).await;
-                if let Some(Ok(item)) = &fetched {
-                    reader.cache.insert(key.clone(), item.clone());
-                    metrics::gauge!(OBJECT_STORE_CACHE_BYTES).set(reader.cache.weight() as f64);
-                }
-                reader.loading.remove(&key);
-                drop((reply.send(fetched), permit));
-            });
-            let closing = || Err(StoreError::interrupted("the node is shutting down"));
-            let loaded = loaded.map(move |sent| sent.ok().flatten().unwrap_or_else(closing));
-            Ok(loaded.boxed().shared())
+            let (order, loading) = Order::new(key.clone(), piece);
+            self.start(vec![order], permit);
+            Ok(loading)
         })
     }
 
-    async fn fetch(&self, path: &str, piece: Option<Piece>) -> Result<Item, StoreError> {
+    fn start(self: &Arc<Self>, orders: Vec<Order>, permit: OwnedSemaphorePermit) {
+        let reader = self.clone();
+        self.tasks.spawn("object-read", async move {
+            reader
+                .tasks
+                .stopping()
+                .run_until_cancelled(reader.fetch_all(orders))
+                .await;
+            drop(permit);
+        });
+    }
+
+    /// Hands out each block as it arrives. If their shared request fails, each gets its own, and so its own error.
+    async fn fetch_all(&self, orders: Vec<Order>) {
         let _permit = self.gets.acquire().await;
+        let mut shared: Option<Download<'_>> = match &orders[..] {
+            [
+                Order {
+                    piece: Some(first), ..
+                },
+                ..,
+                Order {
+                    piece: Some(last), ..
+                },
+            ] => {
+                self.bucket
+                    .download(&first.path, first.range.start..last.range.end)
+                    .await
+            }
+            _ => None,
+        };
+        for Order { key, piece, reply } in orders {
+            let mut block = None;
+            if let Some((download, piece)) = shared.as_mut().zip(piece.as_ref()) {
+                block = download
+                    .next(piece.range.end - piece.range.start)
+                    .await
+                    .filter(|it| crc32c::crc32c(it) == piece.crc);
+            }
+            let fetched = match block {
+                Some(block) => Ok(Item::Block(block)),
+                None => {
+                    shared = None;
+                    self.fetch(&key.0, piece).await
+                }
+            };
+            if let Ok(item) = &fetched {
+                self.cache.insert(key.clone(), item.clone());
+                metrics::gauge!(OBJECT_STORE_CACHE_BYTES).set(self.cache.weight() as f64);
+            }
+            self.loading.remove(&key);
+            let _ = reply.send(fetched);
+        }
+    }
+
+    async fn fetch(&self, path: &str, piece: Option<Piece>) -> Result<Item, StoreError> {
         let range = piece.as_ref().map(|piece| piece.range.clone());
         let bytes = match self.bucket.get(path, range).await {
             // An unmounted directory lacks every object.

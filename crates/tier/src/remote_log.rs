@@ -14,9 +14,6 @@ use pilgrimage_core::tier::{Retention, Upload};
 use pilgrimage_core::types::{Offset, Timestamp};
 use pilgrimage_storage::KeySource;
 
-/// Blocks that are fetched ahead of a sequential reader.
-const PREFETCH: usize = 4;
-
 #[derive(Clone, Copy)]
 pub struct RemoteLog<'a> {
     pub reader: &'a Arc<Reader>,
@@ -60,18 +57,23 @@ impl RemoteLog<'_> {
             .first()
             .map_or(self.upload.end, |object| object.base);
         let blocks = objects.iter().flat_map(|object| self.blocks(object));
-        let mut blocks = blocks.skip_while(|(block, _)| block.end <= from);
-        let Some((block, piece)) = blocks.next().filter(|_| base <= from) else {
+        let blocks = blocks.scan(base, |end, (block, piece)| {
+            Some((std::mem::replace(end, block.end), block, piece))
+        });
+        let mut blocks = blocks.skip_while(|(_, block, _)| block.end <= from);
+        let Some((start, block, piece)) = blocks.next().filter(|_| base <= from) else {
             return Err(StoreError::Lost { end: base });
         };
-        if self.is_sequential(&list, from) {
-            let mut end = block.end;
-            for (next, piece) in blocks.take(PREFETCH) {
-                if std::mem::replace(&mut end, next.end) < offsets.end {
-                    self.reader.prefetch(&piece);
-                }
-            }
-        }
+        let depth = self
+            .reader
+            .read_ahead
+            .on_read(self.dir, start, block.end, block.len);
+        self.reader.prefetch(
+            blocks
+                .take(depth)
+                .take_while(|it| it.0 < offsets.end)
+                .map(|it| it.2),
+        );
         let bytes = self.open(block, &piece, self.reader.block(&piece).await?)?;
         batches_from(&bytes, from, max_bytes).ok_or(StoreError::Corrupt(piece.path))
     }
@@ -92,15 +94,6 @@ impl RemoteLog<'_> {
             let (path, crc) = (path.clone(), block.crc);
             (block, Piece { path, range, crc })
         })
-    }
-
-    /// Whether the block before the one at `from` was read recently.
-    fn is_sequential(&self, list: &Manifest, from: Offset) -> bool {
-        let started = list.objects.partition_point(|object| object.base <= from);
-        let near = &list.objects[started.saturating_sub(2)..started];
-        let blocks = near.iter().flat_map(|object| self.blocks(object));
-        let before = blocks.take_while(|(block, _)| block.end <= from).last();
-        before.is_some_and(|(_, piece)| self.reader.has(&piece))
     }
 
     fn open(&self, block: &Block, piece: &Piece, bytes: Bytes) -> Result<Bytes, StoreError> {

@@ -156,3 +156,65 @@ async fn objects_keep_their_append_times_and_later_ones_date_those_of_the_future
         assert_eq!(log.expired(retention, Offset(2)).await, Ok(Offset(expired)));
     }
 }
+
+#[tokio::test]
+async fn a_corrupt_block_does_not_fail_the_others_of_its_request() {
+    let (mut log, mut records, none) = (new_log(), Records::new(), Upload::default());
+    for _ in 0..8 {
+        append(
+            &mut log,
+            &mut records,
+            LeaderEpoch(1),
+            &["x".repeat(crate::writer::BLOCK_BYTES)],
+        );
+    }
+    let bucket = Bucket::new(Arc::new(InMemory::new()));
+    let reader = Reader::new(
+        bucket.clone(),
+        128 << 20,
+        pilgrimage_core::tasks::Tasks::new(),
+    );
+    let (source, shape) = (
+        LogSource::new(&log, &records),
+        Shape {
+            object_bytes: 64 << 20,
+            object_ms: 1000,
+            page_objects: 2,
+        },
+    );
+    let upload = Job {
+        mode: Mode::All,
+        ..source.job(remote(&reader, 1, &none), Offset::ZERO, shape)
+    }
+    .run(None)
+    .await
+    .unwrap();
+    let log = remote(&reader, 1, &upload);
+    let path = log.dir.path(&log.manifest().await.unwrap().objects[0].name);
+    let mut object = bucket.get(&path, None).await.unwrap().to_vec();
+    object[crate::writer::BLOCK_BYTES * 9 / 2] ^= 1;
+    bucket.put(&path, vec![object.into()]).await.unwrap();
+
+    let mut found = Records::new();
+    for at in 0..8 {
+        match log.read(Offset(at)..upload.end, usize::MAX).await {
+            Ok(batches) => _ = super::collect(batches, at, &mut found),
+            Err(error) => assert_eq!((at, error), (4, StoreError::Corrupt(path.clone()))),
+        }
+    }
+    records.remove(&4);
+    assert!(found == records);
+}
+
+#[tokio::test]
+async fn read_ahead_grows_with_a_sequential_reader_and_is_shared() {
+    let (reader, upload, _) = uploaded(None).await;
+    let (ahead, dir) = (
+        crate::read_ahead::ReadAhead::new(128 << 20),
+        remote(&reader, 1, &upload).dir,
+    );
+    let read = |at| ahead.on_read(dir, Offset(at), Offset(at + 1), 1 << 20);
+    assert_eq!([0, 0, 1, 1, 2, 3, 4].map(read), [0, 0, 4, 0, 4, 4, 6]);
+    assert_eq!((5..50).map(read).max(), Some(32));
+    assert_eq!((100..150).map(read).max(), Some(16));
+}
