@@ -73,7 +73,10 @@ impl Writer {
     /// The length of bytes or of an array; `None` is null. If it overflows, so does the frame, which is refused.
     pub(crate) fn length(&mut self, length: Option<usize>) {
         if self.flexible {
-            put_varint(&mut self.tail, length.map_or(0, |length| length as u64 + 1));
+            put_varint(
+                |byte| self.tail.extend([byte]),
+                length.map_or(0, |length| length as u64 + 1),
+            );
         } else {
             self.tail.put_i32(length.map_or(-1, |length| length as i32));
         }
@@ -129,10 +132,10 @@ impl Writer {
 
 /// Writes an unsigned variable-length integer.
 #[inline]
-pub(crate) fn put_varint(out: &mut impl Extend<u8>, mut value: u64) {
+pub(crate) fn put_varint(mut push: impl FnMut(u8), mut value: u64) {
     while 0x80 <= value {
-        out.extend([value as u8 | 0x80]);
+        push(value as u8 | 0x80);
         value >>= 7;
     }
-    out.extend([value as u8]);
+    push(value as u8);
 }

@@ -14,6 +14,7 @@ use pilgrimage_kafka_wire::{self as wire, BatchWriter, ErrorCode};
 const NULL_SUFFIX: &str = ";null";
 
 /// A produced record, whose bytes are slices of `buffer`.
+#[inline]
 pub(crate) fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, &'static str> {
     let headers = record.headers.take(HEADERS + 1);
     let headers = headers.map(|(name, value)| match value {
@@ -23,7 +24,10 @@ pub(crate) fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Rec
         }
         Some(value) => Ok((name.to_owned(), buffer.slice_ref(value))),
     });
-    let headers: Vec<_> = headers.collect::<Result<_, _>>()?;
+    let headers = match headers.len() {
+        0 => Vec::new(),
+        _ => headers.collect::<Result<_, _>>()?,
+    };
     if HEADERS < headers.len() {
         return Err("a record may have at most 65536 headers");
     }
@@ -37,6 +41,7 @@ pub(crate) fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Rec
 }
 
 /// Chooses as `/publish` does, except that a value never has to match its content type.
+#[inline]
 fn format_of(value: &[u8], headers: &[(String, Bytes)]) -> Format {
     // The schema registry's wire format starts with a zero byte, and is often valid UTF-8.
     let Some(text) = str::from_utf8(value)

@@ -143,6 +143,7 @@ impl Record {
     }
 
     /// Key + value + headers, in bytes: what `max_record_bytes` bounds.
+    #[inline]
     pub fn size(&self) -> usize {
         self.key.as_ref().map_or(0, Bytes::len)
             + self.value.as_ref().map_or(0, Bytes::len)
@@ -163,10 +164,12 @@ impl Record {
 
     /// As [`check`](Self::check), but with any headers, as Kafka clients may write them.
     #[doc(hidden)]
+    #[inline]
     pub fn check_with_any_headers(&self, max_record_bytes: u32) -> Result<(), InvalidRecord> {
         check_record(self.shape(), std::iter::empty(), max_record_bytes)
     }
 
+    #[inline]
     fn shape(&self) -> RecordShape<'_> {
         RecordShape {
             key: self.key.as_deref(),

@@ -1,6 +1,6 @@
 //! The records inside a batch.
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
 use super::{BatchError, Format, Record, StoredRecord, varint};
 use crate::types::{Offset, Timestamp};
@@ -17,7 +17,7 @@ pub(super) fn put_record(
 ) {
     scratch.clear();
     scratch.reserve(64);
-    scratch.put_u8(record.format as u8);
+    scratch.push(record.format as u8);
     varint::put(scratch, offset_delta.into());
     varint::put_signed(scratch, timestamp_delta);
     let key_len = record.key.as_ref().map_or(0, |key| key.len() as u64 + 1);
@@ -62,6 +62,7 @@ pub struct RecordRef<'a> {
 
 impl<'a> RecordRef<'a> {
     /// Names and values of the headers, in order.
+    #[inline]
     pub fn headers(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> + Clone + use<'a> {
         let mut rest = self.headers;
         // Taken apart once already when the record was parsed, so every step succeeds.
@@ -93,7 +94,7 @@ impl<'a> RecordRef<'a> {
     ) {
         let len = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as u64 + 1);
         scratch.clear();
-        scratch.put_u8(self.format as u8);
+        scratch.push(self.format as u8);
         varint::put(scratch, offset_delta);
         varint::put_signed(scratch, time_delta);
         varint::put(scratch, len(self.key));
@@ -178,6 +179,7 @@ impl<'a> Records<'a> {
         self
     }
 
+    #[inline]
     fn take_record(&mut self) -> Option<RecordRef<'a>> {
         let len = varint::take(&mut self.rest)?;
         let mut body = varint::take_bytes(&mut self.rest, len)?;
@@ -230,6 +232,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<RecordRef<'a>, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             return match self.rest {
@@ -241,10 +244,10 @@ impl<'a> Iterator for Records<'a> {
             };
         }
         self.left -= 1;
-        let record = self.take_record();
-        if record.is_none() {
+        let Some(record) = self.take_record() else {
             (self.left, self.rest) = (0, &[]);
-        }
-        Some(record.ok_or(BatchError::Malformed))
+            return Some(Err(BatchError::Malformed));
+        };
+        Some(Ok(record))
     }
 }

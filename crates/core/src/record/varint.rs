@@ -1,21 +1,26 @@
 //! LEB128 variable-length integers, zigzag for signed ones.
 
-use bytes::BufMut;
-
-pub(super) fn put(to: &mut impl BufMut, mut value: u64) {
+#[inline]
+pub(super) fn put(to: &mut Vec<u8>, mut value: u64) {
     while 0x80 <= value {
-        to.put_u8((value & 0x7f) as u8 | 0x80);
+        to.push((value & 0x7f) as u8 | 0x80);
         value >>= 7;
     }
-    to.put_u8(value as u8);
+    to.push(value as u8);
 }
 
-pub(super) fn put_signed(to: &mut impl BufMut, value: i64) {
+#[inline]
+pub(super) fn put_signed(to: &mut Vec<u8>, value: i64) {
     put(to, ((value << 1) ^ (value >> 63)) as u64);
 }
 
 /// Takes one integer off the front of `from`. `None`: cut short, or longer than 64 bits.
+#[inline]
 pub(super) fn take(from: &mut &[u8]) -> Option<u64> {
+    if let [byte @ ..0x80, rest @ ..] = *from {
+        *from = rest;
+        return Some((*byte).into());
+    }
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let (&byte, rest) = from.split_first()?;
@@ -32,12 +37,14 @@ pub(super) fn take(from: &mut &[u8]) -> Option<u64> {
     None
 }
 
+#[inline]
 pub(super) fn take_signed(from: &mut &[u8]) -> Option<i64> {
     let raw = take(from)?;
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
 /// A length that must fit what is left, as a slice of it.
+#[inline]
 pub(super) fn take_bytes<'a>(from: &mut &'a [u8], len: u64) -> Option<&'a [u8]> {
     let (bytes, rest) = from.split_at_checked(usize::try_from(len).ok()?)?;
     *from = rest;

@@ -62,7 +62,8 @@ impl Compression {
     }
 
     fn read(self, decoder: impl Read, limit: usize) -> Result<Vec<u8>, BatchError> {
-        let mut output = Vec::new();
+        // A client's default batch then needs no reallocation.
+        let mut output = Vec::with_capacity(limit.min(64 * 1024));
         let mut decoder = decoder.take((limit as u64).saturating_add(1));
         let size = decoder.read_to_end(&mut output);
         if limit < size.map_err(|error| self.invalid(error))? {

@@ -78,6 +78,7 @@ pub struct RecordIter<'a> {
 }
 
 impl<'a> RecordIter<'a> {
+    #[inline]
     fn read(&mut self) -> Result<Record<'a>, BatchError> {
         let (index, count) = (self.index, self.records.count);
         let malformed = |cause| BatchError::Record(index, cause);
@@ -92,6 +93,7 @@ impl<'a> RecordIter<'a> {
         Ok(record)
     }
 
+    #[inline]
     fn read_fields(&self, rest: &mut &'a [u8]) -> Result<Record<'a>, Malformed> {
         let batch = self.records;
         let _attributes = take(rest, 1)?;
@@ -118,6 +120,7 @@ impl<'a> RecordIter<'a> {
 impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<Record<'a>, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.index == self.records.count {
             return None;
@@ -141,6 +144,7 @@ pub struct Headers<'a> {
 impl<'a> Iterator for Headers<'a> {
     type Item = Header<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.count = self.count.checked_sub(1)?;
         header(&mut self.rest).ok()
@@ -165,12 +169,14 @@ fn signed(rest: &mut &[u8], bits: u32) -> Result<i64, Malformed> {
     Ok((value >> 1) as i64 ^ -((value & 1) as i64))
 }
 
+#[inline]
 fn take<'a>(rest: &mut &'a [u8], needed: usize) -> Result<&'a [u8], Malformed> {
     let remaining = rest.len();
     rest.split_off(..needed)
         .ok_or(Malformed::Truncated { needed, remaining })
 }
 
+#[inline]
 fn nullable<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
     match signed(rest, i32::BITS)? {
         -1 => Ok(None),
@@ -179,6 +185,7 @@ fn nullable<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
     }
 }
 
+#[inline]
 fn required<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     nullable(rest)?.ok_or(Malformed::Null)
 }

@@ -61,6 +61,7 @@ impl OpenBatch {
         }
     }
 
+    #[inline]
     fn reaches(&self, offset: i64) -> bool {
         offset - self.base_offset <= MAX_OFFSET_DELTA
     }
@@ -115,6 +116,7 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Appends a record unless the whole buffer would then exceed `max_len` bytes, and returns whether it did.
+    #[inline]
     pub fn push_within<'h, H>(
         &mut self,
         record: Record<'_, H>,
@@ -155,10 +157,10 @@ impl<'a> BatchWriter<'a> {
 
         if continued.is_none() {
             self.close();
+            self.out.resize(start, 0);
         }
         let out = &mut *self.out;
         out.reserve(end - out.len());
-        out.resize(start, 0);
         put_signed(out, size as i64);
         out.push(0);
         put_signed(out, timestamp_delta);
@@ -277,7 +279,7 @@ fn nullable_len(bytes: Option<&[u8]>) -> usize {
 
 #[inline]
 fn put_signed(out: &mut Vec<u8>, value: i64) {
-    put_varint(out, zigzag(value));
+    put_varint(|byte| out.push(byte), zigzag(value));
 }
 
 #[inline]

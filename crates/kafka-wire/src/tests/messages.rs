@@ -179,7 +179,7 @@ fn the_element_budget_spans_all_arrays_of_a_request() {
 fn long_strings_are_refused_in_both_directions() {
     let len = STRING_BYTES + 1;
     let mut frame = hex("000a 0003 00000007 ffff 00").to_vec();
-    put_varint(&mut frame, len as u64 + 1);
+    put_varint(|byte| frame.extend([byte]), len as u64 + 1);
     frame.put_bytes(b'a', len + 2);
     let field = "FindCoordinatorRequest.key";
     assert_eq!(refusal(frame), (field, Malformed::LongString(len)));

@@ -12,7 +12,7 @@ use crate::admit::BRIEF_DELAY;
 use crate::epochs;
 use crate::error::Failure;
 use crate::frames::Closed;
-use crate::limits::{FETCH_BYTES, FETCH_WAIT, INLINE_BYTES, SHORTAGE_TIMEOUT};
+use crate::limits::{FETCH_BYTES, FETCH_WAIT, SHORTAGE_TIMEOUT};
 use crate::records::{Excerpt, Written};
 use pilgrimage_broker::LedPartition;
 use pilgrimage_broker::budget::{
@@ -27,6 +27,9 @@ use pilgrimage_kafka_wire::messages::{
 
 /// Clients of earlier versions, such as kafka-go and kafka-python 2.0, rewind or crash on a batch without records.
 const EMPTY_BATCH_VERSION: i16 = 11;
+
+/// What clients fetch of a partition by default. So much is converted without a second trip to a blocking thread.
+const INLINE_FETCH_BYTES: usize = 1024 * 1024;
 
 /// One partition, and what has been read of it.
 struct Cursor {
@@ -279,7 +282,7 @@ impl Cursor {
     }
 
     async fn write(&mut self, excerpt: Excerpt) -> Result<Written, Failure> {
-        if excerpt.unpacked_len() <= INLINE_BYTES {
+        if excerpt.unpacked_len() <= INLINE_FETCH_BYTES {
             return excerpt.write(&mut self.batches);
         }
         let mut batches = std::mem::take(&mut self.batches);

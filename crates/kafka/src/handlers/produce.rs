@@ -241,7 +241,7 @@ impl Intake<'_> {
             return self.decompress(partition, sent, origin, rules).await;
         }
         match sent.payload.len() <= INLINE_BYTES {
-            true => build(partition, &sent, &origin, rules),
+            true => build(partition, &sent.records(INLINE_BYTES)?, &origin, rules),
             false => build_blocking(partition, sent, origin, rules).await,
         }
     }
@@ -268,7 +268,12 @@ impl Intake<'_> {
         // One that fails may have cost as much as the largest.
         self.decompressed += limits::BATCH_BYTES;
         let sent_len = sent.payload.len();
-        let batch = build_blocking(partition, sent, origin, rules).await?;
+        // A small batch takes less time than the way to another thread and back.
+        let small = (sent_len <= INLINE_BYTES).then(|| sent.records(4 * INLINE_BYTES));
+        let batch = match small {
+            Some(Ok(records)) => build(partition, &records, &origin, rules)?,
+            _ => build_blocking(partition, sent, origin, rules).await?,
+        };
         let growth = batch.bytes().len().saturating_sub(sent_len);
         if let Some(user) = self.call.user() {
             user.count_written((batch.header.unpacked_len as usize).saturating_sub(sent_len));
@@ -308,17 +313,24 @@ async fn build_blocking(
     rules: RecordRules,
 ) -> Result<Batch, Failure> {
     let partition = partition.clone();
-    let built = tokio::task::spawn_blocking(move || build(&partition, &sent, &origin, rules)).await;
+    let built = tokio::task::spawn_blocking(move || {
+        build(
+            &partition,
+            &sent.records(limits::BATCH_BYTES)?,
+            &origin,
+            rules,
+        )
+    })
+    .await;
     built.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))?
 }
 
 fn build(
     partition: &LedPartition,
-    sent: &wire::Batch,
+    records: &wire::Records,
     origin: &Origin,
     rules: RecordRules,
 ) -> Result<Batch, Failure> {
-    let records = sent.records(limits::BATCH_BYTES)?;
     // Without the batch's base timestamp, which kafkajs sets again when it retries.
     let fingerprint = || {
         let mut sum = Fingerprint::default();
