@@ -10,6 +10,7 @@ use subtle::ConstantTimeEq;
 use uuid::Uuid;
 
 use super::credential::Proof;
+pub use super::key_record::{KeyRecord, SigningSecret};
 use super::rights::{ADMIN, Rights, Subject, role_rules};
 use super::scram::Verifiers;
 use super::{AclRule, AuthError, Quota, names};
@@ -47,38 +48,6 @@ pub struct UserRecord {
     pub epoch: Uuid,
     /// Logged-out sessions, until they expire.
     revoked: BTreeMap<Uuid, Timestamp>,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub struct KeyRecord {
-    pub user: String,
-    pub name: String,
-    /// See [`key_hash`].
-    pub hash: String,
-    pub created_at: Timestamp,
-    pub expires_at: Option<Timestamp>,
-    /// Salted with the key's id. None for a key that was created below cluster level 3.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub scram: Option<Verifiers>,
-    /// Only an access key has it, and then no `hash`. From cluster level 4.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub signing: Option<SigningSecret>,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SigningSecret {
-    Plain(Secret),
-    Encrypted(String),
-}
-
-impl KeyRecord {
-    pub fn proof(&self, id: &str) -> Proof {
-        Proof::ApiKey {
-            id: id.to_owned(),
-            expires_at: self.expires_at,
-        }
-    }
 }
 
 /// The fields of a user that a change sets.

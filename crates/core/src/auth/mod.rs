@@ -9,6 +9,7 @@ pub mod directory;
 mod error;
 pub mod guard;
 mod jwt_crypto;
+mod key_record;
 pub mod names;
 mod quota;
 mod rights;
