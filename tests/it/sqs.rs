@@ -145,6 +145,8 @@ async fn deduplication_and_retention_end_on_time_across_restarts() {
             .expect(200);
         assert_eq!(http.read("q.fifo").await.values(), stored);
         wait_until(&format!("{received} at {offset}"), || async {
+            // After a late start, deletion by age is on hold.
+            Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
             let reply = key
                 .call(
                     &http,
