@@ -15,7 +15,7 @@ const METHODS = { password: "HTTP Basic authentication", api_key: "an API key", 
  * @param {(reason: string, after?: { loggedOut: boolean }) => void} ended Called when the user has ended the session.
  * @returns {HTMLElement[]}
  */
-export function accountMenu({ name, roles, method, expires_at: expires }, ended) {
+export function accountMenu({ name, display_name: shown = name, missing_claim: claim, roles, method, expires_at: expires }, ended) {
   function changePassword() {
     menu.hidePopover();
     changePasswordDialog(name, () => ended("Your password has been changed. Log in with the new one."));
@@ -27,11 +27,13 @@ export function accountMenu({ name, roles, method, expires_at: expires }, ended)
     });
   }
 
-  const opener = button(name, { icon: "user", kind: "quiet", popovertarget: "account-menu", "aria-label": `Account of ${name}` });
+  const opener = button(shown, { icon: "user", kind: "quiet", popovertarget: "account-menu", "aria-label": `Account of ${shown}` });
   const menu = h("div", { id: "account-menu", class: "menu", popover: true },
     h("div", { class: "menu-head" },
-      h("p", { class: "strong" }, name),
+      h("p", { class: "strong" }, shown),
+      shown !== name && h("p", { class: "hint" }, name),
       h("p", { class: "hint" }, roles.length === 0 ? "No roles" : `Roles: ${roles.join(", ")}`),
+      claim !== undefined && h("p", { class: "hint" }, `The identity provider sent no “${claim}” claim`),
       method !== "session" && h("p", { class: "hint" }, `Authenticated by ${METHODS[method] ?? method}`),
       expires !== undefined && h("p", { class: "hint" }, `Expires ${time(Date.parse(expires)).slice(0, 16)}`)),
     usesPassword() && button("Change password", { icon: "key", kind: "quiet", onclick: changePassword }),

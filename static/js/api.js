@@ -56,7 +56,8 @@ export async function request(method, path, { query, body, headers: extra, signa
     if (value !== undefined && value !== null && value !== "") wanted.set(name, value);
   }
   const address = wanted.size === 0 ? path : `${path}?${wanted}`;
-  const headers = { Accept: "application/json", "Pilgrimage-Values": "exact", ...extra };
+  // A proxy may add an Authorization header of its own.
+  const headers = { Accept: "application/json", "Pilgrimage-Values": "exact", "Pilgrimage-Prefer-Session": "true", ...extra };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   let response;
   try {
@@ -69,7 +70,7 @@ export async function request(method, path, { query, body, headers: extra, signa
   const error = await problemOf(response);
   // A late 401 for an earlier session must not end the current one.
   if (error.status === 401 && caller === user()) unauthorized();
-  error.denied = error.status === 403 && !isAnonymous();
+  error.denied = error.status === 403 && error.code !== "origin_not_allowed" && !isAnonymous();
   if (error.denied && method === "GET" && signal) denials.set(signal, (denials.get(signal) ?? new Map()).set(path, error));
   throw error;
 }

@@ -1,11 +1,11 @@
-// The overview's lists of unfinished work: the largest lags, dead letters, and subscriptions that do not deliver.
+// The overview's lists of unfinished work: the largest lags, and dead letters.
 
 import * as api from "./api.js";
-import { gauge, h, painted, poll, setText, table } from "./dom.js";
-import { findingsList } from "./findings.js";
-import { count, plural } from "./format.js";
+import { gauge, h, painted, poll, setText, stateDot, table } from "./dom.js";
+import { count } from "./format.js";
 import { groupId } from "./group_id.js";
-import { groupHref, redriveGroup } from "./groups.js";
+import { groupHref, isShown } from "./groups.js";
+import { loadHealth, statusOf } from "./health.js";
 import { reasonsOf, waitingCount, waitingIn } from "./letters.js";
 import { follow, queueHref } from "./queues.js";
 import * as subscriptionApi from "./subscription_api.js";
@@ -45,27 +45,17 @@ function listCard(title, columns) {
 }
 
 /**
- * A finding for a subscription that does not deliver.
- * @param {subscriptionApi.Subscription} subscription
- */
-function findingOf({ name, state, backlog }) {
-  if (state !== "probing" && state !== "paused") return [];
-  const what = state === "paused" ? `subscription ${name} is paused` : `the endpoint of subscription ${name} is failing`;
-  const waiting = backlog ? `, with a backlog of ${plural(backlog, "record")}` : "";
-  return [{ severity: state === "paused" ? "warning" : "critical", text: what + waiting, link: [`Subscription ${name}`, subscriptionHref(name)] }];
-}
-
-/**
- * The two cards, and the `findings` about subscriptions. `start` begins to poll.
+ * The two cards. `start` begins to poll.
  * @param {AbortSignal} signal
  */
 export function backlogCards(signal) {
   let largest = 0;
-  const findings = findingsList({ quiet: true });
-  findings.element.setAttribute("aria-label", "Health of subscriptions");
-  const consumer = { label: "Consumer", align: "main", node: (/** @type {Lag | Letters} */ row) => [h("a", { href: row.href }, row.name), h("span", { class: "badge" }, row.kind)] };
+  /** @type {Awaited<ReturnType<typeof loadHealth>>} */
+  let healthOf;
+  const consumer = { label: "Consumer", align: "main", node: (/** @type {Lag | Letters} */ row) => [h("a", { href: row.href }, row.kind === "group" ? groupId(row.name) : row.name), h("span", { class: "badge" }, row.kind)] };
   const lags = listCard("Largest lags", [
     consumer,
+    { label: "Health", align: "wrap", paint: painted(() => stateDot((/** @type {Lag} */ row) => statusOf(healthOf(row.kind, row.name)))) },
     { label: "Lag", align: "end", paint: painted(() => gauge((/** @type {Lag} */ row) => row.lag, () => largest)) },
   ]);
   const dead = listCard("Dead letters", [
@@ -92,17 +82,16 @@ export function backlogCards(signal) {
     try {
       /** @type {[any, any, subscriptionApi.Subscription[]]} */
       const [{ groups, missing }, { queues, missing: missingQueues }, subscriptions] = await Promise.all([api.groups(signal), api.queues(signal), subscriptionApi.list(signal)]);
-      findings.update(subscriptions.flatMap(findingOf).sort((a, b) => a.severity.localeCompare(b.severity)).slice(0, MAX_ROWS));
+      healthOf = await loadHealth(signal);
       const incomplete = missing ?? missingQueues;
       const warning = incomplete === undefined ? "" : `The list may be incomplete: ${incomplete}`;
-      const internal = new Set(queues.map((/** @type {Queue} */ { queue }) => redriveGroup(queue)));
       /** @type {Lag[]} */
       const all = [
-        ...groups.map((/** @type {{ group: string, lag: number }} */ { group, lag }) => ({ name: groupId(group), href: groupHref(group), kind: "group", lag })),
+        ...groups.filter(isShown).map((/** @type {{ group: string, lag: number }} */ { group, lag }) => ({ name: group, href: groupHref(group), kind: "group", lag })),
         ...queues.map((/** @type {Queue} */ { queue, ready, in_flight }) => ({ name: queue, href: queueHref(queue), kind: "queue", lag: ready + in_flight })),
         ...subscriptions.map(({ name, backlog = 0, counts }) => ({ name, href: subscriptionHref(name), kind: "subscription", lag: backlog - (counts?.delayed ?? 0) })),
       ];
-      const behind = all.filter(({ name, lag }) => lag !== 0 && !internal.has(name)).sort((a, b) => b.lag - a.lag);
+      const behind = all.filter(({ lag }) => lag !== 0).sort((a, b) => b.lag - a.lag);
       largest = behind[0]?.lag ?? 0;
       lags.update(behind, warning || (behind.length === 0 ? "No consumer group, queue or subscription has a lag." : ""));
 
@@ -120,5 +109,5 @@ export function backlogCards(signal) {
       for (const card of [lags, dead]) card.update([], `Could not be loaded: ${/** @type {Error} */ (error).message}`);
     }
   }
-  return { element: h("div", { class: "grid-2" }, lags.element, dead.element), findings: findings.element, start: () => poll(signal, POLL_MS, load) };
+  return { element: h("div", { class: "grid-2" }, lags.element, dead.element), start: () => poll(signal, POLL_MS, load) };
 }

@@ -6,6 +6,7 @@ import { bars } from "./bars.js";
 import { failure, h, painted, poll, setText, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, percent, plural, span } from "./format.js";
+import { withConsumerLink } from "./health.js";
 import { transactionsSection } from "./kafka_transactions.js";
 import { clusterLevels } from "./level.js";
 import { retentionHold } from "./retention_hold.js";
@@ -112,7 +113,7 @@ export function cluster(root, signal) {
     const reports = known.flatMap((node) => node.report ?? []);
     const led = found.controller === null ? "no controller" : `controller ${found.controller}`;
     setText(subtitle, `${plural(known.length, "node")}, ${led} in term ${count(found.term)}, seen from ${found.node}`);
-    health.update(found.findings);
+    health.update(found.findings.map(withConsumerLink));
     tiles.Nodes.set(count(known.length), live.length === known.length ? "all active" : `${count(live.length)} active`);
     const { total, without_leader, under_replicated } = found.partitions;
     tiles.Partitions.set(count(total), without_leader === 0 ? "all have a leader" : `${count(without_leader)} without a leader`);

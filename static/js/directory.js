@@ -4,6 +4,7 @@
 import { linkSearch } from "./address.js";
 import { button, failure, h, noneVisible, notice, painted, poll, setText, stateDot, table } from "./dom.js";
 import { count, plural } from "./format.js";
+import { hasHealth, loadHealth, statusOf } from "./health.js";
 import { isAdmin } from "./session.js";
 
 const PAGE = 50;
@@ -25,13 +26,15 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
   const known = new Map();
   let names = [];
   let summaries;
+  let healthOf = null;
   let limit = PAGE;
 
   const empty = isAdmin() ? nothing : noneVisible(noun);
   const none = notice("empty", `No ${noun} matches the search`, "The search is case-sensitive.");
-  const state = ({ found }) => {
-    if (found === undefined) return { state: "unknown", text: "…" };
-    return found === null ? { state: "down", text: "Could not be read" } : stateOf(found);
+  const state = ({ name, found }) => {
+    if (found === null) return { state: "down", text: "Could not be read" };
+    const activity = found === undefined ? { state: "unknown", text: "…" } : stateOf(found);
+    return healthOf ? statusOf(healthOf(noun, name), activity) : activity;
   };
   const rows = table(title, [
     { label: "Name", align: "main", sort: ({ name }) => name, node: ({ name }) => h("a", { class: "strong", href: href(name) }, label(name)) },
@@ -46,7 +49,7 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
     const found = matching();
     const shown = found.slice(0, limit);
     rows.update(shown);
-    const inNeed = shown.filter((row) => ["degraded", "down"].includes(state(row).state)).length;
+    const inNeed = found.filter((row) => ["degraded", "down"].includes(state(row).state)).length;
     const attention = inNeed === 0 ? "" : `, ${count(inNeed)} ${inNeed === 1 ? "needs" : "need"} attention`;
     setText(summary, `${plural(found.length, noun)}${attention}`);
     const wanted = names.length === 0 ? empty : found.length === 0 ? none : card;
@@ -57,12 +60,15 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
 
   async function load() {
     try {
-      const listed = await list();
+      const [listed, health] = await Promise.all([list(), hasHealth(noun) && loadHealth(signal, { kind: noun })]);
+      healthOf = health;
       ({ names, summaries } = listed);
       errors.replaceChildren(...(listed.missing === undefined ? [] : [notice("warning", "The list may be incomplete", listed.missing)]));
     } catch (error) {
       if (signal.aborted) return;
       errors.replaceChildren(notice("error", `The ${noun}s could not be read`, error.message));
+      healthOf &&= () => undefined;
+      paint();
       setText(summary, names.length === 0 ? "" : "Showing the last known state");
       if (body.firstChild !== card) body.replaceChildren();
       return;
@@ -94,28 +100,30 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
 }
 
 /**
- * Fills the page of one. `load()` asks about it, shows that in the `body`, and answers what `stateOf`
- * has words for. Gives a function that does so at once.
+ * Fills the page of one. `load(health)` asks about it, shows that in the `body`, and answers what `stateOf`
+ * has words for. Gives a function that does so at once. `label` is shown for the name.
  */
-export function single(root, signal, { title, noun, name, stateOf, buttons, body, load }) {
-  const state = stateDot(stateOf);
+export function single(root, signal, { title, noun, name, label = name, stateOf, buttons, body, load }) {
+  const state = stateDot((status) => status);
   const actions = h("div", { class: "row" }, buttons);
   const errors = h("div", {}, notice("loading", `Loading the ${noun}`));
   const show = (wanted) => { for (const part of [state.element, actions, body]) part.hidden = !wanted; };
   show(false);
   root.append(
     h("div", { class: "page-head" },
-      h("div", {}, h("p", { class: "crumbs" }, h("a", { href: `#/${noun}s` }, title)), h("h1", { tabindex: "-1", class: "name" }, name), state.element),
+      h("div", {}, h("p", { class: "crumbs" }, h("a", { href: `#/${noun}s` }, title)), h("h1", { tabindex: "-1", class: "name" }, label), state.element),
       actions),
     errors, body);
 
   async function refresh() {
     try {
-      state.set(await load());
+      const health = (await loadHealth(signal, { kind: noun, name }))(noun, name);
+      state.set(statusOf(health, stateOf(await load(health))));
       errors.replaceChildren();
       show(true);
     } catch (error) {
       if (signal.aborted) return;
+      state.set(statusOf(undefined));
       const missing = error.code === "group_not_found";
       if (missing || error.denied) show(false);
       errors.replaceChildren(missing

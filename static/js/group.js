@@ -147,7 +147,7 @@ export function group(root, signal, name) {
     }));
     const total = steps.total();
     // Early rates are rough, and what stands still is never caught up.
-    const steady = total !== null && 10 < total.seconds && findings.every((one) => one.brief === undefined);
+    const steady = total !== null && 10 < total.seconds && findings.every((one) => one.state === undefined);
     const ahead = steady ? total.finished - total.arrived : 0;
     const unknown = found.offsets.some((at) => at.lag === undefined);
     tiles.Lag.set(lagOf(found, amount), unknown ? "some leaders do not respond" : found.lag === 0 ? "caught up" : 0 < ahead ? `catches up in ${span((1000 * found.lag) / ahead)}` : "");
@@ -172,19 +172,19 @@ export function group(root, signal, name) {
   const load = single(root, signal, {
     title: "Consumer groups",
     noun: "group",
-    name: groupId(name),
+    name,
+    label: groupId(name),
     stateOf: groupStateOf,
     buttons: [
       setOffsets,
       may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this group", onclick: remove }),
     ],
     body,
-    async load() {
+    async load(report) {
       found = await api.group(name, signal);
       learn(found, steps);
-      const findings = groupFindings(found, steps, ageOf);
-      paint(findings);
-      return { group: found, findings };
+      paint(groupFindings(found, report, ageOf));
+      return { group: found };
     },
   });
 }

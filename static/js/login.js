@@ -14,7 +14,7 @@ import { isOffered, startSignOn } from "./sign_on.js";
 export function newIdentity() {
   return api.identity().catch((error) => {
     if (error.status !== 401) return null;
-    throw new Error("The browser did not keep the session cookie. Allow cookies for this site, and use HTTPS unless the node is on this machine.");
+    throw new Error("The browser did not keep the session cookie. Allow cookies for this site, and use HTTPS unless the node is on this machine. A proxy must forward the Cookie header.");
   });
 }
 
@@ -28,6 +28,7 @@ async function logIn(username, password) {
   if (username.value.trim() === "") throw new FormError("Enter your username.", username);
   if (password.value === "") throw new FormError("Enter your password.", password);
   await api.login(username.value.trim(), password.value).catch((error) => {
+    if (error.status === 401 && error.code !== "forbidden") throw new Error("A proxy in front of the node refused the request. Reload the page, and log in to the proxy first.");
     if (error.status === 401) {
       password.value = "";
       throw new Error("The username or password is wrong.");

@@ -118,7 +118,9 @@ function switchUser(identity) {
   document.getElementById("account").replaceChildren(...(authenticated ? accountMenu(identity, showLogin) : []));
   const noRights = document.getElementById("no-rights");
   noRights.hidden = !hasNoRights();
-  const remedy = usesOidc() ? "Ask an administrator for a role at the identity provider, then log in again." : "Ask an administrator for a role.";
+  const remedy = identity?.missing_claim
+    ? `The identity provider sent no “${identity.missing_claim}” claim. Ask an administrator to check your roles there, and the node's oidc_roles_claim and oidc_scopes.`
+    : usesOidc() ? "Ask an administrator for a role at the identity provider, then log in again." : "Ask an administrator for a role.";
   setText(noRights, hasNoRights() ? `You are logged in as ${identity.name}, but have no role or ACL that gives access. ${remedy}` : "");
 }
 

@@ -7,6 +7,7 @@ import { nodesTable } from "./cluster.js";
 import { curlHint, failure, h, notice, poll, setText, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, bytes, compact, count, percent, plural, span, time } from "./format.js";
+import { withConsumerLink } from "./health.js";
 import { HOUR, loadRecorder, totalLoad } from "./history.js";
 import { kafkaSection } from "./kafka.js";
 import { meter } from "./meter.js";
@@ -103,7 +104,7 @@ export function overview(root, signal) {
 
   // Hidden until it is known that the user may see it.
   const body = h("div", { hidden: !isAdmin() },
-    errors, findings.element, backlog.findings, welcome,
+    errors, findings.element, welcome,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2" }, charts.slice(0, 2).map((one) => one.element)),
     partial,
@@ -133,7 +134,7 @@ export function overview(root, signal) {
     errors.replaceChildren();
     const controller = cluster.controller === null ? "no controller" : `controller ${cluster.controller}`;
     setText(subtitle, `Cluster of ${plural(cluster.nodes.length, "node")}, ${controller}`);
-    findings.update(cluster.findings);
+    findings.update(cluster.findings.map(withConsumerLink));
     setHealth(...healthOf(cluster));
     const silent = cluster.nodes.filter((node) => !node.report).map((node) => node.id);
     tiles.Nodes.set(count(cluster.nodes.length), silent.length === 0 ? "all online" : `${count(silent.length)} not responding`);

@@ -3,17 +3,6 @@
 /** Rates are taken over so long: what is finished is committed in steps. */
 const WINDOW_MS = 20_000;
 
-/** Tells for how many milliseconds a value has been the same. */
-export function unchanged() {
-  let last;
-  let since = 0;
-  return (value) => {
-    if (value !== last) since = performance.now();
-    last = value;
-    return performance.now() - since;
-  };
-}
-
 /** Follows places in logs. */
 export function pace() {
   let places = new Map();
@@ -29,16 +18,13 @@ export function pace() {
     learn(rows) {
       const at = performance.now();
       places = new Map(rows.map(({ key, done, end }) => {
-        const { samples, since } = places.get(key) ?? { samples: [], since: at };
+        const { samples } = places.get(key) ?? { samples: [] };
         const last = samples.at(-1);
-        // Whoever had nothing to do did not stand still, and whoever was set back begins anew.
-        const waited = last !== undefined && last.done === done && last.done < last.end;
+        // A reset of the offset restarts the window.
         const kept = last === undefined || done < last.done ? [] : samples.filter((sample) => at - sample.at < WINDOW_MS);
-        return [key, { samples: [...kept, { at, done, end }], since: waited ? since : at }];
+        return [key, { samples: [...kept, { at, done, end }] }];
       }));
     },
-    /** Milliseconds for which nothing was finished although there was something. */
-    still: (key) => (places.has(key) ? performance.now() - places.get(key).since : 0),
     /** Records that were finished and that came, per second; `null` until that is known. */
     rates: (key) => (places.has(key) ? rates(key) : null),
     /** The same of all places together. */

@@ -82,13 +82,13 @@ export function queue(root, signal, name) {
   }
 
   let settled = null;
-  function paint() {
+  function paint(report) {
     const { queue: now, box } = found;
     const mayOnTopics = (operation) => now.topics.every((topic) => may(operation, "topic", topic));
     const mayRedrive = mayAlter && mayOnTopics("write");
     setOffsets.hidden = !(mayAlter && mayOnTopics("read"));
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
-    health.update(queueFindings(found).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
+    health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
     tiles["In flight"].set(amount(now.counts.in_flight), "not yet acknowledged");
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
@@ -119,9 +119,9 @@ export function queue(root, signal, name) {
       may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
     ],
     body,
-    async load() {
+    async load(report) {
       found = await look(signal);
-      paint();
+      paint(report);
       return found;
     },
   });

@@ -5,74 +5,47 @@ import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
-import { count, exactSpan, parseSpan, plural, span } from "./format.js";
+import { count, exactSpan, parseSpan, plural } from "./format.js";
 import { placeOf } from "./groups.js";
+import { healthFindings } from "./health.js";
 import { letterBox, reasonsOf, waitingCount, waitingIn } from "./letters.js";
-import { unchanged } from "./pace.js";
 import { curl, mayAny } from "./session.js";
 import { facts, readCount, settingsForm } from "./settings.js";
-
-/** A queue of which nobody takes a message for so long waits for consumers. */
-const IDLE_MS = 8_000;
-/** Consumers that finish nothing for so long are worth a word. */
-const SLOW_MS = 60_000;
 
 /** Where the page of a queue is. */
 export const queueHref = (name) => `#/queues/${encodeURIComponent(name)}`;
 
-/** Follows a queue: `still` is for how long its consumers have done nothing. */
+/** Follows a queue and its dead letters. */
 export function follow(name) {
   const look = letterBox();
-  const still = unchanged();
   return async (signal) => {
     const queue = await api.queue(name, signal);
-    const moves = queue.partitions.map((at) => [at.done, at.in_flight, at.dead]);
-    return { queue, still: still(JSON.stringify(moves)), box: await look(queue, signal) };
+    return { queue, box: await look(queue, signal) };
   };
 }
 
-/** What holds a queue up, the worst first. `brief` is the same in a few words. */
-export function queueFindings({ queue, still, box }) {
-  const found = [];
-  const warn = (brief, text, more) => found.push({ severity: "warning", brief, text, ...more });
-  const { ready, in_flight: taken, dead } = queue.counts;
-  if (queue.warning) warn("Full", queue.warning);
-  if (ready !== 0 && taken === 0 && IDLE_MS <= still) {
-    warn("No consumers", `no consumer has acquired a message for ${span(still)}, and ${plural(ready, "message")} ${ready === 1 ? "is" : "are"} ready`, {
-      hint: `start a consumer, such as pilgrimage consume --group ${queue.queue} --queue`,
-    });
-  }
+/** The node's findings about a queue, with what its description and its dead letters add. */
+export function queueFindings({ queue, box }, health) {
+  const found = healthFindings(health).map((one) => {
+    if (one.state !== "dead_letters") return one;
+    if (box.denied) return { ...one, hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}` };
+    return box.waiting.length === 0 ? one : { ...one, hint: `the most frequent reason is “${reasonsOf(box.waiting)[0][0]}”; ${one.hint}`, letters: true };
+  });
+  if (queue.warning) found.push({ severity: "warning", text: queue.warning });
   const full = queue.partitions.find((at) => queue.max_in_flight <= at.in_flight);
   if (full) {
-    warn("In-flight limit reached", `consumers have ${plural(full.in_flight, "message")} of ${placeOf(full)} in flight, which is the queue's limit`, {
+    found.push({
+      severity: "notice",
+      text: `consumers have ${plural(full.in_flight, "message")} of ${placeOf(full)} in flight, which is the queue's limit`,
       hint: "delivery resumes when messages are acknowledged or their locks expire",
     });
-  } else if (taken !== 0 && SLOW_MS <= still) {
-    found.push({ severity: "notice", text: `consumers have ${plural(taken, "message")} in flight and have acknowledged none for ${span(still)}` });
-  }
-  if (box.waiting.length !== 0) {
-    const [[reason, same]] = reasonsOf(box.waiting);
-    const why = same.length === box.waiting.length && !box.more ? `because of “${reason}”` : `${count(same.length)} of them because of “${reason}”`;
-    warn(`${waitingIn(box)} dead-lettered`, `${waitingIn(box)} ${box.waiting.length === 1 ? "message was" : "messages were"} dead-lettered, ${why}`, {
-      hint: "fix the cause, then redrive them",
-      letters: true,
-    });
-  }
-  if (0 < box.unread) {
-    warn(`${waitingIn(box)} dead-lettered`, `${waitingIn(box)} ${box.unread === 1 ? "message was" : "messages were"} dead-lettered`, {
-      hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}`,
-    });
-  }
-  if (dead !== 0 && queue.dead_letter === undefined) {
-    warn("Failed messages dropped", `${plural(dead, "message")} failed and ${dead === 1 ? "was" : "were"} dropped: the queue has no dead-letter topic`);
   }
   return found;
 }
 
-/** How a queue is: a state for colours, and words. */
+/** What a queue is doing: a state for colours, and words. */
 export function queueStateOf(found) {
-  const worst = queueFindings(found).find((one) => one.brief !== undefined);
-  if (worst) return { state: "degraded", text: worst.brief };
+  if (found.queue.warning) return { state: "degraded", text: "Full" };
   const { ready, in_flight: taken, delayed } = found.queue.counts;
   if (taken !== 0) return { state: "ready", text: "Processing" };
   if (ready !== 0) return { state: "unknown", text: "Messages waiting" };

@@ -6,6 +6,7 @@ import { single } from "./directory.js";
 import { button, h, notice, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount } from "./format.js";
+import { healthFindings } from "./health.js";
 import { members } from "./json.js";
 import { MISSED, scheduleDialog } from "./schedule_form.js";
 import { stateOf, timingOf, when } from "./schedules.js";
@@ -64,7 +65,6 @@ export function schedule(root, signal, name) {
     change.hidden = !one.may_change || record === undefined;
     change.onclick = () => scheduleDialog(load, one, record);
     remove.hidden = !one.may_delete;
-    health.update(one.error ? [{ severity: "critical", text: `the schedule cannot write: ${one.error.detail.replace(/\.$/, "")}` }] : []);
     next.set(when(one.next_time), "in your time zone");
     last.set(when(one.last_time), "due time of the last record");
     written.set(one.written === undefined ? "?" : amount(one.written), "due times with a record");
@@ -91,11 +91,18 @@ export function schedule(root, signal, name) {
       outcome, health.element,
       h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),
       h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings"), change), settings)),
-    async load() {
+    async load(/** @type {import("./health.js").Health | undefined} */ report) {
       const text = await (await request("GET", path, { signal })).text();
       const one = JSON.parse(text);
       // JSON.parse would round the numbers in the record.
       paint(one, members(text).get("record"));
+      const cause = one.error?.detail.replace(/\.$/, "");
+      const findings = healthFindings(report);
+      const failing = findings.find(({ state }) => state === "failing");
+      if (failing) failing.hint = cause;
+      // A paused schedule is not failing, but would be once it is resumed.
+      else if (cause) findings.push({ severity: "critical", text: `the schedule cannot write: ${cause}` });
+      health.update(findings);
       return one;
     },
   });

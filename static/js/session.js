@@ -3,7 +3,7 @@
 /**
  * The responses of `GET /v1/whoami` and `GET /v1/permissions`.
  * @typedef {{ effect: string, operations: string[], resource: string, name: string }} Rule
- * @typedef {{ name: string, roles: string[], method: string, expires_at?: string, rules?: Rule[] }} Identity
+ * @typedef {{ name: string, roles: string[], method: string, expires_at?: string, display_name?: string, missing_claim?: string, rules?: Rule[] }} Identity
  */
 
 /** @type {Identity | null} */
@@ -29,7 +29,7 @@ export const isAdmin = () => current === null || current.roles.includes("admin")
  * Whether to offer an operation, by the node's rule: something allows it, and nothing denies it. While the rules
  * are unknown, everything is offered.
  * @param {"read" | "write" | "create" | "alter" | "delete"} operation
- * @param {"topic" | "group" | "subject"} resource Queues and subscriptions count as groups.
+ * @param {"topic" | "group" | "subject" | "transaction"} resource Queues and subscriptions count as groups.
  * @param {string} name
  */
 export function may(operation, resource, name) {

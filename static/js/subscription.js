@@ -5,6 +5,7 @@ import { single } from "./directory.js";
 import { button, denied, failure, h, notice, setText, table, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, shortTime } from "./format.js";
+import { healthFindings } from "./health.js";
 import { letterList, letterOf } from "./letters.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
@@ -13,6 +14,7 @@ import { rotateDialog, settingsDialog, settingsList } from "./subscription_forms
 import { stateOf } from "./subscriptions.js";
 
 /**
+ * @typedef {import("./health.js").Health} Health
  * @typedef {import("./subscription_api.js").Attempt} Attempt
  * @typedef {import("./subscription_api.js").Subscription} Subscription
  */
@@ -26,16 +28,14 @@ const LETTER_DELAY_MS = 5000;
 
 const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
 
-/** @param {Subscription} subscription */
-function findingsOf({ state, paused_reason: reason = "paused", backlog, warning }) {
-  const found = [];
-  if (warning) found.push({ severity: "warning", text: warning });
-  if (state === "paused") found.push({ severity: "warning", text: /^paused\b/.test(reason) ? `deliveries were ${reason}` : `deliveries are paused: ${reason}` });
-  if (state === "probing") {
-    found.push({ severity: "critical", text: "the endpoint seems to be down", hint: "it gets one request at a time, and deliveries resume when it accepts one" });
-  }
-  if (backlog === undefined) found.push({ severity: "notice", text: "the backlog is unknown: the coordinator did not respond" });
-  return found;
+/**
+ * @param {Subscription} subscription
+ * @param {Health | undefined} report
+ */
+function findingsOf({ paused_reason: reason, warning }, report) {
+  /** @type {Record<string, string | undefined>} */
+  const hints = { paused: reason, full: warning, failing: "the endpoint gets one request at a time, and deliveries resume when it accepts one" };
+  return healthFindings(report).map((one) => ({ ...one, hint: hints[one.state ?? ""] ?? one.hint }));
 }
 
 function attemptsCard() {
@@ -193,7 +193,6 @@ export function subscription(root, signal, name) {
     pause.hidden = current.redacted || current.state === "paused";
     resume.hidden = current.redacted || current.state !== "paused";
     deletion.hidden = !may("delete", "group", name) && (current.redacted || current.owner !== user()?.name);
-    health.update(findingsOf(current));
     backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `${count(current.counts.delayed)} of them due later` : "records to deliver");
     rate.set(compact(current.rate), "last 10 seconds");
     failed.set(amount(current.failed), `since it started on ${current.node ?? "its node"}`);
@@ -221,9 +220,10 @@ export function subscription(root, signal, name) {
       h("section", { class: "card section" },
         h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
         settings)),
-    async load() {
+    async load(/** @type {Health | undefined} */ report) {
       current = await api.get(name, signal);
       paint();
+      health.update(findingsOf(current, report));
       later.update({ topics: current.topics, delayed: current.counts?.delayed ?? 0, mayAlter: !current.redacted });
       await letters.update(current);
       return current;

@@ -1,17 +1,22 @@
 // Watching messages as they arrive. The list is bounded, and a burst is drawn once per frame: what
 // does not fit into the list is never even decoded.
+//
+// It polls instead of streaming: over HTTP/1.1 a browser has six connections for all tabs of a node,
+// and a stream would keep one. Polls also pass a proxy that buffers responses.
 
-import { records, recordsPath } from "./api.js";
-import { BASE_URL } from "./base.js";
-import { button, failure, field, h, icon, notice, setText } from "./dom.js";
+import { records } from "./api.js";
+import { button, failure, field, h, icon, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { decode, decodeChoice, recordHead, recordLine } from "./record.js";
 
 /** Lines that the list holds. */
 const MOST = 500;
-/** Milliseconds after which a stream that was refused is asked for again. */
-const AGAIN = 3000;
+const POLL_MS = 500;
+const RETRY_MS = 3000;
+const PAGE_RECORDS = 10_000;
+/** After a page of so many characters, more records probably wait. */
+const LARGE_PAGE = 100_000;
 
 /** Fills the view. */
 export function tail(root, signal, topic) {
@@ -28,15 +33,14 @@ export function tail(root, signal, topic) {
   const empty = h("p", { class: "records-empty" }, "Waiting for the next message. Produce one to see it here.");
   const scroller = h("div", { class: "tail-scroll", tabindex: "0", role: "region", "aria-label": "Live messages" }, empty, list);
 
-  let source = null;
+  let reading = null;
+  let live = false;
   let waiting = [];
   let arrived = 0;
   let skipped = 0;
   let paused = false;
   let frame = 0;
   let at = "latest";
-  let again = 0;
-  let left = false;
   let denied = false;
 
   function setStatus(state, text) {
@@ -51,7 +55,7 @@ export function tail(root, signal, topic) {
   function paintPause() {
     pause.replaceChildren(icon(paused ? "play" : "pause"), h("span", {}, paused ? "Resume" : "Pause"));
     if (paused) setStatus("paused", waiting.length === 0 ? "Paused" : `Paused, ${plural(waiting.length, "new message")}`);
-    else if (source?.readyState === EventSource.OPEN) setStatus("live", "Live");
+    else if (live) setStatus("live", "Live");
   }
 
   function draw() {
@@ -77,65 +81,47 @@ export function tail(root, signal, topic) {
     if (frame === 0) frame = requestAnimationFrame(draw);
   }
 
-  /** An event source does not say why it failed; the same read as JSON does. */
-  async function explain() {
+  /** Reads one page, and returns the milliseconds until the next read. */
+  async function read(query, stop) {
     try {
-      await records(topic.name, partition.value(), { from: at, limit: 1 }, signal);
-      errors.replaceChildren(notice("error", "The live tail was refused", "The node serves other reads of this topic. Retrying every few seconds."));
+      const page = await records(topic.name, partition.value(), { ...query, from: at }, stop);
+      if (stop.aborted) return 0;
+      at = page.next;
+      arrived += page.records.length;
+      waiting = waiting.concat(page.records);
+      skipped += waiting.splice(0, Math.max(0, waiting.length - MOST)).length;
+      live = true;
+      errors.replaceChildren();
+      if (!paused) setStatus("live", "Live");
+      if (page.records.length !== 0) later();
+      return LARGE_PAGE < page.records.reduce((total, raw) => total + raw.length, 0) ? 0 : POLL_MS;
     } catch (error) {
-      // What was to come next is gone: from now on, then.
+      if (stop.aborted) return 0;
       if (error.code === "offset_trimmed" || error.code === "log_truncated") at = "latest";
-      if (!signal.aborted) errors.replaceChildren(failure("The live tail has stopped", error));
-      if (!error.denied) return;
+      live = false;
       // Each retry would be another denial in the audit log.
-      denied = true;
-      source.close();
-      clearTimeout(again);
+      denied = error.denied;
+      if (denied) empty.hidden = true;
+      errors.replaceChildren(failure("The live tail has stopped", error));
       setStatus("stopped", "Stopped");
-      empty.hidden = true;
+      return RETRY_MS;
     }
   }
 
-  /** Before the first message the stream does not say where it is: a read of nothing does. */
-  async function begin() {
-    const page = await records(topic.name, partition.value(), { from: "latest", limit: 1 }, signal).catch(() => null);
-    if (!signal.aborted && at === "latest" && page !== null) at = page.next;
-  }
-
-  function connect(from) {
+  async function connect(from) {
     if (denied) return;
-    source?.close();
-    clearTimeout(again);
+    reading?.abort();
+    reading = new AbortController();
+    const stop = AbortSignal.any([signal, reading.signal]);
+    const query = { key: key.value, decode: decoding.control.checked, limit: PAGE_RECORDS };
     at = from;
-    if (from === "latest") begin();
-    setStatus("connecting", "Connecting");
-    const query = new URLSearchParams({ from, decode: decoding.control.checked });
-    if (key.value !== "") query.set("key", key.value);
-    source = new EventSource(`${BASE_URL}${recordsPath(topic.name, partition.value())}?${query}`);
-    source.addEventListener("open", () => {
-      errors.replaceChildren();
-      if (!paused) setStatus("live", "Live");
-    });
-    source.addEventListener("error", () => {
-      if (source.readyState === EventSource.CLOSED) {
-        // Refused, for which browsers do not ask again: a partition may have no leader for a moment.
-        setStatus("stopped", "Stopped");
-        explain();
-        again = setTimeout(() => connect(at), AGAIN);
-      } else {
-        setStatus("connecting", "Reconnecting");
-      }
-    });
-    source.addEventListener("message", (event) => {
-      at = event.lastEventId || at;
-      arrived += 1;
-      waiting.push(event.data);
-      if (MOST < waiting.length) {
-        waiting.shift();
-        skipped += 1;
-      }
-      later();
-    });
+    live = false;
+    if (!paused) setStatus("connecting", "Connecting");
+    while (!stop.aborted && !denied) {
+      // A hidden tab only needs its position, and catches up when it is shown.
+      const wait = document.hidden && at !== "latest" ? POLL_MS : await read(query, stop);
+      await new Promise((resume) => setTimeout(resume, wait));
+    }
   }
 
   pause.addEventListener("click", () => {
@@ -162,22 +148,7 @@ export function tail(root, signal, topic) {
   partition.control.addEventListener("change", () => connect("latest"));
   key.addEventListener("change", () => connect("latest"));
   decoding.control.addEventListener("change", () => connect(at));
-  // A browser has six connections for all tabs of a node, and each tail keeps one.
-  document.addEventListener("visibilitychange", () => {
-    if (document.hidden) {
-      source?.close();
-      clearTimeout(again);
-      left = true;
-    } else if (!document.hidden && left) {
-      left = false;
-      connect(at);
-    }
-  }, { signal });
-  signal.addEventListener("abort", () => {
-    source?.close();
-    clearTimeout(again);
-    cancelAnimationFrame(frame);
-  });
+  signal.addEventListener("abort", () => cancelAnimationFrame(frame));
 
   root.append(
     h("form", { class: "filters", onsubmit: (event) => event.preventDefault() },

@@ -1,20 +1,21 @@
 // The Consumers tab of a topic: the consumer groups, queues and subscriptions that read it, and their lag in it.
 
 import * as api from "./api.js";
-import { failure, h, notice, pagedTable, poll } from "./dom.js";
+import { failure, h, notice, pagedTable, painted, poll, stateDot } from "./dom.js";
 import { count, span } from "./format.js";
 import { groupId } from "./group_id.js";
-import { groupHref, redriveGroup } from "./groups.js";
+import { groupHref, isShown } from "./groups.js";
+import { loadHealth, statusOf } from "./health.js";
 import { queueHref } from "./queues.js";
 import * as subscriptionApi from "./subscription_api.js";
 import { subscriptionHref } from "./subscription_forms.js";
-import { stateOf } from "./subscriptions.js";
 
 /**
- * @typedef {{ name: string, href: string, type: string, members: number | null, lag: number | null, oldestMs: number | null, lagNote?: string }} Consumer
+ * @typedef {{ name: string, href: string, kind: "group" | "queue" | "subscription", members: number | null, lag: number | null, oldestMs: number | null, lagNote?: string }} Consumer
  * @typedef {{ topic: string, lag?: number, lag_ms?: number, ready: number, in_flight: number }} Position
  */
 
+const TYPES = { group: "Consumer group", queue: "Queue", subscription: "Subscription" };
 const POLL_MS = 3000;
 /** How long a group or queue that does not read the topic is not requested again. */
 const RECHECK_MS = 30_000;
@@ -38,7 +39,7 @@ async function groupIn(name, topic, signal) {
   const ages = offsets.flatMap((at) => at.lag_ms ?? []);
   const lags = offsets.flatMap((at) => at.lag ?? []);
   const lag = lags.length === offsets.length ? sum(lags) : null;
-  return { name: groupId(name), href: groupHref(name), type: "Consumer group", members, lag, oldestMs: ages.length === 0 ? null : Math.max(...ages) };
+  return { name, href: groupHref(name), kind: "group", members, lag, oldestMs: ages.length === 0 ? null : Math.max(...ages) };
 }
 
 /**
@@ -52,7 +53,7 @@ async function queueIn(name, topic, signal) {
   const queue = await api.queue(name, signal);
   if (!queue.topics.includes(topic)) return null;
   const lag = sum(queue.partitions.filter((at) => at.topic === topic).map((at) => at.ready + at.in_flight));
-  return { name, href: queueHref(name), type: "Queue", members: null, lag, oldestMs: null };
+  return { name, href: queueHref(name), kind: "queue", members: null, lag, oldestMs: null };
 }
 
 /**
@@ -60,12 +61,11 @@ async function queueIn(name, topic, signal) {
  * @returns {Consumer}
  */
 function subscriptionRow(subscription) {
-  const { name, topics, state, backlog, counts } = subscription;
-  const type = state === "paused" || state === "probing" ? `Subscription (${stateOf(subscription).text.toLowerCase()})` : "Subscription";
+  const { name, topics, backlog, counts } = subscription;
   const lag = backlog === undefined ? null : backlog - (counts?.delayed ?? 0);
   // The node does not tell a subscription's backlog by topic.
   const lagNote = topics.length === 1 ? "" : ` in ${count(topics.length)} topics`;
-  return { name, href: subscriptionHref(name), type, members: null, lag, oldestMs: null, lagNote };
+  return { name, href: subscriptionHref(name), kind: "subscription", members: null, lag, oldestMs: null, lagNote };
 }
 
 /**
@@ -75,10 +75,13 @@ function subscriptionRow(subscription) {
  * @param {string} topic
  */
 export function consumersTab(root, signal, topic) {
-  /** @type {{ label: string, align?: string, sort: (row: Consumer) => unknown, text?: (row: Consumer) => string, node?: (row: Consumer) => Node }[]} */
+  /** @type {Awaited<ReturnType<typeof loadHealth>>} */
+  let healthOf;
+  /** @type {{ label: string, align?: string, paint?: unknown, sort?: (row: Consumer) => unknown, text?: (row: Consumer) => string, node?: (row: Consumer) => Node }[]} */
   const columns = [
-    { label: "Name", align: "main", sort: (row) => row.name, node: (row) => h("a", { class: "strong", href: row.href }, row.name) },
-    { label: "Type", sort: (row) => row.type, text: (row) => row.type },
+    { label: "Name", align: "main", sort: (row) => row.name, node: (row) => h("a", { class: "strong", href: row.href }, row.kind === "group" ? groupId(row.name) : row.name) },
+    { label: "Type", sort: (row) => row.kind, text: (row) => TYPES[row.kind] },
+    { label: "Health", paint: painted(() => stateDot((/** @type {Consumer} */ row) => statusOf(healthOf(row.kind, row.name)))) },
     { label: "Members", align: "end", sort: (row) => row.members, text: (row) => (row.members === null ? "–" : count(row.members)) },
     { label: "Lag", align: "end", sort: (row) => row.lag, text: (row) => (row.lag === null ? "unknown" : count(row.lag) + (row.lagNote ?? "")) },
     { label: "Oldest record", align: "end", sort: (row) => row.oldestMs, text: (row) => (row.oldestMs === null ? "–" : span(row.oldestMs)) },
@@ -95,10 +98,10 @@ export function consumersTab(root, signal, topic) {
     /** @type {[any, any, subscriptionApi.Subscription[]]} */
     const [groups, queues, subscriptions] = await Promise.all([api.groups(signal), api.queues(signal), subscriptionApi.list(signal)]);
     /** @type {string[][]} */
-    const [groupNames, queueNames] = [groups.groups.map((/** @type {any} */ one) => one.group), queues.queues.map((/** @type {any} */ one) => one.queue)];
-    const internal = new Set(queueNames.map(redriveGroup));
+    const [groupNames, queueNames] = [groups.groups.filter(isShown).map((/** @type {any} */ one) => one.group), queues.queues.map((/** @type {any} */ one) => one.queue)];
+    healthOf = await loadHealth(signal);
     const pending = [
-      ...groupNames.filter((name) => !internal.has(name)).map((name) => ({ name, describe: groupIn })),
+      ...groupNames.map((name) => ({ name, describe: groupIn })),
       ...queueNames.map((name) => ({ name, describe: queueIn })),
     ].filter(({ name }) => RECHECK_MS < performance.now() - (unrelated.get(name) ?? -Infinity));
     /** @type {Consumer[]} */

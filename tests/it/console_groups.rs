@@ -3,8 +3,10 @@
 use pilgrimage::types::GroupName;
 use serde_json::{Value, json};
 
+use crate::auth::caller::Caller;
 use crate::console::{produce, put, records};
 use crate::console_cluster::{nameless, says, shows};
+use crate::consumer_health::wait_for_health;
 use crate::support::{Node, wait_until};
 use crate::webdriver::Browser;
 
@@ -107,22 +109,22 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
     shows(&browser, "td[data-label=Members]", &["0", "1"]).await;
     shows(&browser, "td[data-label=Lag]", &["10", "7"]).await;
     browser.click("nav a", Some("Groups")).await;
-    shows(&browser, "td .state", &["No consumers", "Consuming"]).await;
+    wait_for_health(
+        &Caller::anonymous(&node),
+        &["group audit no_consumers", "group billing stuck"],
+    )
+    .await;
+    says(&browser, "td .state", "No consumers for ").await;
+    says(&browser, "td .state", "Stuck for ").await;
     shows(&browser, "td[data-label=Lag]", &["10", "7"]).await;
     browser.click("td a", Some("billing")).await;
     shows(&browser, "td[data-label=Assignment]", &["orders 0, 1"]).await;
     shows(&browser, "td[data-label=Lag]", &["7", "0", "7"]).await;
 
-    // The page's clock is put forward, in place of a minute of waiting.
-    browser
-        .run("const now = performance.now.bind(performance); performance.now = () => now() + 60000")
-        .await;
-    let stuck = "Warning: Partition orders/1 is stuck: its consumer billing-1 is 7 records behind \
-                 and has not committed for";
+    let stuck =
+        "Warning: Group billing is stuck with a backlog of 7 records in orders/1 (for at least ";
     says(&browser, ".finding p", stuck).await;
-    browser
-        .find(".page-head .state", Some("1 partition stuck"))
-        .await;
+    says(&browser, ".page-head .state", "Stuck for ").await;
     browser
         .click(".finding button", Some("Next record of orders/1"))
         .await;
@@ -197,11 +199,21 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
     shows(&browser, "td[data-label='Top reason']", &["no such user"]).await;
     shows(&browser, "td[data-label='Dead letters']", &["2"]).await;
     browser.click("nav a", Some("Queues")).await;
-    shows(&browser, "td .state", &["2 dead-lettered"]).await;
+    says(&browser, "td .state", "Dead letters for ").await;
     shows(&browser, "td[data-label='In flight']", &["1"]).await;
     browser.click("td a", Some("emails")).await;
-    let died = "Warning: 2 messages were dead-lettered, because of “no such user”.";
-    browser.find(".finding p", Some(died)).await;
+    says(
+        &browser,
+        ".finding p",
+        "Warning: Queue emails has 2 dead letters",
+    )
+    .await;
+    says(
+        &browser,
+        ".finding-hint",
+        "The most frequent reason is “no such user”",
+    )
+    .await;
     shows(&browser, ".letter-reason", &["no such user"; 2]).await;
     shows(&browser, ".letter-from", &["emails/0:3", "emails/0:2"]).await;
     browser.click(".letters .record-line", None).await;
@@ -215,6 +227,8 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
         .find(".toast", Some("2 dead letters redriven."))
         .await;
     shows(&browser, ".letter-reason .badge", &["redriven"; 2]).await;
+    let accept = json!({ "accept": take(&node, "emails", 1).await });
+    post(&node, "queues/emails/acknowledge", accept).await;
     browser.find(".page-head .state", Some("Processing")).await;
     let stored = records(&node, "emails").await;
     let sent = [2, 3].map(|n: usize| {
@@ -228,6 +242,18 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
         })
     });
     assert_eq!(stored[5..], sent);
+
+    // The group that tracks redrives stays hidden without its queue.
+    browser.click("nav a", Some("Topics")).await;
+    browser.find("h1", Some("Topics")).await;
+    Caller::anonymous(&node)
+        .delete("/v1/queues/emails")
+        .await
+        .success();
+    browser.click("nav a", Some("Groups")).await;
+    browser
+        .find(".notice-title", Some("No consumer groups yet"))
+        .await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

@@ -198,9 +198,41 @@ async fn every_way_in_which_a_login_fails_or_ends_has_its_message() {
     says(
         &browser,
         "#no-rights",
-        "You are logged in as oidc:nemo, but have no role",
+        "You are logged in as oidc:nemo, but have no role or ACL that gives access. The identity provider sent no “roles” claim.",
     )
     .await;
     let ended = "Your session has ended. Log in again to continue.";
     browser.find(".login p", Some(ended)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_with_300_groups_in_userinfo_logs_in_and_escapes_no_deny_acl() {
+    let mut provider = Provider::start();
+    let server = Server::start_with(&provider.arguments("userinfo")).await;
+    let (admin, console) = (&server.admin, format!("{}/", server.node.url()));
+    provider.register(&console);
+    let team = "/company/engineering/department/team";
+    admin.topic("orders", &["first"]).await;
+    admin
+        .acl(&format!("role:{team}-299 allow read topic orders"))
+        .await;
+
+    let browser = Browser::start().await;
+    browser.open(&console).await;
+    provider.log_in(&browser, "grace", &console).await;
+    browser
+        .find("#account > button", Some("Grace Hopper"))
+        .await;
+    let grace = admin.bearer(&session_token(&browser).await);
+    let identity = grace.whoami().await.success().json();
+    assert_eq!(
+        json!([identity["name"], identity["roles"]]),
+        json!(["oidc:grace", [format!("{team}-299"), "viewer"]])
+    );
+    grace.read("orders").await.success();
+
+    admin
+        .acl(&format!("role:{team}-7 deny read topic orders"))
+        .await;
+    grace.read("orders").await.unauthorized();
 }

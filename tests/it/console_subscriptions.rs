@@ -97,7 +97,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     browser.resize(1280, 900).await;
 
     press("Pause").await;
-    shows(&browser, ".page-head .state", &["Paused"]).await;
+    says(&browser, ".page-head .state", "Paused for ").await;
     endpoint.respond_with(200);
     press("Redrive").await;
     confirm("Redrive").await;

@@ -146,7 +146,7 @@ async fn sees_the_warnings(site: &Site, browser: &Browser) {
     says(
         browser,
         ".finding p",
-        "Critical: The endpoint of subscription crm is failing",
+        "Warning: Subscription crm has a failing endpoint",
     )
     .await;
     for card in [".titled:first-child a", ".titled:last-child a"] {
@@ -156,7 +156,8 @@ async fn sees_the_warnings(site: &Site, browser: &Browser) {
     }
     site.visit(browser, "topics/orders/consumers", ".table a")
         .await;
-    let types = ["Consumer group", "Subscription (endpoint failing)"];
+    let types = ["Consumer group", "Subscription"];
+    says(browser, "td[data-label=Health]", "Failing for ").await;
     shows(browser, "td[data-label=Type]", &types).await;
     site.visit(browser, "queues", ".table a").await;
     shows(browser, "td[data-label='Dead letters']", &["1"]).await;
@@ -164,7 +165,7 @@ async fn sees_the_warnings(site: &Site, browser: &Browser) {
     says(
         browser,
         ".finding p",
-        "Warning: 1 message was dead-lettered",
+        "Warning: Queue mails has 1 dead letter",
     )
     .await;
 }

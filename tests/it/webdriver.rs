@@ -180,6 +180,22 @@ impl Browser {
         self.ask("/url", json!({ "url": url })).await;
     }
 
+    /// Opens another window, switches to it, and returns its handle.
+    pub(crate) async fn new_window(&self) -> Value {
+        let handle = self.ask("/window/new", json!({ "type": "window" })).await["handle"].take();
+        self.switch_to(&handle).await;
+        self.devtools(
+            "Page.addScriptToEvaluateOnNewDocument",
+            json!({ "source": WITNESS }),
+        )
+        .await;
+        handle
+    }
+
+    pub(crate) async fn switch_to(&self, handle: &Value) {
+        self.ask("/window", json!({ "handle": handle })).await;
+    }
+
     /// The address of the page. Unlike a script, this is not cut off when the browser leaves the page.
     pub(crate) async fn url(&self) -> String {
         let history = self.devtools("Page.getNavigationHistory", json!({})).await;

@@ -144,6 +144,7 @@ impl Broker {
             "load",
             load::measure(node.clone(), features.admin.load.clone()),
         );
+        tasks.spawn("health", admin::consumer_health::run(admin.clone()));
         tasks.spawn("history", admin::history::record(admin));
         tasks.spawn(
             "consumer-history",

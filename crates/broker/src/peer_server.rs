@@ -8,6 +8,7 @@ use hyper::{Request, Response, StatusCode};
 
 use super::admin::autoscaler::readings::ShareReading;
 use super::admin::autoscaler::usage::MeasureUsage;
+use super::admin::consumer_health::ReadHealth;
 use super::admin::history::ReadHistory;
 use super::admin::reassign::{End, WasWiped};
 use super::admin::report::{Progress, Report};
@@ -147,6 +148,13 @@ async fn dispatch(
             plain(bytes, |_: ReadHistory| async {
                 features.admin.history.points()
             })
+            .await
+        }
+        ReadHealth::PATH => {
+            plain(
+                bytes,
+                |ask| async move { features.admin.serve_health(&ask) },
+            )
             .await
         }
         ReadConsumerHistory::PATH => {

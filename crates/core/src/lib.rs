@@ -6,6 +6,7 @@
 pub mod auth;
 pub mod copy;
 pub mod group;
+pub mod health;
 pub mod placement;
 pub mod producer;
 pub mod queue;

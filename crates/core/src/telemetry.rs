@@ -158,6 +158,8 @@ pub const INVARIANT_VIOLATIONS: &str = "pilgrimage_invariant_violations_total";
 pub const COORDINATORS_ASTRAY: &str = "pilgrimage_coordinators_astray_total";
 /// Records that a group has not finished in a topic; told by the node that coordinates it.
 pub const GROUP_LAG: &str = "pilgrimage_group_lag";
+/// Seconds that a group, queue, subscription or schedule has been in a state of health.
+pub const CONSUMER_HEALTH: &str = "pilgrimage_consumer_health_seconds";
 /// Messages of a queue, by state; told by the node that coordinates it.
 pub const QUEUE_MESSAGES: &str = "pilgrimage_queue_messages";
 /// Messages of a queue that were given up since it began.

@@ -10,8 +10,8 @@ use utoipa::openapi::security::{
 use utoipa_axum::routes;
 
 use super::admin::{
-    autoscaler, backup, cluster, compaction, encryption, lag, legacy, level, node, object_storage,
-    overview, time, topic_schemas, topics,
+    autoscaler, backup, cluster, compaction, consumer_health, encryption, lag, legacy, level, node,
+    object_storage, overview, time, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
@@ -98,6 +98,10 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Read, On::Topic), routes!(key::get_key))
         .on(on(Read, On::Topic), routes!(key::get_key_by_query))
         .on_list(on(Describe, On::Any), routes!(groups::list_groups))
+        .on_list(
+            on(Describe, On::Any),
+            routes!(consumer_health::list_consumer_health),
+        )
         .on_list(on(Describe, On::Group), routes!(groups::get_group))
         .on(on(Describe, On::Group), routes!(lag::get_lag))
         .on(

@@ -51,6 +51,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/schedules", &[], OK),
     ("GET /v1/subscriptions", &[], OK),
     ("GET /v1/topic-health", &[], OK),
+    ("GET /v1/consumer-health", &[], OK),
     ("GET /v1/topics", &[], OK),
     ("POST /v1/producers", &[], OK),
 

@@ -14,8 +14,9 @@ const entry = createRequire(join(process.argv[2], "package.json")).resolve("oidc
 const { Provider } = await import(pathToFileURL(entry).href);
 
 const RESOURCE = "urn:pilgrimage";
-/** @type {Record<string, { id: string[], access: string[] }>} Each user's roles in the ID token and in the access token. */
-const ROLES = { ada: { id: ["viewer"], access: ["producer"] }, nemo: { id: [], access: [] } };
+const GROUPS = Array.from({ length: 300 }, (_, n) => `/company/engineering/department/team-${n}`);
+/** @type {Record<string, { id?: string[], access?: string[] }>} Each user's roles in the profile and in the access token. */
+const ROLES = { ada: { id: ["viewer"], access: ["producer"] }, grace: { id: ["viewer", ...GROUPS] }, nemo: {} };
 // The package's own page would load a font from another host.
 const LOGIN_PAGE = `<!doctype html><title>Provider</title><link rel="icon" href="data:,">
   ${[...Object.keys(ROLES), "cancel"].map((name) => `<a href="?as=${name}">${name}</a>`).join(" ")}`;
@@ -30,19 +31,21 @@ const redirect_uris = JSON.parse((await once(input, "line"))[0]);
 const provider = new Provider(issuer, {
   clients: [
     { client_id: "public", token_endpoint_auth_method: "none", redirect_uris },
+    // It gets an opaque access token, so the profile is only in the userinfo response.
+    { client_id: "userinfo", token_endpoint_auth_method: "none", redirect_uris },
     { client_id: "confidential", client_secret: "s3cret: +/%", redirect_uris },
   ],
   jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
   cookies: { keys: ["only for tests"] },
   pkce: { required: () => true },
   clientBasedCORS: () => false,
-  claims: { openid: ["sub"], profile: ["roles"] },
-  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, roles: ROLES[sub].id }) }),
+  claims: { openid: ["sub"], profile: ["roles", "name"] },
+  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, roles: ROLES[sub].id, name: sub === "grace" ? "Grace Hopper" : undefined }) }),
   extraTokenClaims: (_, token) => ({ roles: ROLES[token.accountId].access }),
   features: {
     devInteractions: { enabled: false },
     resourceIndicators: {
-      defaultResource: () => RESOURCE,
+      defaultResource: (_, client) => (client.clientId === "userinfo" ? undefined : RESOURCE),
       useGrantedResource: () => true,
       getResourceServerInfo: () => ({ scope: "", audience: "pilgrimage", accessTokenFormat: "jwt" }),
     },

@@ -118,7 +118,7 @@ pub(super) struct SecurityArgs {
         hide_env_values = true
     )]
     oidc_client_secret_file: Option<PathBuf>,
-    /// The scopes that single sign-on asks for [default: "openid profile email"].
+    /// All scopes that single sign-on asks for, in place of the default ones [default: "openid profile email"].
     #[arg(
         long,
         value_name = "SCOPES",

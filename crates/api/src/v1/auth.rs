@@ -88,6 +88,12 @@ pub struct Identity {
     /// When the credential expires (RFC 3339), if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// After single sign-on, the user's name for display. ACLs and the audit log use `name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<String>,
+    /// After single sign-on, the name of the roles claim if the provider did not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_claim: Option<String>,
 }
 
 /// What the caller may do. A request is allowed if a rule allows it and none denies it.

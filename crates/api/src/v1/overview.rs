@@ -4,6 +4,18 @@ use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
+
+/// The health of groups, queues, subscriptions and schedules.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ConsumerHealthList {
+    /// By kind and name. The health of one that is not listed is unknown: it is new, or its node is offline or missing.
+    pub consumers: Vec<ConsumerHealth>,
+    /// The live nodes that did not respond in time, or run a version without this report.
+    pub missing: Vec<String>,
+}
+
 /// The load of every node over the last hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[macro_rules_derive(Fields!)]

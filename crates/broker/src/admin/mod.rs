@@ -1,6 +1,7 @@
 //! Administration: the state of the cluster, and the changes that operators request.
 
 pub mod autoscaler;
+pub(super) mod consumer_health;
 mod health;
 pub(super) mod history;
 mod kafka;
@@ -216,6 +217,7 @@ pub struct Admin {
     schedules: Arc<Schedules>,
     kafka_transactions: Arc<KafkaTransactions>,
     readings: Readings,
+    sampler: consumer_health::Sampler,
     object_storage: ObjectStorage,
     pub(crate) load: LoadMeter,
     pub(crate) history: History,
@@ -245,6 +247,7 @@ impl Admin {
             schedules: schedules.clone(),
             kafka_transactions: kafka_transactions.clone(),
             readings: Readings::default(),
+            sampler: consumer_health::Sampler::default(),
             object_storage: object_storage.clone(),
             load: LoadMeter::default(),
             history: History::default(),
@@ -276,14 +279,14 @@ impl Admin {
         let storage = &self.object_storage;
         let (reports, progress) = (self.reports(asked), self.progress_at(by_leader));
         let time = self.time();
-        let (mut reports, progress, store, time, open) = futures_util::future::join5(
+        let (mut reports, progress, store, time, open, consumers) = tokio::join!(
             reports,
             progress,
             storage.status(),
             time.finding(),
             self.kafka_transactions.active(),
-        )
-        .await;
+            self.consumer_health(None, None, true),
+        );
         let silent = raft.leader.and_then(|controller| reports.get(&controller));
         let silent = silent.map(|report| report.silent.clone());
         let silent = silent.unwrap_or_default();
@@ -364,6 +367,9 @@ impl Admin {
             let found = health::object_store::findings(&store, storage.restore_point_age());
             status.findings.extend(found);
         }
+        status
+            .findings
+            .extend(health::consumers::findings(consumers.consumers));
         status.findings.sort_by_key(|finding| finding.severity);
         status
     }

@@ -133,7 +133,6 @@ impl Admin {
             hears.extend(gossip.live().borrow().keys());
         }
         let mut problems = status.problems_for_all();
-        problems.extend(self.schedules.problem());
         problems.extend(self.consumers.queues.problems());
         problems.extend(self.time().problem());
         NodeReport {

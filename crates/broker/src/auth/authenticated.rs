@@ -96,10 +96,13 @@ impl Authenticated {
 
     /// Who the caller was when it was authenticated.
     pub fn identity(&self) -> Identity {
+        let profile = self.proof.profile().cloned().unwrap_or_default();
         Identity::from(IdentityFields {
             name: self.subject.name.clone(),
             roles: self.subject.roles.clone(),
             method: self.proof.method(),
+            display_name: profile.display_name,
+            missing_claim: profile.missing_claim,
             expires_at: self.proof.expires_at().map(Timestamp::rfc3339),
         })
     }

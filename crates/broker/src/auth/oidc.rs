@@ -261,6 +261,7 @@ mod tests {
             expires_at: Timestamp(0),
             key: Default::default(),
             session: None,
+            profile: Default::default(),
         };
         assert_eq!(
             provider.check_key(&proof).unwrap_err().code(),

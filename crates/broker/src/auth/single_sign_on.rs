@@ -18,12 +18,15 @@ use uuid::Uuid;
 use super::oidc::{Provider, causes, read_json, trusted};
 use super::{Access, AuditEvent, random_hex};
 use pilgrimage_api::v1::{OidcCallback, OidcRedirect, OidcRedirectFields};
+use pilgrimage_core::auth::sign_on::Profile;
 use pilgrimage_core::auth::{AuthError, OidcOptions, Proof, Subject, token};
 use pilgrimage_core::text_file;
 use pilgrimage_core::types::{Code, Secret};
 
 /// The cluster level from which every node accepts these sessions and reads their logouts.
 const LEVEL: u32 = 3;
+/// The cluster level from which every node checks a session that has left roles out.
+const DROPPED_ROLES_LEVEL: u32 = 4;
 /// Most requests to the token endpoint at once. Callers without credentials can cause them.
 const CONCURRENT_EXCHANGES: usize = 32;
 /// Most bytes of a code, a verifier or a redirect URI.
@@ -207,19 +210,52 @@ impl<'a> SingleSignOn<'a> {
         let access_token = tokens["access_token"].as_str().unwrap_or_default();
         let verified = token::header(access_token)
             .and_then(|header| provider.verify_with_known_keys(&header, access_token, now));
-        if let Ok(Proof::Oidc { subject: more, .. }) = verified {
-            subject.roles.extend_from_slice(&more.roles);
+        let mut sources = vec![token::claims_of(id_token)];
+        sources.extend(verified.ok().map(|_| token::claims_of(access_token)));
+        let userinfo = self.userinfo(access_token, &sources[0]["sub"]).await;
+        let userinfo_error = userinfo.map(|claims| sources.push(claims)).err();
+        let (mut profile, roles) = Profile::read(&sources, &provider.options().roles_claim);
+        subject.roles = roles;
+        if let Some(claim) = &profile.missing_claim {
+            tracing::warn!(
+                user = subject.name,
+                claim,
+                userinfo_error,
+                "the OIDC provider's tokens and userinfo lack the roles claim; check oidc_roles_claim and oidc_scopes"
+            );
         }
-        subject.roles.sort_unstable();
-        subject.roles.dedup();
 
         let (Proof::Oidc { key: signer, .. }, Some(key)) = (proof, &directory.signing_key) else {
             return Err(unavailable("this node cannot sign sessions yet".into()));
         };
         let (name, expires_at) = (subject.name.clone(), access.session_expiry());
-        let session =
-            token::issue_oidc_session(key, (subject, signer), Uuid::new_v4(), expires_at)?;
+        let id = Uuid::new_v4();
+        let issue = |subject, profile| {
+            token::issue_oidc_session(key, (subject, signer, profile), id, expires_at)
+        };
+        let session = issue(subject.clone(), profile.clone()).or_else(|_| {
+            // It does not fit into a cookie.
+            match DROPPED_ROLES_LEVEL <= access.node.store().catalog().level() {
+                true => profile.drop_unused_roles(&mut subject, &directory),
+                false => profile = Profile::default(),
+            }
+            issue(subject, profile)
+        })?;
         Ok((name, session))
+    }
+
+    /// The userinfo endpoint's claims about the user `sub`. Some providers refuse an access token that is for an API.
+    async fn userinfo(&self, access_token: &str, sub: &Value) -> Result<Value, String> {
+        let discovery = self.provider.discovery().await;
+        let url = discovery.and_then(|it| endpoint(&it, "userinfo_endpoint"));
+        let request = self.provider.http.get(url.map_err(|it| it.to_string())?);
+        let sent = request.bearer_auth(access_token).send().await;
+        let response = sent.and_then(reqwest::Response::error_for_status);
+        let claims = read_json("the response", response.map_err(|it| causes(&it))?).await?;
+        match sub.is_string() && claims["sub"] == *sub {
+            true => Ok(claims),
+            false => Err("its sub is not that of the ID token".into()),
+        }
     }
 
     /// The token endpoint's response.

@@ -19,9 +19,10 @@ use crate::queues::Queues;
 use crate::queues::backlog::Backlog;
 use crate::read::Reader;
 use crate::{Listed, QueuePartition};
-use pilgrimage_core::group::{Description, Phase};
+use pilgrimage_core::group::{Description, Phase, REDRIVE};
+use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
 use pilgrimage_core::queue::Standing;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::Node;
 
@@ -200,8 +201,14 @@ impl Consumers {
         }
     }
 
-    /// How far the groups are behind that are coordinated here.
-    pub async fn lags(&self) -> Lags {
+    /// The groups that are coordinated here, with the names and bounds of their partitions.
+    async fn groups_here(
+        &self,
+    ) -> (
+        Vec<(GroupName, Description)>,
+        BTreeMap<TopicId, TopicName>,
+        Bounds,
+    ) {
         let groups = self
             .coordinators
             .consult_each(ListGroups::default(), true)
@@ -212,6 +219,56 @@ impl Consumers {
             .iter()
             .flat_map(|(_, group)| places(group, &view).into_keys());
         let (names, bounds) = self.bounds_of(all.collect(), ANY_GROUP).await;
+        (groups, names, bounds)
+    }
+
+    /// Health samples of the groups and queues that are coordinated here.
+    pub(crate) async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+        let mut queues = Vec::new();
+        for queue in self.queues_here().await {
+            queues.push(async move {
+                let sample = self.queues.sample(&queue.name, &queue.partitions).await;
+                (ConsumerKind::Queue, queue.name, sample)
+            });
+        }
+        let mut samples: Vec<_> = stream::iter(queues)
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await;
+        let (mut groups, names, bounds) = self.groups_here().await;
+        groups
+            .retain(|(name, group)| !name.as_str().ends_with(REDRIVE) || !group.members.is_empty());
+        let view = self.node.view();
+        for (name, group) in groups {
+            let mut sample = Sample::default();
+            for (key, (offset, member)) in places(&group, &view) {
+                let Some(topic) = names.get(&key.0).cloned() else {
+                    continue;
+                };
+                let Some(&(start, end)) = bounds.get(&key) else {
+                    sample.states = vec![HealthState::Unknown];
+                    continue;
+                };
+                sample.lost += offset.map_or(0, |at| start.0.saturating_sub(at.0));
+                sample.lanes.push(Lane {
+                    partition: Some(TopicPartition {
+                        topic,
+                        partition: key.1,
+                    }),
+                    finished: offset.map_or(0, |at| at.0),
+                    backlog: lag(offset, Some((start, end))).unwrap_or(0),
+                    has_consumer: member.is_some() || group.phase == Phase::Reconciling,
+                });
+            }
+            samples.push((ConsumerKind::Group, name, sample));
+        }
+        samples
+    }
+
+    /// How far the groups are behind that are coordinated here.
+    pub async fn lags(&self) -> Lags {
+        let (groups, names, bounds) = self.groups_here().await;
+        let view = self.node.view();
         let mut lags = Lags::new();
         for (name, group) in &groups {
             for (key, (offset, _)) in places(group, &view) {
@@ -227,16 +284,8 @@ impl Consumers {
     /// The lag and the high watermark in each partition of the groups that are coordinated here. A group is left
     /// out if one of its leaders does not respond.
     pub(crate) async fn progress_here(&self) -> Vec<(GroupName, Vec<(u64, Offset)>)> {
-        let groups = self
-            .coordinators
-            .consult_each(ListGroups::default(), true)
-            .await
-            .all;
+        let (groups, names, bounds) = self.groups_here().await;
         let view = self.node.view();
-        let all = groups
-            .iter()
-            .flat_map(|(_, group)| places(group, &view).into_keys());
-        let (names, bounds) = self.bounds_of(all.collect(), ANY_GROUP).await;
         let progress = groups.into_iter().filter_map(|(name, group)| {
             let places = places(&group, &view).into_iter();
             let existing = places.filter(|(key, _)| names.contains_key(&key.0));

@@ -18,7 +18,7 @@ use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Which letters of a topic are removed, and up to where all are redriven.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct FindRemoved(GroupName, TopicId);
+pub(crate) struct FindRemoved(pub(super) GroupName, pub(super) TopicId);
 
 type Handled = (Removed, BTreeMap<Partition, Offset>);
 

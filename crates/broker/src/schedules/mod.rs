@@ -21,12 +21,13 @@ pub(crate) use self::timers::run;
 use crate::auth::{Access, Authenticated};
 use crate::coordinators::Coordinators;
 use crate::enforcement::Enforcement;
-use crate::subscriptions::{SubscriptionError, Subscriptions};
+use crate::subscriptions::{SubscriptionError, Subscriptions, runner_of};
 use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
 use crate::{GroupError, ProduceError, TopicError};
 use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::telemetry::SCHEDULES_FAILING;
 use pilgrimage_core::types::{Code, GroupName, InvalidName};
 use pilgrimage_node::node::{CatalogError, Node};
@@ -40,7 +41,7 @@ pub struct Schedules {
     writer: Arc<Writer>,
     transactions: Arc<Transactions>,
     access: Arc<Access>,
-    subscriptions: Arc<Subscriptions>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     /// The schedules on this node that cannot write.
@@ -97,17 +98,27 @@ impl Schedules {
         metrics::gauge!(SCHEDULES_FAILING).set(self.all_failing().len() as f64);
     }
 
-    /// The health finding about failing schedules, if there are any.
-    pub(super) fn problem(&self) -> Option<String> {
-        let mut others = self.all_failing();
-        let first = others.pop_first()?;
-        let others = match others.len() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        Some(format!(
-            "schedule {first}{others} cannot write; `pilgrimage schedule describe {first}` shows why"
-        ))
+    /// Health samples of the schedules that run here.
+    pub(super) fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+        let (view, failing) = (self.node.view(), self.all_failing());
+        let own = store::entries(&view.catalog).filter_map(|(name, _)| {
+            let name: GroupName = name.parse().ok()?;
+            runner_of(&view, &name.schedule_group().ok()?).filter(|it| *it == self.node.id())?;
+            let states = match store::existing(&view.catalog, &name) {
+                Ok(of) if of.since.is_none() => vec![HealthState::Paused],
+                Ok(_) if !failing.contains(&name) => Vec::new(),
+                _ => vec![HealthState::Failing],
+            };
+            Some((
+                ConsumerKind::Schedule,
+                name,
+                Sample {
+                    states,
+                    ..Sample::default()
+                },
+            ))
+        });
+        own.collect()
     }
 }
 

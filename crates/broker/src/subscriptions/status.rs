@@ -17,6 +17,7 @@ use super::store::Definition;
 use crate::queues::DescribeQueue;
 use crate::{Listed, ListedQueue};
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
+use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
 use pilgrimage_node::node::rpc::ask;
 
@@ -115,6 +116,50 @@ pub struct SubscriptionStatus {
 impl Subscriptions {
     pub fn publish_activities(&self, activities: Activities) {
         self.activities.store(Arc::new(activities));
+    }
+
+    /// Health samples of the subscriptions that run here.
+    pub(crate) async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+        let each = Vec::from_iter(
+            self.subscriptions_here()
+                .await
+                .into_iter()
+                .map(|it| self.sample(it)),
+        );
+        stream::iter(each).buffer_unordered(AT_ONCE).collect().await
+    }
+
+    async fn sample(&self, status: SubscriptionStatus) -> (ConsumerKind, GroupName, Sample) {
+        let of = status.definition;
+        let partitions = status.queue.as_ref().map_or(&[][..], |it| &it.partitions);
+        let mut sample = self.queues.sample(&of.queue, partitions).await;
+        let last = self
+            .activities
+            .load()
+            .get(&of.queue)
+            .and_then(|it| it.borrow().recent.front().cloned());
+        let is_retrying =
+            last.is_some_and(|it| it.error.is_some() && it.attempt < of.settings.max_deliveries);
+        sample.processing_ms = if is_retrying {
+            0
+        } else {
+            of.settings.timeout_ms.into()
+        };
+        for lane in &mut sample.lanes {
+            lane.has_consumer = true;
+            // A record that waits for its retry counts as delayed.
+            if is_retrying && partitions.iter().any(|at| at.standing.counts.delayed != 0) {
+                lane.backlog = lane.backlog.max(1);
+            }
+        }
+        if of.paused.is_some() {
+            sample.states.push(HealthState::Paused);
+        } else if status.activity.is_probing {
+            sample.states.push(HealthState::Failing);
+        } else if status.queue.is_none() {
+            sample.states.push(HealthState::Unknown);
+        }
+        (ConsumerKind::Subscription, of.name, sample)
     }
 
     /// Serves [`DescribeActivity`]. It catches up first, so a pause has reached the runner when its caller hears of it.

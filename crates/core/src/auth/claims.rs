@@ -9,7 +9,7 @@ use super::{AuthError, names};
 const SCOPES: [&str; 3] = ["scope", "scopes", "scp"];
 
 /// The value at a path with dots. A key may have dots itself, as URLs and client ids do.
-fn find<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
+pub(super) fn find<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
     object.get(path).or_else(|| {
         let mut dots = path.rmatch_indices('.');
         dots.find_map(|(at, _)| find(object.get(&path[..at])?, &path[at + 1..]))

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::rights::Subject;
+use super::sign_on::Profile;
 use crate::types::{Secret, Timestamp};
 
 /// What a caller authenticates with.
@@ -99,6 +100,7 @@ pub enum Proof {
         key: KeyFingerprint,
         /// The id of the console's session that the token was exchanged for, if it was.
         session: Option<Uuid>,
+        profile: Profile,
     },
 }
 
@@ -113,6 +115,13 @@ impl Proof {
             Self::ApiKey { .. } => AuthMethod::ApiKey,
             Self::Certificate { .. } => AuthMethod::Certificate,
             Self::Oidc { .. } => AuthMethod::Oidc,
+        }
+    }
+
+    pub fn profile(&self) -> Option<&Profile> {
+        match self {
+            Self::Oidc { profile, .. } => Some(profile),
+            _ => None,
         }
     }
 

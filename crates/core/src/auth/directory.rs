@@ -189,7 +189,9 @@ impl Directory {
             } if self.oidc_logouts.contains_key(id) => {
                 (None, "the session has ended; log in again")
             }
-            Proof::Oidc { subject, .. } => return Ok(subject),
+            Proof::Oidc {
+                subject, profile, ..
+            } => return profile.check(self).map(|()| subject),
             Proof::Password { user, epoch } => (
                 at_epoch(user, *epoch),
                 "the password has changed, or the user was deleted",
@@ -474,6 +476,7 @@ mod tests {
             expires_at: Timestamp(2_000),
             key: [0; 32],
             session: Some(Uuid::from_u128(id)),
+            profile: Default::default(),
         };
         let mut stored = Stored::default();
         let mut log_out = |id, now| {

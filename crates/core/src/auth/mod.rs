@@ -14,6 +14,7 @@ mod quota;
 mod rights;
 mod scope;
 pub mod scram;
+pub mod sign_on;
 pub mod token;
 
 pub use acl::{AclOperation, AclResource, AclRule, Effect};

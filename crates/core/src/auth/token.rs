@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::credential::{KeyFingerprint, Proof};
 use super::rights::Subject;
+use super::sign_on::Profile;
 use super::{AuthError, Quota, claims, jwt_crypto};
 use crate::types::{Code, Secret, Timestamp};
 
@@ -90,6 +91,8 @@ struct SessionClaims {
 struct OidcClaims {
     roles: Vec<String>,
     key: KeyFingerprint,
+    #[serde(flatten)]
+    profile: Profile,
 }
 
 /// Says why without quoting the token.
@@ -119,6 +122,11 @@ fn unverified(token: &str, part: usize) -> Value {
     let json = token.split('.').nth(part).unwrap_or_default();
     let json = URL_SAFE_NO_PAD.decode(json).unwrap_or_default();
     serde_json::from_slice(&json).unwrap_or_default()
+}
+
+/// The claims of a token that the caller has verified.
+pub fn claims_of(token: &str) -> Value {
+    unverified(token, 1)
 }
 
 fn unsupported(algorithm: &str) -> AuthError {
@@ -164,13 +172,17 @@ pub fn issue_session(
 /// A session token for an OIDC identity, whose ID token `signer` has signed.
 pub fn issue_oidc_session(
     key: &Secret,
-    (subject, signer): (Subject, KeyFingerprint),
+    (subject, signer, profile): (Subject, KeyFingerprint, Profile),
     id: Uuid,
     expires_at: Timestamp,
 ) -> Result<Secret, AuthError> {
     let Subject { name, roles, .. } = subject;
     let count = roles.len();
-    let oidc = OidcClaims { roles, key: signer };
+    let oidc = OidcClaims {
+        roles,
+        key: signer,
+        profile,
+    };
     let token = sign_session(key, (&name, Uuid::nil()), id, expires_at, Some(oidc))?;
     if COOKIE_TOKEN_BYTES < token.expose().len() {
         return Err(AuthError::unauthenticated(format!(
@@ -218,7 +230,11 @@ pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthEr
             id: claims.jti,
             expires_at,
         },
-        Some(OidcClaims { roles, key }) => Proof::Oidc {
+        Some(OidcClaims {
+            roles,
+            key,
+            profile,
+        }) => Proof::Oidc {
             subject: Arc::new(Subject {
                 name: claims.sub,
                 roles,
@@ -227,6 +243,7 @@ pub fn verify_session(key: Option<&Secret>, token: &str) -> Result<Proof, AuthEr
             expires_at,
             key,
             session: Some(claims.jti),
+            profile,
         },
     })
 }
@@ -358,6 +375,7 @@ fn proof_of(
         expires_at: time("exp")?,
         key,
         session: None,
+        profile: Profile::default(),
     })
 }
 
@@ -396,12 +414,20 @@ mod tests {
             roles: (0..roles).map(|n| format!("{n:036}")).collect(),
             limits: Quota::default(),
         };
-        let issue = |roles| issue_oidc_session(&key, (ada(roles), [255; 32]), id, Timestamp(5_000));
+        let issue = |roles| {
+            issue_oidc_session(
+                &key,
+                (ada(roles), [255; 32], Profile::default()),
+                id,
+                Timestamp(5_000),
+            )
+        };
         let expected = Proof::Oidc {
             subject: Arc::new(ada(60)),
             expires_at: Timestamp(5_000),
             key: [255; 32],
             session: Some(id),
+            profile: Profile::default(),
         };
         let token = issue(60).unwrap();
         assert_eq!(verify_session(Some(&key), token.expose()), Ok(expected));

@@ -22,6 +22,14 @@ impl Removed {
         offsets.is_some_and(|offsets| offsets.contains(offset.0))
     }
 
+    /// How many letters among these offsets were not removed.
+    #[doc(hidden)]
+    pub fn remaining(&self, partition: Partition, from: Offset, to: Offset) -> u64 {
+        let offsets = self.0.get(&partition).filter(|_| from < to);
+        let runs = offsets.into_iter().flat_map(|it| it.within(from.0..to.0));
+        to.0.saturating_sub(from.0 + runs.map(|run| run.end - run.start).sum::<u64>())
+    }
+
     /// Whether no more letters should be removed.
     pub fn is_full(&self) -> bool {
         let runs = self.0.values().map(|offsets| offsets.iter().count());

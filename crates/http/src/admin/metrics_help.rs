@@ -43,6 +43,10 @@ const HELP: &[(&str, &str)] = &[
         "Bytes saved by recompressing segments.",
     ),
     (CONNECTIONS, "Open HTTP connections."),
+    (
+        CONSUMER_HEALTH,
+        "How long a group, queue, subscription or schedule has been in a state of health.",
+    ),
     (CONTROLLER, "1 on the controller."),
     (
         COORDINATORS_ASTRAY,

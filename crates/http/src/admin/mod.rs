@@ -4,6 +4,7 @@ pub(super) mod autoscaler;
 pub(super) mod backup;
 pub(super) mod cluster;
 pub(super) mod compaction;
+pub(super) mod consumer_health;
 pub(super) mod encryption;
 pub(super) mod kafka_transactions;
 pub(super) mod lag;

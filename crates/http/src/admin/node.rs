@@ -153,6 +153,7 @@ pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoRespon
     compacted.retain(|(topic, _)| sees_topic(topic));
     super::compaction::put_metrics(&mut text, compacted, TOPICS);
     super::object_storage::put_remote_bytes(&mut text, &app.features, sees_topic, TOPICS);
+    super::consumer_health::put_metrics(&mut text, &app, &caller, LINES);
     let standings = async { tokio::join!(app.consumers.lags(), app.consumers.queues_here()) };
     // A scrape does not wait for nodes that are away; the next one may have it all.
     let (standings, subscriptions) = tokio::join!(

@@ -1,6 +1,6 @@
 //! The credentials of a request: its `Authorization` header, its session cookie or its client certificate.
 
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 
@@ -26,19 +26,8 @@ impl<'a> Presented<'a> {
             let only = Self::parse(value).filter(|_| given.next().is_none());
             return Some(only.unwrap_or(Self::Malformed));
         }
-        let cookies = headers.get_all(header::COOKIE).iter();
-        // As bytes: another program's cookie for this host may not be ASCII.
-        let cookie = cookies
-            .flat_map(|cookies| cookies.as_bytes().split(|byte| *byte == b';'))
-            .find_map(|cookie| {
-                str::from_utf8(cookie)
-                    .ok()?
-                    .trim()
-                    .strip_prefix(COOKIE)?
-                    .strip_prefix('=')
-            });
         let certificate = peer.certificate_name.as_deref().map(Self::Certificate);
-        cookie.map(Self::Token).or(certificate)
+        session_cookie(headers).map(Self::Token).or(certificate)
     }
 
     fn parse(value: &'a HeaderValue) -> Option<Self> {
@@ -75,6 +64,26 @@ impl<'a> Presented<'a> {
             Self::Token(_) | Self::Malformed => None,
         }
     }
+}
+
+pub(super) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get_all(header::COOKIE).iter();
+    // As bytes: another program's cookie for this host may not be ASCII.
+    cookies
+        .flat_map(|cookies| cookies.as_bytes().split(|byte| *byte == b';'))
+        .find_map(|cookie| {
+            str::from_utf8(cookie)
+                .ok()?
+                .trim()
+                .strip_prefix(COOKIE)?
+                .strip_prefix('=')
+        })
+}
+
+/// Whether the session cookie comes before the `Authorization` header. The console asks for that: it never sets that
+/// header itself, so one that arrives may be a proxy's.
+pub(super) fn prefers_session(headers: &HeaderMap) -> bool {
+    headers.contains_key(const { HeaderName::from_static("pilgrimage-prefer-session") })
 }
 
 /// Whether a 401 may offer Basic. A browser would put its own dialog over the console's login page.

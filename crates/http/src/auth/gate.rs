@@ -9,10 +9,11 @@ use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 
 use super::caller::{PRINCIPAL, check_anonymous};
-use super::credentials::{Presented, offers_basic};
+use super::credentials::{Presented, offers_basic, prefers_session, session_cookie};
 use super::watched;
 use crate::admin::backup;
 use crate::conn::middleware::Peer;
+use crate::conn::proxy_hints::explain_authorization;
 use crate::error::ApiError;
 use crate::router::{Access, On};
 use pilgrimage_broker::gate::{Ending, Gate, Metering, Need};
@@ -53,6 +54,15 @@ pub(crate) async fn authenticate(
         return Ok(None);
     }
     let logins = admission.logins(peer.ends.1);
+    let headers = &parts.headers;
+    let has_header = || headers.contains_key(header::AUTHORIZATION);
+    if prefers_session(headers)
+        && has_header()
+        && let Some(token) = session_cookie(headers)
+        && let Ok(user) = logins.token(token).await
+    {
+        return Ok(Some(user));
+    }
     let error = match Presented::find(&parts.headers, peer) {
         None => AuthError::unauthenticated(
             "this node requires credentials: send \"Authorization: Bearer TOKEN\", or a user name and password",
@@ -63,7 +73,12 @@ pub(crate) async fn authenticate(
                 let action = action(&parts.method, parts.uri.path());
                 let claimed = presented.claimed_user(logins);
                 logins.audit_rejection(claimed, action, &error);
-                error
+                let meant_session = prefers_session(headers) || session_cookie(headers).is_some();
+                if meant_session && has_header() {
+                    explain_authorization(error)
+                } else {
+                    error
+                }
             }
         },
     };

@@ -134,6 +134,8 @@ pub(crate) async fn whoami(caller: Caller) -> axum::Json<Identity> {
             roles: Vec::new(),
             method: AuthMethod::Anonymous,
             expires_at: None,
+            display_name: None,
+            missing_claim: None,
         }),
     })
 }

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 
+use super::proxy_hints::explain_refusal;
 use super::response_budget::Untaken;
 use super::tcp_acks::Ends;
 use super::timeouts::Answering;
@@ -228,7 +229,7 @@ fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiE
         static_page: site.is_some() && assets::is_page(app.console, request.uri().path()),
     };
     check(&provenance, &peer.allowed)
-        .map_err(|refusal| ApiError::new(refusal.code(), refusal.to_string()))
+        .map_err(|refusal| ApiError::new(refusal.code(), explain_refusal(&refusal, &provenance)))
 }
 
 fn with_paced_body(request: Request<Incoming>) -> Request<Body> {

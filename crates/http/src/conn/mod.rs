@@ -1,6 +1,7 @@
 //! What applies to every connection and request: middleware, timeouts and memory budgets.
 
 pub(super) mod middleware;
+pub(super) mod proxy_hints;
 pub(super) mod response_budget;
 pub(super) mod tcp_acks;
 pub(super) mod timeouts;

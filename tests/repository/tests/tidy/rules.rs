@@ -17,6 +17,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &[
                 "auth",
                 "group",
+                "health",
                 "placement",
                 "producer",
                 "queue",
@@ -50,6 +51,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/auth/",
     "crates/core/src/replication/",
     "crates/core/src/group/",
+    "crates/core/src/health/",
     "crates/core/src/queue/",
     "crates/schema/src/",
     "crates/kafka-wire/src/",

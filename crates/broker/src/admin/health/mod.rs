@@ -1,5 +1,6 @@
 //! Turns the cluster's state into findings for operators. Pure.
 
+pub(super) mod consumers;
 mod damage;
 pub(super) mod object_store;
 mod replicas;

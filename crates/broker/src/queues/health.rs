@@ -1,0 +1,89 @@
+//! Samples a queue for the health monitor.
+
+use super::chosen_letters::FindRemoved;
+use super::dead_letters::is_letter_of;
+use super::{QueuePartition, Queues};
+use crate::GroupError;
+use pilgrimage_core::group::REDRIVE;
+use pilgrimage_core::health::{HealthState, Lane, Sample};
+use pilgrimage_core::queue::Counts;
+use pilgrimage_core::types::{GroupName, Partition, TopicName};
+
+/// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
+const SCAN_BYTES: usize = 256 * 1024;
+
+impl Queues {
+    pub(crate) async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
+        let (mut sample, mut lane, mut counts) =
+            (Sample::default(), Lane::default(), Counts::default());
+        for at in partitions {
+            counts += at.standing.counts;
+            lane.finished += at.standing.done.0;
+            lane.backlog += at.unseen();
+        }
+        // Retention also advances `done`, but is no progress.
+        lane.finished = (lane.finished + counts.finished_ahead).saturating_sub(counts.expired);
+        lane.backlog += counts.in_flight + counts.waiting;
+        lane.has_consumer = counts.in_flight + counts.waiting != 0;
+        sample.lanes.push(lane);
+        (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
+        sample
+            .states
+            .extend(self.warning(queue).map(|_| HealthState::Full));
+        let counted = async {
+            let settings = self.queue_settings(queue).await?;
+            sample.processing_ms = settings.lock_ms.into();
+            match &settings.dead_letter {
+                Some(topic) => {
+                    sample.dead_letters += self.pending_letters(queue, topic, counts.dead).await?
+                }
+                None => sample.lost += counts.dead,
+            }
+            Ok::<_, GroupError>(())
+        };
+        if counted.await.is_err() || partitions.iter().any(|at| at.end.is_none()) {
+            sample.states.push(HealthState::Unknown);
+        }
+        sample
+    }
+
+    /// Counts the letters that were neither redriven nor discarded. Up to `dead` unread ones count as this queue's.
+    async fn pending_letters(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+        dead: u64,
+    ) -> Result<u64, GroupError> {
+        let Some(id) = self.node.view().topic(topic).map(|it| it.id) else {
+            return Ok(0);
+        };
+        let (removed, redriven) = match format!("{queue}{REDRIVE}").parse::<GroupName>() {
+            Ok(group) => {
+                self.coordinators
+                    .consult(&group, FindRemoved(group.clone(), id))
+                    .await?
+            }
+            Err(_) => Default::default(),
+        };
+        let (mut own, mut unread) = (0, 0);
+        for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
+            let bounds = self.reader.bounds(topic, partition);
+            let (start, end) = self.reader.while_led(topic, partition, bounds).await?;
+            let mut from = redriven.get(&partition).map_or(start, |at| start.max(*at));
+            // The usual topic holds exactly this queue's letters, and need not be read.
+            if end.0 != dead && removed.remaining(partition, from, end) != 0 {
+                let (mut letters, next) = self
+                    .reader
+                    .records_from(topic, partition, from.into(), SCAN_BYTES)
+                    .await?;
+                letters.retain(|it| {
+                    is_letter_of(queue, it) && !removed.contains(partition, it.offset)
+                });
+                own += letters.len() as u64;
+                from = next.offset;
+            }
+            unread += removed.remaining(partition, from, end);
+        }
+        Ok(own + unread.min(dead.saturating_sub(own)))
+    }
+}

@@ -1,0 +1,9 @@
+//! The health of groups, queues, subscriptions and schedules, derived from successive samples. Pure.
+
+mod monitor;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub use monitor::{Lane, Monitor, Sample};
+pub use report::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};

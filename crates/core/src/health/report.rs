@@ -1,0 +1,184 @@
+//! Health as the API reports it.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What a health report is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ConsumerKind {
+    /// A consumer group.
+    Group,
+    /// A queue.
+    Queue,
+    /// A push subscription.
+    Subscription,
+    /// A schedule.
+    Schedule,
+}
+
+impl ConsumerKind {
+    /// The value as it is written in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Group => "group",
+            Self::Queue => "queue",
+            Self::Subscription => "subscription",
+            Self::Schedule => "schedule",
+        }
+    }
+}
+
+/// A state of health. Where several apply, the first in this list is reported first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum HealthState {
+    /// A subscription's endpoint is down, or a schedule cannot write.
+    Failing,
+    /// A subscription or a schedule is paused.
+    Paused,
+    /// A queue has reached its limit of unfinished messages.
+    Full,
+    /// Records wait, and their consumer finishes none.
+    Stuck,
+    /// There are dead letters that were neither redriven nor discarded.
+    DeadLetters,
+    /// Within the last hour, unfinished records were found to be deleted or dropped.
+    RecordsLost,
+    /// Records arrive faster than they are finished.
+    FallingBehind,
+    /// Records wait, and no consumer takes them.
+    NoConsumers,
+    /// A node does not respond, or there are too few samples.
+    Unknown,
+    /// It makes progress, or has nothing to do.
+    Healthy,
+}
+
+impl HealthState {
+    /// The value as it is written in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::Paused => "paused",
+            Self::Full => "full",
+            Self::Stuck => "stuck",
+            Self::DeadLetters => "dead_letters",
+            Self::RecordsLost => "records_lost",
+            Self::FallingBehind => "falling_behind",
+            Self::NoConsumers => "no_consumers",
+            Self::Unknown => "unknown",
+            Self::Healthy => "healthy",
+        }
+    }
+}
+
+/// The health of one group, queue, subscription or schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ConsumerHealth {
+    /// Its kind.
+    pub kind: ConsumerKind,
+    /// Its name.
+    pub name: String,
+    /// The state of its first problem; without one, `healthy` or `unknown`.
+    pub state: HealthState,
+    /// The state has lasted at least this long. The count restarts when its node restarts or changes.
+    pub duration_ms: u64,
+    /// Everything that is wrong.
+    pub problems: Vec<ConsumerProblem>,
+}
+
+/// One thing that is wrong with a group, queue, subscription or schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ConsumerProblem {
+    /// The kind of problem.
+    pub state: HealthState,
+    /// It has lasted at least this long.
+    pub duration_ms: u64,
+    /// What is wrong.
+    pub detail: String,
+    /// What to do about it.
+    pub hint: String,
+    /// Of a group's affected partitions, the one that has waited longest, as `TOPIC/PARTITION`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
+}
+
+impl ConsumerProblem {
+    /// `count` is the number of records that it is about.
+    pub(super) fn new(
+        (kind, name): (ConsumerKind, &str),
+        state: HealthState,
+        duration_ms: u64,
+        count: u64,
+        partition: Option<String>,
+    ) -> Self {
+        use ConsumerKind::{Group, Schedule, Subscription};
+        let noun = kind.as_str();
+        let plural = if count == 1 { "" } else { "s" };
+        let records = match &partition {
+            Some(partition) => format!("{count} record{plural} in {partition}"),
+            None => format!("{count} record{plural}"),
+        };
+        let describe = format!("to see why: pilgrimage {noun} describe {name}");
+        let (what, hint): (String, &str) = match (state, kind) {
+            (HealthState::Failing, Schedule) => ("cannot write".into(), &describe),
+            (HealthState::Failing, _) => ("has a failing endpoint".into(), &describe),
+            (HealthState::Paused, _) => ("is paused".into(), "it does nothing until it is resumed"),
+            (HealthState::Full, _) => (
+                "is full".into(),
+                "it reads no newer records until some are finished",
+            ),
+            (HealthState::Stuck, _) => (
+                format!("is stuck with a backlog of {records}"),
+                match kind {
+                    Group => {
+                        "its consumer commits nothing; a record that it cannot process blocks the partition"
+                    }
+                    Subscription => &describe,
+                    _ => "messages were delivered, but none is acknowledged; check the consumers",
+                },
+            ),
+            (HealthState::DeadLetters, _) => (
+                format!("has {count} dead letter{plural}"),
+                "fix the cause, then redrive or discard them",
+            ),
+            (HealthState::RecordsLost, _) => (
+                format!("has lost {records}"),
+                match kind {
+                    Group | Subscription => "retention deleted them before they were processed",
+                    _ => {
+                        "retention deleted them, or they failed and the queue has no dead-letter topic"
+                    }
+                },
+            ),
+            (HealthState::FallingBehind, _) => (
+                format!("is falling behind with a backlog of {records}"),
+                match kind {
+                    Group => "add members, up to one per partition",
+                    Subscription => "raise its concurrency, batch or rate_limit",
+                    _ => "add consumers",
+                },
+            ),
+            (HealthState::NoConsumers, _) => (
+                format!("has no consumer for {records}"),
+                "start a consumer, or delete what is no longer used",
+            ),
+            (HealthState::Unknown | HealthState::Healthy, _) => (
+                "cannot be checked".into(),
+                "the leader of one of its partitions does not respond",
+            ),
+        };
+        Self {
+            state,
+            duration_ms,
+            detail: format!("{noun} {name} {what}"),
+            hint: hint.to_owned(),
+            partition,
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Histories of samples, and the states that they lead to.
+
+use super::HealthState::*;
+use super::*;
+use crate::types::{Partition, TopicPartition};
+
+fn working(finished: u64, backlog: u64) -> Sample {
+    let lane = Lane {
+        partition: None,
+        finished,
+        backlog,
+        has_consumer: true,
+    };
+    Sample {
+        lanes: vec![lane],
+        ..Sample::default()
+    }
+}
+
+/// Samples every ten seconds. Returns the second of each change, the new state, and its duration in seconds.
+fn changes(seconds: u64, sample: impl Fn(u64) -> Sample) -> Vec<(u64, HealthState, u64)> {
+    let (mut monitor, mut seen) = (Monitor::default(), Vec::new());
+    for at in (0..=seconds).step_by(10) {
+        monitor = monitor.observe(
+            vec![(ConsumerKind::Group, "g".parse().unwrap(), sample(at))],
+            at * 1000,
+        );
+        seen.extend(
+            monitor
+                .report(at * 1000)
+                .map(|it| (at, it.state, it.duration_ms / 1000)),
+        );
+    }
+    seen.dedup_by_key(|(_, state, _)| *state);
+    seen
+}
+
+#[test]
+fn one_stuck_partition_is_never_healthy_while_others_advance() {
+    let seen = changes(100, |at| {
+        let mut sample = working(5, 1);
+        sample.lanes.extend(working(at, 1).lanes);
+        sample.lanes[1].partition = Some(TopicPartition {
+            topic: "t".parse().unwrap(),
+            partition: Partition(1),
+        });
+        sample
+    });
+    assert_eq!(seen, [(0, Unknown, 0), (20, Stuck, 20)]);
+}
+
+#[test]
+fn idle_time_and_processing_time_are_not_a_stall() {
+    let seen = changes(300, |at| Sample {
+        processing_ms: 60_000,
+        ..working(0, u64::from(100 <= at))
+    });
+    assert_eq!(seen, [(0, Healthy, 0), (180, Stuck, 80)]);
+}
+
+#[test]
+fn a_commit_interval_is_learned_but_an_outage_is_not() {
+    let seen = changes(800, |at| working(at.min(600) / 60, 5));
+    assert_eq!(seen[2..], [(60, Healthy, 0), (680, Stuck, 80)]);
+    let seen = changes(400, |at| working(at / 300, 5));
+    assert_eq!(seen[2..], [(300, Healthy, 0), (320, Stuck, 20)]);
+}
+
+#[test]
+fn a_stall_outlasts_a_missing_leader() {
+    let seen = changes(60, |at| match at {
+        40 => Sample {
+            states: vec![Unknown],
+            ..Sample::default()
+        },
+        _ => working(0, 1),
+    });
+    assert_eq!(seen[2..], [(40, Unknown, 0), (50, Stuck, 50)]);
+}
+
+#[test]
+fn only_a_growing_backlog_is_falling_behind() {
+    assert_eq!(
+        changes(200, |at| working(at, 1000 + at))[2..],
+        [(60, FallingBehind, 0)]
+    );
+    assert_eq!(
+        changes(200, |at| working(at, 1000 - at))[1..],
+        [(10, Healthy, 0)]
+    );
+}
+
+#[test]
+fn dead_letters_count_until_they_are_gone_and_a_loss_for_an_hour() {
+    let seen = changes(4000, |at| Sample {
+        dead_letters: u64::from(at < 50),
+        lost: 1,
+        ..working(at, 0)
+    });
+    assert_eq!(
+        seen,
+        [
+            (0, DeadLetters, 0),
+            (50, RecordsLost, 50),
+            (3600, Healthy, 0)
+        ]
+    );
+}
+
+#[test]
+fn an_old_sample_is_not_healthy() {
+    let monitor = Monitor::default().observe(
+        vec![(ConsumerKind::Queue, "q".parse().unwrap(), working(0, 0))],
+        0,
+    );
+    assert_eq!(
+        [1000, 61_000].map(|now| monitor.report(now).next().unwrap().state),
+        [Healthy, Unknown]
+    );
+}

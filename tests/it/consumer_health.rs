@@ -1,0 +1,178 @@
+//! The health of groups, queues, subscriptions and schedules in the API, the findings and the metrics.
+
+use serde_json::json;
+
+use crate::auth::caller::Caller;
+use crate::auth::server::Server;
+use crate::cli_subscriptions::Endpoint;
+use crate::support::wait_until;
+use crate::trio::Cluster;
+
+/// Waits until the whole list is `expected`, each as `KIND NAME STATE`.
+pub(crate) async fn wait_for_health(caller: &Caller, expected: &[&str]) {
+    wait_until(&expected.join(", "), || async {
+        let list = caller.get("/v1/consumer-health").await.success().json();
+        let all = list["consumers"].as_array().unwrap().iter();
+        let lines = all.map(|it| {
+            ["kind", "name", "state"]
+                .map(|field| it[field].as_str().unwrap())
+                .join(" ")
+        });
+        Vec::from_iter(lines) == expected
+    })
+    .await;
+}
+
+async fn reject_one(caller: &Caller, queue: &str) {
+    let taken = caller
+        .post(
+            &format!("/v1/queues/{queue}/acquire"),
+            json!({"wait": "30s"}),
+        )
+        .await
+        .json();
+    let reject = json!({"reject": [taken["messages"][0]["token"]]});
+    caller
+        .post(&format!("/v1/queues/{queue}/acknowledge"), reject)
+        .await
+        .success();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_reports_a_stuck_group_until_it_commits() {
+    let cluster = Cluster::start().await;
+    let caller = Caller::anonymous(&cluster.nodes[0]);
+    caller.topic("orders", &["a", "b"]).await;
+    let poll = json!({"topics": ["orders"], "session_timeout": "10m", "wait": "30s"});
+    let polled = caller
+        .post("/v1/groups/billing/poll", poll)
+        .await
+        .success()
+        .json();
+    caller.put("/v1/queues/orders", json!({})).await.success();
+
+    let mut seconds = Vec::new();
+    for node in &cluster.nodes {
+        let caller = caller.at(node);
+        wait_for_health(
+            &caller,
+            &["group billing stuck", "queue orders no_consumers"],
+        )
+        .await;
+        let findings = caller.get("/v1/cluster").await.each("findings", "text");
+        let stuck = "group billing is stuck with a backlog of 2 records in orders/0 (for at least ";
+        assert!(
+            findings.iter().any(|it| it.starts_with(stuck)),
+            "{findings:?}"
+        );
+        let metrics = reqwest::get(node.url() + "/metrics")
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap();
+        let series =
+            r#"pilgrimage_consumer_health_seconds{kind="group",name="billing",state="stuck"} "#;
+        seconds.extend(
+            metrics
+                .lines()
+                .filter_map(|line| line.strip_prefix(series)?.parse::<u64>().ok()),
+        );
+    }
+    assert!(matches!(seconds[..], [only] if 15 <= only), "{seconds:?}");
+
+    let commit = json!({"member": polled["member"], "generation": polled["generation"], "commit": polled["next"]});
+    caller
+        .post("/v1/groups/billing/commit", commit)
+        .await
+        .success();
+    caller.delete("/v1/queues/orders").await.success();
+    wait_for_health(&caller, &["group billing healthy"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_count_for_their_own_queue_until_they_are_discarded() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    admin.topic("jobs", &["bad"]).await;
+    for (queue, letters) in [("a", "shared"), ("b", "shared"), ("c", "")] {
+        let settings = json!({"topics": ["jobs"], "dead_letter": letters});
+        admin
+            .put(&format!("/v1/queues/{queue}"), settings)
+            .await
+            .success();
+        reject_one(admin, queue).await;
+    }
+    wait_for_health(
+        admin,
+        &[
+            "queue a dead_letters",
+            "queue b dead_letters",
+            "queue c records_lost",
+        ],
+    )
+    .await;
+    let listed = admin.get("/v1/queues/a/dead-letters").await.json();
+    let letters = json!({"letters": [{"partition": 0, "offset": listed["records"][0]["offset"]}]});
+    admin
+        .post("/v1/queues/a/dead-letters/discard", letters)
+        .await
+        .success();
+    wait_for_health(
+        admin,
+        &[
+            "queue a healthy",
+            "queue b dead_letters",
+            "queue c records_lost",
+        ],
+    )
+    .await;
+
+    let one = admin.get("/v1/consumer-health?kind=queue&name=c").await;
+    assert_eq!(one.each("consumers", "name"), ["c"]);
+    admin
+        .get("/v1/consumer-health?kind=topic")
+        .await
+        .expect(400);
+    let ada = admin.user("ada", &[]).await;
+    admin.acl("ada allow describe group b").await;
+    wait_for_health(&ada, &["queue b dead_letters"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_and_schedules_that_do_not_deliver_are_not_healthy() {
+    let server = Server::start_with(&["--push-allow", "127.0.0.1"]).await;
+    let (admin, endpoint) = (&server.admin, Endpoint::start());
+    endpoint.respond_with(500);
+    admin.topic("orders", &["a"]).await;
+    for (name, deliveries) in [("once", 1), ("retry", 5)] {
+        let settings = json!({"topics": ["orders"], "url": endpoint.url, "max_deliveries": deliveries, "backoff": "10m"});
+        admin
+            .put(&format!("/v1/subscriptions/{name}"), settings)
+            .await
+            .success();
+    }
+    for name in ["a", "b", "c"] {
+        let settings = json!({"topic": name, "record": {"value": 1}, "cron": "0 0 29 2 *"});
+        admin
+            .put(&format!("/v1/schedules/{name}"), settings)
+            .await
+            .success();
+    }
+    admin
+        .post("/v1/schedules/b/pause", json!({}))
+        .await
+        .success();
+    admin.delete("/v1/topics/c").await.success();
+    wait_for_health(
+        admin,
+        &[
+            "subscription once dead_letters",
+            "subscription retry stuck",
+            "schedule a healthy",
+            "schedule b paused",
+            "schedule c failing",
+        ],
+    )
+    .await;
+}
