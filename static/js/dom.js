@@ -193,7 +193,7 @@ export function stateDot(of) {
  * @param {(row: any) => unknown} key
  * @param {{ sortParam?: string, onSort?: () => void }} [options]
  */
-export function table(caption, columns, key, { sortParam = "sort", onSort = () => update(latest) } = {}) {
+export function table(caption, columns, key, { sortParam = "sort", onSort } = {}) {
   const body = h("tbody", { role: "rowgroup" });
   const known = new Map();
   const order = rowOrder(columns, sortParam);
@@ -210,7 +210,8 @@ export function table(caption, columns, key, { sortParam = "sort", onSort = () =
     for (const head of heads) head.removeAttribute("aria-sort");
     heads[columns.indexOf(column)].setAttribute("aria-sort", order.direction(column));
     announce(`Sorted by ${column.label}, ${order.direction(column)}`);
-    onSort();
+    if (onSort) onSort();
+    else update(latest);
   }
 
   function update(given) {

@@ -160,3 +160,16 @@ async fn the_charts_of_a_group_and_a_queue_show_what_was_before_the_page_opened(
     chart_starts_at(&browser, "9").await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_pages_is_sorted_by_the_click_itself() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    browser.open(&node.url()).await;
+    let script = "return import('./js/dom.js').then(({ table }) => {
+        const list = table('Names', [{ label: 'Name', sort: String, text: String }], String);
+        list.update(['b', 'a']);
+        list.element.querySelector('button').click();
+        return list.element.tBodies[0].textContent;
+    })";
+    assert_eq!(browser.run(script).await, "ab");
+}
