@@ -142,6 +142,7 @@ impl Features {
             &membership,
             &consumers,
             &schedules,
+            &subscriptions,
             &object_storage,
             &kafka_transactions,
         );

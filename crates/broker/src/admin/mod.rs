@@ -1,6 +1,7 @@
 //! Administration: the state of the cluster, and the changes that operators request.
 
 pub mod autoscaler;
+pub(super) mod consumer_health;
 mod health;
 pub(super) mod history;
 mod kafka;
@@ -35,6 +36,7 @@ use crate::ObjectStorage;
 use crate::consumers::Consumers;
 use crate::kafka_transactions::KafkaTransactions;
 use crate::schedules::Schedules;
+use crate::subscriptions::Subscriptions;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition,
@@ -214,8 +216,10 @@ pub struct Admin {
     membership: Arc<Membership>,
     consumers: Arc<Consumers>,
     schedules: Arc<Schedules>,
+    subscriptions: Arc<Subscriptions>,
     kafka_transactions: Arc<KafkaTransactions>,
     readings: Readings,
+    sampler: consumer_health::Sampler,
     object_storage: ObjectStorage,
     pub(crate) load: LoadMeter,
     pub(crate) history: History,
@@ -233,6 +237,7 @@ impl Admin {
         membership: &Arc<Membership>,
         consumers: &Arc<Consumers>,
         schedules: &Arc<Schedules>,
+        subscriptions: &Arc<Subscriptions>,
         object_storage: &ObjectStorage,
         kafka_transactions: &Arc<KafkaTransactions>,
     ) -> Arc<Self> {
@@ -243,8 +248,10 @@ impl Admin {
             membership: membership.clone(),
             consumers: consumers.clone(),
             schedules: schedules.clone(),
+            subscriptions: subscriptions.clone(),
             kafka_transactions: kafka_transactions.clone(),
             readings: Readings::default(),
+            sampler: consumer_health::Sampler::default(),
             object_storage: object_storage.clone(),
             load: LoadMeter::default(),
             history: History::default(),
@@ -276,14 +283,14 @@ impl Admin {
         let storage = &self.object_storage;
         let (reports, progress) = (self.reports(asked), self.progress_at(by_leader));
         let time = self.time();
-        let (mut reports, progress, store, time, open) = futures_util::future::join5(
+        let (mut reports, progress, store, time, open, consumers) = tokio::join!(
             reports,
             progress,
             storage.status(),
             time.finding(),
             self.kafka_transactions.active(),
-        )
-        .await;
+            self.consumer_health(None, None, true),
+        );
         let silent = raft.leader.and_then(|controller| reports.get(&controller));
         let silent = silent.map(|report| report.silent.clone());
         let silent = silent.unwrap_or_default();
@@ -364,6 +371,9 @@ impl Admin {
             let found = health::object_store::findings(&store, storage.restore_point_age());
             status.findings.extend(found);
         }
+        status
+            .findings
+            .extend(health::consumers::findings(consumers.consumers));
         status.findings.sort_by_key(|finding| finding.severity);
         status
     }
