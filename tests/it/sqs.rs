@@ -1,4 +1,4 @@
-//! SQS beside encryption and the passing of time. `sqs_clients` has the real SDKs.
+//! SQS beside encryption, the passing of time and our own API. `sqs_clients` has the real SDKs.
 
 use std::time::SystemTime;
 
@@ -159,4 +159,69 @@ async fn deduplication_and_retention_end_on_time_across_restarts() {
         .await;
         node.kill();
     }
+}
+
+#[tokio::test]
+async fn concurrent_changes_of_attributes_are_all_kept() {
+    let server = Server::start().await;
+    let key = AccessKey::create(&server.admin, "admin").await;
+    let call = async |name, body| key.call(&server.admin, name, body).await.expect(200);
+    for name in ["q", "dead"] {
+        call("CreateQueue", json!({"QueueName": name})).await;
+    }
+    for round in 1..6 {
+        let policy =
+            json!({"deadLetterTargetArn": "arn:aws:sqs:here:0:dead", "maxReceiveCount": round});
+        let set = |name: &str, value: String| {
+            call(
+                "SetQueueAttributes",
+                json!({"QueueUrl": "q", "Attributes": {name: value}}),
+            )
+        };
+        tokio::join!(
+            set("VisibilityTimeout", round.to_string()),
+            set("RedrivePolicy", policy.to_string())
+        );
+        let queue = server.admin.get("/v1/queues/q").await.json();
+        assert_eq!(
+            [&queue["lock_ms"], &queue["max_deliveries"]],
+            [round * 1000, round]
+        );
+    }
+}
+
+#[tokio::test]
+async fn messages_that_would_not_be_received_are_refused() {
+    let server = Server::start().await;
+    let (admin, key) = (
+        &server.admin,
+        AccessKey::create(&server.admin, "admin").await,
+    );
+    admin
+        .put("/v1/topics/q.fifo", json!({"cleanup": "compact"}))
+        .await
+        .success();
+    assert!(
+        key.call(admin, "CreateQueue", fifo_queue())
+            .await
+            .expect(400)
+            .body
+            .contains("compacted")
+    );
+
+    key.call(admin, "CreateQueue", json!({"QueueName": "q"}))
+        .await
+        .expect(200);
+    admin
+        .put("/v1/queues/q", json!({"topics": ["other"]}))
+        .await
+        .success();
+    let sent = key
+        .call(
+            admin,
+            "SendMessage",
+            json!({"QueueUrl": "q", "MessageBody": "x"}),
+        )
+        .await;
+    assert!(sent.expect(400).body.contains("QueueDoesNotExist"));
 }

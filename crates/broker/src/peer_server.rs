@@ -288,6 +288,7 @@ carried!(
     consumers::ListGroups,
     consumers::ListQueues,
     queues::Configure,
+    queues::SwapSettings,
     queues::Reserve,
     queues::Take,
     queues::Acknowledge,

@@ -100,6 +100,21 @@ question!(Configure, "/queue/configure", bool, |asked, desk| {
     Ok(false)
 });
 
+/// Changes the first settings to the second, and returns whether the queue had the first. From cluster level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct SwapSettings(GroupName, Settings, Settings);
+
+question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
+    let (topics, now) = (desk.topics.clone(), desk.now);
+    let queue = find(desk, &asked.0)?;
+    if *queue.settings() != asked.1 {
+        return Ok(false);
+    }
+    let changes = queue.configure(asked.2, &topics, &[], now)?;
+    keep(desk, asked.0, changes, true);
+    Ok(true)
+});
+
 fn refuse_latest(why: &str) -> Denial {
     let (setting, why) = ("latest_per_key".into(), why.into());
     Denial::Queue(InvalidSettings { setting, why }.into())
@@ -395,7 +410,28 @@ impl Queues {
                 "needs cluster level 4: run `pilgrimage cluster finalize`",
             )));
         }
-        self.configure(queue, settings, start, latest_per_key, false)
+        let has_own_topic = settings
+            .topics
+            .iter()
+            .any(|it| it.as_str() == queue.as_str());
+        let is_new = self
+            .configure(queue, settings, start, latest_per_key, false)
+            .await?;
+        if !has_own_topic {
+            Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Changes the settings unless they are no longer `expected`, and returns whether it did. From cluster level 4.
+    pub async fn swap_settings(
+        &self,
+        queue: &GroupName,
+        expected: Settings,
+        new: Settings,
+    ) -> Result<bool, GroupError> {
+        self.coordinators
+            .consult(queue, SwapSettings(queue.clone(), expected, new))
             .await
     }
 

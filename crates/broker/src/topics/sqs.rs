@@ -71,6 +71,11 @@ impl SqsStore<'_> {
         self.0.view().topic(name).cloned()
     }
 
+    /// Whether newer records replace those of their key.
+    pub fn is_compacted(self, topic: TopicId) -> bool {
+        self.0.view().cleanup_of(topic).compacts()
+    }
+
     /// An entry, as this node knows it.
     pub fn get(self, topic: TopicId, entry: SqsEntry) -> Option<Arc<str>> {
         self.0.store().catalog().get(&entry.key(topic)).cloned()
@@ -95,7 +100,7 @@ impl SqsStore<'_> {
         self.0.edit_catalog(&key, decide).await
     }
 
-    /// Deletes the entries of a queue that is being deleted.
+    /// Deletes the entries of a queue that no longer consumes the topic of its name.
     pub(crate) async fn clear(self, queue: &str) -> Result<(), TopicError> {
         let Some(topic) = queue.parse().ok().and_then(|name| self.topic(&name)) else {
             return Ok(());

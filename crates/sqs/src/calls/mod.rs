@@ -114,7 +114,7 @@ impl Call<'_> {
                 Box::pin(self.attributes(&latest().await?.0, &names)).await
             }
             Action::SetAttributes(attributes) => {
-                Box::pin(self.set_attributes(latest().await?, &attributes)).await
+                Box::pin(self.set_attributes(&name, &attributes)).await
             }
             Action::ListTags => self.tags(&latest().await?.0),
             Action::Tag(tags) => {

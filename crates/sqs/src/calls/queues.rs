@@ -12,8 +12,9 @@ use crate::protocol::requests::{List, Strings};
 use crate::service::Reply;
 use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::queue::Settings;
 use pilgrimage_core::types::{TimestampType, TopicId, TopicPatch};
+
+const SWAP_ATTEMPTS: usize = 10;
 
 fn retention_patch(retention_ms: Option<u64>, owns_topic: bool) -> TopicPatch {
     TopicPatch {
@@ -88,6 +89,16 @@ impl Call<'_> {
         }
         let (topics, queues) = (&self.features.topics, &self.features.queues);
         let existing = topics.sqs().topic(&name.topic);
+        if name.is_fifo()
+            && existing
+                .as_ref()
+                .is_some_and(|it| topics.sqs().is_compacted(it.id))
+        {
+            return Err(invalid(format!(
+                "topic {} is compacted, and would keep only the last message of each group",
+                name.topic
+            )));
+        }
         let defaults = Configuration::new(
             name,
             existing
@@ -137,23 +148,27 @@ impl Call<'_> {
 
     pub(super) async fn set_attributes(
         &self,
-        (queue, settings): (Queue, Settings),
+        name: &QueueName,
         attributes: &Strings,
     ) -> Result<Reply> {
-        let current = Configuration::of(&queue, settings);
-        let wanted = current.with(attributes)?;
-        self.check_settings(&current, &wanted).await?;
-        self.change_retention(&queue.name, &current, &wanted)
-            .await?;
-        self.store_profile(queue.topic_id, &wanted, attributes)
-            .await?;
-        if wanted.settings != current.settings {
-            self.features
-                .queues
-                .put_queue(&queue.name.queue, wanted.settings, From::Earliest, None)
+        for _ in 0..SWAP_ATTEMPTS {
+            let (queue, settings) = self.latest_queue(name).await?;
+            let current = Configuration::of(&queue, settings);
+            let wanted = current.with(attributes)?;
+            self.check_settings(&current, &wanted).await?;
+            self.change_retention(name, &current, &wanted).await?;
+            self.store_profile(queue.topic_id, &wanted, attributes)
                 .await?;
+            if self
+                .features
+                .queues
+                .swap_settings(&name.queue, current.settings, wanted.settings)
+                .await?
+            {
+                return reply(Done {});
+            }
         }
-        reply(Done {})
+        Err(Kind::RequestThrottled.because("too many requests are changing the queue's attributes"))
     }
 
     async fn check_settings(&self, current: &Configuration, wanted: &Configuration) -> Result<()> {
