@@ -1,0 +1,75 @@
+"""Summarises the turns as rows of medians and ratios, and prints them as a Markdown table."""
+
+import math
+from statistics import median
+from typing import Any, NamedTuple
+
+OTHERS = {"kafka": "Kafka", "kafka-flush": "Kafka flushing", "baseline": "Baseline"}
+# The workload, its figure, the row's title and the unit, in the order of the table.
+METRICS = [
+    ("produce", "rate", "Produce {}", "records/s"),
+    ("consume", "rate", "Consume {}", "records/s"),
+    ("latency", "p50_ms", "End-to-end p50", "ms"),
+    ("latency", "p99_ms", "End-to-end p99", "ms"),
+    ("produce", "cpu_us", "CPU to produce {}", "µs/record"),
+    ("consume", "cpu_us", "CPU to consume {}", "µs/record"),
+    ("start", "memory_mib", "Memory at the start", "MiB/node"),
+    ("produce", "memory_mib", "Memory under load", "MiB/node"),
+    ("consume", "memory_mib", "Memory under load", "MiB/node"),
+    ("start", "seconds", "Time to start", "s"),
+    ("kill", "seconds", "Stall after kill -9", "s"),
+]
+
+
+class Row(NamedTuple):
+    title: str
+    unit: str
+    nodes: int
+    partitions: int
+    # By side and round.
+    figures: dict[str, dict[int, float]]
+
+    def ratios(self, side: str) -> list[float]:
+        """Our figure over that side's, in each round that both finished."""
+        theirs = self.figures.get(side, {})
+        return [ours / theirs[number] for number, ours in self.figures["pilgrimage"].items() if number in theirs]
+
+    def advantage(self, ratio: float) -> float:
+        """Above 1 if we are better."""
+        return ratio if self.unit == "records/s" else 1 / ratio
+
+
+def rows(turns: list[dict[str, Any]]) -> list[Row]:
+    found: dict[tuple[str, str, int, int], dict[str, dict[int, float]]] = {}
+    for workload, figure, title, unit in METRICS:
+        for turn in turns:
+            kind, _, payload = turn["workload"].partition(" ")
+            if kind == workload:
+                label = payload.replace("0B", "0 B").replace("KiB", " KiB").replace("-", ", ")
+                rounds = found.setdefault((title.format(label), unit, turn["nodes"], turn["partitions"]), {}).setdefault(turn["side"], {})
+                # Only memory has several turns in a round.
+                rounds[turn["round"]] = max(turn[figure], rounds.get(turn["round"], 0))
+    return [Row(*key, figures) for key, figures in found.items()]
+
+
+def rounded(value: float, digits: int = 3) -> str:
+    places = digits - 1 - math.floor(math.log10(value))
+    return f"{round(value, places):,.{max(places, 0)}f}"
+
+
+def table(summary: list[Row]) -> str:
+    others = [side for side in OTHERS if any(row.ratios(side) for row in summary)]
+    header = ["Work", "Nodes", "Partitions", "Pilgrimage", *(cell for side in others for cell in (OTHERS[side], "Ratio"))]
+    lines = [header, ["---"] * len(header)]
+    for row in summary:
+        cells = [row.title, str(row.nodes), str(row.partitions), f"{rounded(median(row.figures['pilgrimage'].values()))} {row.unit}"]
+        for side in others:
+            if ratios := row.ratios(side):
+                mark = "**" if row.advantage(median(ratios)) < 1 else ""
+                middle, low, high = (f"{it:.2f}" if it >= 0.1 else rounded(it, 2) for it in (median(ratios), min(ratios), max(ratios)))
+                cells += [rounded(median(row.figures[side].values())), f"{mark}{middle}{mark} ({low} to {high})"]
+            else:
+                cells += ["", ""]
+        lines.append(cells)
+    legend = "A ratio is our figure over theirs: the median of the rounds, and their range. Losses are bold.\n"
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in lines) + "\n" + legend
