@@ -152,7 +152,7 @@ class Pilgrimage(Servers):
 
     def launch(self) -> None:
         for index in range(self.size):
-            flags = ["--id", f"node-{index}", "--storage", f"{self.name}/{index}", "--listen", self.listen[index]]
+            flags = ["--id", f"{self.name}-{index}", "--storage", f"{self.name}/{index}", "--listen", self.listen[index]]
             flags += ["--peer-listen", self.peers[index], "--kafka-listen", self.addresses[index]]
             if index:
                 flags += ["--join", self.peers[0], "--cluster-secret-file", f"{self.name}/0/cluster.key"]
