@@ -18,9 +18,10 @@ use pilgrimage_node::node::rpc::ask;
 /// The interval between samples, and the shortest one while reports are being requested.
 const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const LEVEL: u32 = 4;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Request: the node's health reports. Older nodes refuse it, and count as missing.
+/// Request: the node's health reports. Below [`LEVEL`], the other nodes count as missing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadHealth {
     kind: Option<ConsumerKind>,
@@ -105,10 +106,14 @@ impl Admin {
                 only_problems,
             },
         );
-        let mut requests = Vec::new();
+        let (mut requests, mut list) = (Vec::new(), ConsumerHealthList::default());
         for node in view.nodes() {
             let peer = node.id;
             if node.status.is_live() && peer != self.node.id() {
+                if self.node.store().catalog().level() < LEVEL {
+                    list.missing.push(self.name_of(peer));
+                    continue;
+                }
                 requests.push(async move {
                     (
                         peer,
@@ -117,7 +122,7 @@ impl Admin {
                 });
             }
         }
-        let mut list = ConsumerHealthList::default();
+
         let mut all = self.serve_health(request);
         for (peer, response) in futures_util::future::join_all(requests).await {
             match response {
