@@ -113,7 +113,7 @@ impl Call<'_> {
 
     fn render(&self, queue: &Queue, request: &Receive, message: &Message) -> Received {
         let (origin, first) = (Origin::of(message), &self.sqs.recent.first);
-        if origin.receives == 1 {
+        if origin.receives == 1 && !first.contains_key(&origin.id) {
             first.insert(origin.id, self.features.topics.sqs().now());
         }
         request.render(

@@ -303,9 +303,13 @@ impl Receive {
             ("SequenceNumber", &|| {
                 is_fifo.then(|| sequence_number(message.record.offset))
             }),
-            ("MessageDeduplicationId", &|| {
-                header(record, DEDUPLICATION_ID)
-            }),
+            (
+                "MessageDeduplicationId",
+                &|| match is_fifo && origin.source_queue.is_some() {
+                    true => Some(origin.id.to_string()),
+                    false => header(record, DEDUPLICATION_ID),
+                },
+            ),
             ("AWSTraceHeader", &|| header(record, TRACE_HEADER)),
             ("DeadLetterQueueSourceArn", &|| {
                 origin.source_queue.as_ref().map(|it| endpoint.arn(it))

@@ -276,8 +276,12 @@ impl Request {
     pub(crate) fn parse(call: &str, body: &[u8]) -> Result<Self> {
         check_values(body)?;
         let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
-        let mut parameters: Parameters = parsed
-            .map_err(|error| invalid(format!("the body is not a valid JSON object: {error}")))?;
+        let mut parameters: Parameters = parsed.map_err(|error| match error.to_string() {
+            why if why.contains("hex escape") => {
+                Kind::InvalidMessageContents.because("a text has half of a surrogate pair")
+            }
+            why => invalid(format!("the body is not a valid JSON object: {why}")),
+        })?;
         let request = parameters.request(call)?;
         parameters.refuse_rest()?;
         Ok(request)
