@@ -92,9 +92,10 @@ def run(command: Command, stdin: str = "", fails: bool = False) -> str:
 
 def http(method: str, url: str, body: object = None) -> Any:
     headers = {"content-type": "application/json"}
+    # A node without authentication ignores it.
+    headers["authorization"] = "Basic " + base64.b64encode(f"admin:{PASSWORD}".encode()).decode()
     handlers: list[Any] = [urllib.request.ProxyHandler({})]
     if url.startswith("https:"):
-        headers["authorization"] = "Basic " + base64.b64encode(f"admin:{PASSWORD}".encode()).decode()
         handlers.append(urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile="tls/ca.pem")))
     request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers, method=method)
     try:
@@ -217,9 +218,9 @@ def scram(name: str, password: str, mechanism: str = "SCRAM-SHA-512") -> dict[st
 class Cluster:
     """`nodes` are those that run."""
 
-    def __init__(self, size: int = 3) -> None:
+    def __init__(self, size: int = 3, flags: Sequence[str] = ()) -> None:
         # The long round trip keeps a busy machine from causing elections of its own.
-        flags = ["--round-trip-ms", "800ms"]
+        flags = ["--round-trip-ms", "800ms", *flags]
         self.nodes = [Node("one", *flags)]
         flags += ["--join", self.node.peers, "--cluster-secret-file", "one/cluster.key"]
         self.nodes += [Node(name, *flags) for name in ("two", "three")[: size - 1]]

@@ -1,0 +1,103 @@
+"""Every call with boto3: on a node with default settings, and through each node of a cluster in turn."""
+
+import itertools
+import threading
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from common import connect, create, fifo, outcome, refused
+from harness import Cluster, Node, equal, main, run
+from refusals import requests
+from semantics import CASES
+
+
+class Balancer:
+    """Sends each call of a thread to the next node."""
+
+    def __init__(self, nodes: list[Node]) -> None:
+        self.clients, self.turns, self.threads = [connect(it.url) for it in nodes], {}, itertools.count()
+
+    def __getattr__(self, call: str) -> Any:
+        turns = self.turns.setdefault(threading.get_ident(), itertools.count(next(self.threads)))
+        return getattr(self.clients[next(turns) % len(self.clients)], call)
+
+
+def limits_and_errors_are_those_of_sqs(sqs: Any) -> None:
+    wrong = [f"{name}: {found}, expected {expected}" for name, (expected, call) in requests(sqs).items() if (found := outcome(call)) != expected]
+    assert not wrong, "\n".join(wrong)
+
+
+def the_rest_is_refused_by_name(sqs: Any) -> None:
+    queue = create(sqs)
+    for call in ("add_permission", "remove_permission", "list_dead_letter_source_queues", "start_message_move_task", "cancel_message_move_task", "list_message_move_tasks"):
+        with refused("UnsupportedOperation", sqs.meta.method_to_api_mapping[call]):
+            getattr(sqs, call)()
+    for name, value in {"Policy": "{}", "RedriveAllowPolicy": "{}", "KmsMasterKeyId": "key", "SqsManagedSseEnabled": "true"}.items():
+        with refused("InvalidAttributeName", name):
+            queue.set(**{name: value})
+        with refused("InvalidAttributeName", name):
+            create(sqs, "refused", **{name: value})
+    with refused("QueueDoesNotExist"):
+        sqs.get_queue_url(QueueName="refused")
+
+
+def a_node_remembers_its_receives(sqs: Any) -> None:
+    queue, began = fifo(sqs, DelaySeconds=1), time.time()
+    queue.send(MessageGroupId="g")
+    (first,) = queue.receive(ReceiveRequestAttemptId="a", WaitTimeSeconds=20)
+    equal(queue.receive(ReceiveRequestAttemptId="a"), [first])
+    equal(queue.receive(ReceiveRequestAttemptId="b"), [])
+    sent, received = (int(first["Attributes"][it]) / 1000 for it in ("SentTimestamp", "ApproximateFirstReceiveTimestamp"))
+    assert began - 1 < sent < received - 0.9 < time.time()
+    queue.hide(first, 0)
+    equal(queue.one()["Attributes"], first["Attributes"] | {"ApproximateReceiveCount": "2"})
+
+
+def other_requests_get_a_useful_error(sqs: Any) -> None:
+    queue, endpoint = create(sqs), sqs.meta.endpoint_url
+
+    def post(url: str, body: str, *headers: str) -> tuple[str, str]:
+        output = run(["curl", "-sS", "-w", "%{http_code}", "-d", body, *(f"-H{it}" for it in headers), url])
+        return output[-3:], output[:-3]
+
+    for url in (endpoint, queue.url):
+        status, body = post(url, "Action=ReceiveMessage&Version=2012-11-05")
+        assert status == "400" and "<ErrorResponse" in body and "upgrade" in body.lower(), (status, body)
+    headers = ["X-Amz-Target: AmazonSQS.SendMessage", "Content-Type: application/x-amz-json-1.0"]
+    valid = f'{{"QueueUrl":"{queue.url}","MessageBody":"tea"}}'
+    for wrong in ("", "{", "[]", "{}", valid.replace('"tea"', "7"), valid.replace("}", ',"Colour":"red"}')):
+        status, body = post(endpoint, wrong, *headers)
+        assert status == "400" and "__type" in body, (wrong, status, body)
+    for foreign in ("Origin: http://site.invalid", "Host: site.invalid"):
+        equal(post(endpoint, valid, *headers, foreign)[0], "403")
+    equal([post(url, valid, *headers)[0] for url in (endpoint, queue.url)], ["200", "200"])
+    queue.has(2)
+
+
+def side_by_side(sqs: Any, *cases: Any) -> None:
+    with ThreadPoolExecutor(6) as pool:
+        runs = {case.__name__: pool.submit(case, sqs) for case in cases}
+    failures = {name: it.exception() for name, it in runs.items() if it.exception()}
+    for failure in failures.values():
+        traceback.print_exception(failure)
+    equal(list(failures), [])
+
+
+def one_node() -> None:
+    own = [limits_and_errors_are_those_of_sqs, the_rest_is_refused_by_name, a_node_remembers_its_receives, other_requests_get_a_useful_error]
+    side_by_side(connect(Node().url), *own, *CASES)
+
+
+def three_nodes() -> None:
+    nodes = Cluster().nodes
+    for node in nodes:
+        sqs, url = connect(node.url, region="eu-west-1"), f"{node.url}/000000000000/shared"
+        queue = create(sqs, "shared")
+        equal([queue.url, sqs.get_queue_url(QueueName="shared")["QueueUrl"], *sqs.list_queues()["QueueUrls"]], [url] * 3)
+        equal(queue.attributes("QueueArn"), {"QueueArn": "arn:aws:sqs:eu-west-1:000000000000:shared"})
+    side_by_side(Balancer(nodes), *CASES)
+
+
+main(one_node, three_nodes)
