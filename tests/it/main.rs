@@ -90,6 +90,7 @@ mod sdk_typescript;
 mod sharing;
 mod shell;
 mod sqs;
+mod sqs_clients;
 mod start_times;
 mod streams;
 mod support;

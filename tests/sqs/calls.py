@@ -7,7 +7,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from common import connect, create, fifo, outcome, refused
+from common import connect, create, fifo, identity, outcome, refused
 from harness import Cluster, Node, equal, main, run
 from refusals import requests
 from semantics import CASES
@@ -100,4 +100,12 @@ def three_nodes() -> None:
     side_by_side(Balancer(nodes), *CASES)
 
 
-main(one_node, three_nodes)
+def unlimited_deliveries() -> None:
+    """Our own queues allow at most 1,000."""
+    queue = create(connect(Node().url), VisibilityTimeout=0)
+    sent = queue.send()
+    for count in range(1, 1100):
+        equal(identity(queue.one()), (sent["MessageId"], count))
+
+
+main(one_node, three_nodes, unlimited_deliveries)

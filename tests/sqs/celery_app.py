@@ -1,11 +1,11 @@
 """A Celery application, whose tasks append to the file `done`. See sdks.py."""
 
+import signal
 import sys
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 from celery import Celery, Task
-from harness import wait_for
 
 endpoint, key, secret, action, queue, *bodies = sys.argv[1:]
 assert endpoint.startswith("http://127.0.0.1:")
@@ -20,7 +20,7 @@ def record(task: Task, body: str) -> None:
         raise task.retry(countdown=1)
     if body == "interrupted" and not Path("started").exists():
         Path("started").touch()
-        wait_for("the kill", lambda: False)
+        signal.pause()
     with open("done", "a") as done:
         done.write(f"{body}\n")
 

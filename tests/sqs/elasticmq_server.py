@@ -11,6 +11,6 @@ class ElasticMq(Process):
         host, port = free_address().split(":")
         self.url = f"http://{host}:{port}"
         settings = [f"node-address.host={host}", f"node-address.port={port}", f"rest-sqs.bind-hostname={host}", f"rest-sqs.bind-port={port}"]
-        settings += ["rest-stats.enabled=false", "aws.region=us-east-1"]
+        settings += ["aws.region=us-east-1"]
         super().__init__("elasticmq", ["java", *JVM_TUNING, *(f"-D{it}" for it in settings), "-cp", f"{tools}/jars/*", "org.elasticmq.server.Main"])
         self.wait_for("ElasticMQ", lambda: http("GET", f"{self.url}/health") is not None)

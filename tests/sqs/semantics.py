@@ -17,6 +17,7 @@ from common import (
     entries,
     fifo,
     identity,
+    outcome,
     refused,
     text,
 )
@@ -101,6 +102,8 @@ def a_deleted_queue_leaves_nothing_to_its_successor(sqs: Any) -> None:
     new = queue.one()
     equal((new["Body"], queue.list_queue_tags().get("Tags", {})), ("new", {}))
     assert new["MessageId"] != old["MessageId"]
+    outcome(lambda: queue.delete(old))
+    queue.has(0, 1)
 
 
 @case
@@ -244,6 +247,7 @@ def a_redrive_policy_moves_the_message_whole(sqs: Any) -> None:
         # Receives count across all queues.
         equal((identity(letter), letter["Body"], letter["MessageAttributes"]), ((sent["MessageId"], 3), "tea", TYPED))
         equal((letter["Attributes"]["DeadLetterQueueSourceArn"], letter["Attributes"].get("MessageGroupId")), (queue.arn, options.get("MessageGroupId")))
+        equal(letter["Attributes"].get("MessageDeduplicationId"), sent["MessageId"] if make is fifo else None)
         queue.has(0)
 
 

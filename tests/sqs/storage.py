@@ -84,6 +84,20 @@ def existing_topics_and_queues_are_served() -> None:
     equal(wait_for("the dead letter", lambda: node.values("chores.dead-letters")), ["tea"])
 
 
+def a_redriven_dead_letter_is_delivered_again() -> None:
+    node = Node()
+    sqs = connect(node.url)
+    for make in (create, fifo):
+        dead = make(sqs)
+        queue = make(sqs, RedrivePolicy=dead.after(1))
+        queue.send(MessageGroupId="g", MessageAttributes=TYPED)
+        queue.one(VisibilityTimeout=0)
+        dead.has(1)
+        node.cli("queue", "redrive", queue.name)
+        message = queue.one()
+        equal((message["Body"], message["MessageAttributes"], identity(message)[1]), ("tea", TYPED, 1))
+
+
 def state_survives_kills_and_ages_with_the_clock() -> None:
     node = Node()
     sqs, command = connect(node.url), node.command
@@ -118,6 +132,8 @@ def state_survives_kills_and_ages_with_the_clock() -> None:
     dead.has(1)
 
     restart(5)
+    # The jump of the clock holds expiry.
+    node.cli("cluster", "resume-retention")
     ordered.send("second", MessageGroupId="c", MessageDeduplicationId="d")
     for source, expected in ((ordered, ["first", "second"]), (brief, ["recent"]), (queue, ["delayed"])):
         equal(bodies(source.take(len(expected)) + source.receive()), expected)
@@ -146,6 +162,7 @@ def a_new_leader_keeps_order_and_drops_duplicates() -> None:
 main(
     curl_and_kafka_share_the_log,
     existing_topics_and_queues_are_served,
+    a_redriven_dead_letter_is_delivered_again,
     state_survives_kills_and_ages_with_the_clock,
     a_new_leader_keeps_order_and_drops_duplicates,
 )
