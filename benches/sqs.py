@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / it) for it in ("tests/kafka/suites", "tests/sqs")]
+sys.path.extend(str(Path(__file__).resolve().parents[1] / it) for it in ("tests/kafka/suites", "tests/sqs"))
 
 from elasticmq_server import ElasticMq
 from harness import JVM_TUNING, ROOT, Node, cleanup, run
