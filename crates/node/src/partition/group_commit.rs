@@ -53,7 +53,7 @@ enum Request {
 /// A job with all that it needs.
 pub(super) struct Work {
     pub(super) job: Job,
-    pub(super) log: PartitionLog,
+    pub(super) log: Box<PartitionLog>,
     pub(super) around: Surroundings,
 }
 
@@ -290,7 +290,7 @@ impl Writer {
             }
         }
         if journaling {
-            let logs = group.iter_mut().map(|(it, _)| &mut it.done.log);
+            let logs = group.iter_mut().map(|(it, _)| &mut *it.done.log);
             self.commit(&mut logs.collect::<Vec<_>>(), bytes);
         }
         for (appended, reply) in group {

@@ -157,7 +157,8 @@ pub(super) enum Outcome {
 
 /// A job's end: the log comes back, unless its thread panicked.
 pub(super) struct Done {
-    pub(super) log: PartitionLog,
+    /// Boxed, because a job moves it dozens of times.
+    pub(super) log: Box<PartitionLog>,
     pub(super) outcome: Outcome,
     /// Bytes that were appended.
     pub(super) bytes: usize,
@@ -165,7 +166,7 @@ pub(super) struct Done {
 
 impl Job {
     /// Blocking.
-    pub(super) fn run(self, mut log: PartitionLog, mut around: Surroundings) -> Done {
+    pub(super) fn run(self, mut log: Box<PartitionLog>, mut around: Surroundings) -> Done {
         let mut bytes = 0;
         let outcome = match self {
             Self::Commit(commit) => commit.run(&mut log, &mut around, &mut bytes),

@@ -43,6 +43,9 @@ impl Task {
 
     /// Answers what has waited long enough.
     pub(super) fn give_up(&mut self) {
+        if self.early.is_empty() {
+            return;
+        }
         let (now, now_ms) = (Instant::now(), self.now_ms());
         for early in self.early.extract_if(.., |early| early.until <= now) {
             if let SequenceError::UnknownProducer { .. } = early.error

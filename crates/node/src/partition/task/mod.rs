@@ -134,7 +134,7 @@ pub(crate) fn spawn_with(
         ending: None,
     };
     // Boxed, because the future stores each argument twice.
-    tasks.spawn("partition", Box::new(task).run(log));
+    tasks.spawn("partition", Box::new(task).run(Box::new(log)));
     PartitionHandle { mailbox, shared }
 }
 
@@ -207,7 +207,7 @@ const COMMITS: u32 = 16;
 const RESIGN: Duration = Duration::from_secs(1);
 
 impl Task {
-    async fn run(mut self: Box<Self>, log: PartitionLog) {
+    async fn run(mut self: Box<Self>, log: Box<PartitionLog>) {
         let mut log = Some(log);
         loop {
             if let Some(home) = log.take() {
@@ -250,7 +250,7 @@ impl Task {
         }
         if let (Some(log), Some(end)) = (log, self.ending.take()) {
             // Boxed like `outlive`, so that an idle partition does not carry its state.
-            Box::pin(self.end(log, end)).await;
+            Box::pin(self.end(*log, end)).await;
         }
     }
 
@@ -282,7 +282,7 @@ impl Task {
     }
 
     /// Gives the log its next job, or keeps it at home.
-    fn proceed(&mut self, mut log: PartitionLog) -> Option<PartitionLog> {
+    fn proceed(&mut self, mut log: Box<PartitionLog>) -> Option<Box<PartitionLog>> {
         self.take_up(&mut log);
         let own = self.own();
         let upkeep_is_due = COMMITS <= self.commits && !self.upkeep.is_empty();
@@ -356,7 +356,7 @@ impl Task {
     }
 
     /// Takes the log back from a job.
-    fn finished(&mut self, done: Done) -> PartitionLog {
+    fn finished(&mut self, done: Done) -> Box<PartitionLog> {
         let log = done.log;
         if done.bytes != 0 {
             self.warmth.grew(done.bytes, log.log_end());

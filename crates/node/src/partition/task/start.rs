@@ -7,7 +7,7 @@ use super::*;
 const PIPELINED_BYTES: usize = 32 * 1024;
 
 impl Task {
-    pub(super) fn start(&mut self, job: Job, log: PartitionLog) {
+    pub(super) fn start(&mut self, job: Job, log: Box<PartitionLog>) {
         let replicated = match &self.role {
             Role::Lead(lead) => 1 < lead.core.record().replicas.len(),
             Role::Follow(_) => true,
