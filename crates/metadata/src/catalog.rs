@@ -42,7 +42,10 @@ impl Catalog {
 
     /// The key of an entry that is deleted with its topic, and cannot be written without it.
     pub fn topic_key(topic: TopicId, name: &str) -> String {
-        format!("{TOPIC_PREFIX}{}/{name}", topic.0)
+        // Every write makes one, and `format!` would grow the string twice.
+        let mut buffer = [0; 36];
+        let id: &str = topic.0.hyphenated().encode_lower(&mut buffer);
+        [TOPIC_PREFIX, id, "/", name].concat()
     }
 
     /// The topic of a key made by [`topic_key`](Self::topic_key).
@@ -56,7 +59,7 @@ impl Catalog {
     }
 
     pub fn get(&self, key: &str) -> Option<&Arc<str>> {
-        self.0.get(&key.to_owned())
+        self.0.get_borrowed(key)
     }
 
     /// The entries whose keys start with `prefix`, last first.

@@ -3,6 +3,7 @@
 //! copying a `BTreeMap` costs.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 /// A chunk of this size is cut in two when it gets one more entry.
@@ -68,8 +69,17 @@ impl<K, V> ChunkedMap<K, V> {
 
 impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     pub fn get(&self, key: &K) -> Option<&V> {
+        self.get_borrowed::<K>(key)
+    }
+
+    pub(super) fn get_borrowed<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
         let chunk = self.chunks.get(self.chunk_of(key)?)?;
-        let at = chunk.binary_search_by(|(k, _)| k.cmp(key)).ok()?;
+        let at = chunk
+            .binary_search_by(|(k, _)| Q::cmp(k.borrow(), key))
+            .ok()?;
         chunk.get(at).map(|(_, value)| value)
     }
 
@@ -147,10 +157,15 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
     }
 
     /// The chunk in which `key` is, or would be put; none in an empty map.
-    fn chunk_of(&self, key: &K) -> Option<usize> {
-        let after = self
-            .chunks
-            .partition_point(|chunk| chunk.first().is_some_and(|(first, _)| first <= key));
+    fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<usize>
+    where
+        K: Borrow<Q>,
+    {
+        let after = self.chunks.partition_point(|chunk| {
+            chunk
+                .first()
+                .is_some_and(|(first, _)| Q::le(first.borrow(), key))
+        });
         if self.chunks.is_empty() {
             return None;
         }

@@ -144,7 +144,8 @@ impl Writer {
         how.once
             .check_named(records.iter().map(|(named, _)| *named))?;
         self.check_space_anywhere()?;
-        if self.node.known_topic(topic).await?.is_none() {
+        let known = self.node.known_topic(topic).await?;
+        if known.is_none() {
             validate::for_new_topic(
                 topic,
                 &self.node.options().defaults,
@@ -166,7 +167,10 @@ impl Writer {
                 }));
             }
         }
-        let topic = self.topics.topic_for_produce(topic).await?;
+        let topic = match known {
+            Some(known) if !topic.is_internal() => known,
+            _ => Box::pin(self.topics.topic_for_produce(topic)).await?,
+        };
         if was_missing && let Some(refusal) = missing_key(&topic, &records) {
             return Err(refusal);
         }
@@ -180,9 +184,29 @@ impl Writer {
         (marking.max_record_bytes, marking.trace) = (max_record_bytes, trace);
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
-        let built = batching::batches(&topic, &records, now, &marking)?;
+        let mut built = batching::batches(&topic, &records, now, &marking)?;
         if expected.is_some() && 1 < built.len() {
             return Err(ProduceError::ExpectedSpansPartitions);
+        }
+        // A single batch has the records in the request's order, so nothing needs to be sorted back.
+        if built.len() == 1
+            && let Some((partition, batch, _)) = built.pop()
+        {
+            let (batches, expected) = (vec![owned(batch)], retry.expected(expected));
+            let request = AppendRequest { batches, expected };
+            let appended = self.append(&topic, partition, request, acks).await;
+            let appended = retry.conclude(appended.map_err(ProduceError::from));
+            self.note_key(&topic, key, appended.as_ref().err());
+            let Some(batch) = appended?.pop().filter(|_| acks != Acks::None) else {
+                return Ok(Produced::default());
+            };
+            let places = records.iter().enumerate().map(|(before, (_, record))| {
+                Placed::of(&topic, partition, &batch, before, (record.timestamp, now))
+            });
+            return Ok(Produced {
+                places: places.collect(),
+                replayed: batch.replayed.is_some(),
+            });
         }
         let mut placed = vec![None; records.len()];
         let mut replayed = true;
@@ -193,7 +217,7 @@ impl Writer {
                 ((partition, AppendRequest { batches, expected }), indexes)
             })
             .unzip();
-        let appended = retry.conclude(self.append_all(&topic, requests, acks).await);
+        let appended = retry.conclude(Box::pin(self.append_all(&topic, requests, acks)).await);
         self.note_key(&topic, key, appended.as_ref().err());
         for (appended, indexes) in appended?.into_iter().zip(indexes) {
             let (partition, Some(batch)) = (appended.0, appended.1.first()) else {
