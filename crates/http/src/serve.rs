@@ -340,18 +340,29 @@ async fn serve_connection<IO>(
     let (admission, untaken) = (app.admission.clone(), peer.untaken.clone());
     let (outlasts_drain, after_drain) = (peer.outlasts_drain.clone(), app.after_drain.clone());
     let builder = builder(patience, app.admission.budgets().plan);
+    // Requests share this count, which unlike those inside is not contended by other connections.
+    let shared = Arc::new((app, router));
     let service = service_fn(move |request| {
         let answering = activity.begin();
-        let (app, router, peer) = (app.clone(), router.clone(), peer.clone());
+        let (shared, peer) = (shared.clone(), peer.clone());
         async move {
-            Ok::<_, Infallible>(middleware::answer(&app, &router, peer, request, answering).await)
+            let (app, router) = &*shared;
+            Ok::<_, Infallible>(middleware::answer(app, router, peer, request, answering).await)
         }
     });
 
     let mut connection = Box::pin(builder.serve_connection(io, service).into_owned());
+    // The set polls this only when it is woken. Otherwise each request would lock the token of all connections.
+    let mut interrupted = FuturesUnordered::new();
+    let blocks_others = untaken.in_the_way(admission.budgets(), patience.unread);
+    interrupted.push(stop.run_until_cancelled(blocks_others));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stop.cancelled() => {
+        Some(blocks_others) = interrupted.next() => {
+            if blocks_others.is_some() {
+                tracing::debug!("connection closed: the client is not reading its responses, and others need the memory");
+                return;
+            }
             connection.as_mut().graceful_shutdown();
             tokio::select! {
                 ended = connection.as_mut() => ended,
@@ -359,10 +370,6 @@ async fn serve_connection<IO>(
                     return after_drain.spawn("stop-response", async { drop(connection.await) });
                 }
             }
-        }
-        () = untaken.in_the_way(admission.budgets(), patience.unread) => {
-            tracing::debug!("connection closed: the client is not reading its responses, and others need the memory");
-            return;
         }
     };
     if let Err(error) = ended {

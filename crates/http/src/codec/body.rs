@@ -288,6 +288,10 @@ pub(crate) async fn read_admitted(
     let Some(first) = pieces.next().await? else {
         return Ok((Bytes::new(), share));
     };
+    // A small body arrives whole, and needs no timer.
+    if first.len() == admitted && announced == Some(admitted as u64) && pieces.is_finished() {
+        return Ok((first, share));
+    }
     let mut whole = Whole::One(first);
     let mut progress = Progress::new();
     loop {

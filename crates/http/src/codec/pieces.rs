@@ -46,6 +46,13 @@ impl Pieces {
         })
     }
 
+    /// Whether the body has ended, and no decoder holds a rest of it.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.decoder.is_none()
+            && self.text.is_none()
+            && hyper::body::Body::is_end_stream(&self.body)
+    }
+
     /// The next piece; none at the end of the body. Pieces are never empty.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {

@@ -289,7 +289,11 @@ const NO_REFERRER: HeaderValue = HeaderValue::from_static("no-referrer");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 /// Puts the headers of SECURITY S-16 on an answer; a handler's own stay.
-fn protect(headers: &mut HeaderMap) {
+pub(crate) fn protect(headers: &mut HeaderMap) {
+    // Only this function sets it. Acknowledgements come with prepared headers.
+    if headers.contains_key(header::REFERRER_POLICY) {
+        return;
+    }
     headers.reserve(5);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
     headers.insert(header::REFERRER_POLICY, NO_REFERRER);

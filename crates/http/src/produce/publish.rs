@@ -1,6 +1,7 @@
 //! `POST …/publish`: the body is one record's value, exactly as it is sent.
 
 use std::ops::ControlFlow;
+use std::sync::OnceLock;
 
 use axum::body::Body;
 use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -17,6 +18,7 @@ use crate::AdmittedApp;
 use crate::codec::body::read_admitted;
 use crate::codec::text::as_utf8;
 use crate::codec::{cloudevents, query};
+use crate::conn::middleware::protect;
 use crate::error::ApiError;
 use crate::extract::{Params, Topic, media_type};
 use crate::redirect::Direct;
@@ -101,11 +103,13 @@ pub(crate) fn acknowledge_holding<T: serde::Serialize>(
     ack: Ack,
     body: &T,
 ) -> Response {
-    let (status, value) = match ack {
-        Ack::None => (StatusCode::ACCEPTED, "none"),
-        Ack::Leader => (StatusCode::OK, "leader"),
-        Ack::Replicated => (StatusCode::OK, "replicated"),
-        Ack::Fsync => (StatusCode::OK, "fsync"),
+    // Copying a header map costs a fraction of filling one.
+    static HEADERS: [OnceLock<HeaderMap>; 4] = [const { OnceLock::new() }; 4];
+    let (status, durability, headers) = match ack {
+        Ack::None => (StatusCode::ACCEPTED, "none", &HEADERS[0]),
+        Ack::Leader => (StatusCode::OK, "leader", &HEADERS[1]),
+        Ack::Replicated => (StatusCode::OK, "replicated", &HEADERS[2]),
+        Ack::Fsync => (StatusCode::OK, "fsync", &HEADERS[3]),
     };
     // Positions are numbers: they can always be written as JSON.
     let json = serde_json::to_vec(body).unwrap_or_default();
@@ -114,18 +118,22 @@ pub(crate) fn acknowledge_holding<T: serde::Serialize>(
         _ => Body::from(share.attach(json.into())),
     });
     *response.status_mut() = status;
-    let headers = response.headers_mut();
-    // The router and the middleware add theirs.
-    headers.reserve(12);
+    *response.headers_mut() = headers.get_or_init(|| ack_headers(durability)).clone();
+    response
+}
+
+fn ack_headers(durability: &'static str) -> HeaderMap {
+    let mut headers = HeaderMap::new();
     headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
     headers.insert(
         const { HeaderName::from_static(HEADER_DURABILITY) },
-        HeaderValue::from_static(value),
+        HeaderValue::from_static(durability),
     );
-    response
+    protect(&mut headers);
+    headers
 }
 
 pub(crate) fn position(placed: &Placed) -> Position {
@@ -137,7 +145,7 @@ pub(crate) fn position(placed: &Placed) -> Position {
 }
 
 /// Parameters of a publish request.
-#[derive(Debug, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct PublishParams {
@@ -271,9 +279,10 @@ pub(crate) async fn serve(
         Ok(direct) => direct,
         Err(elsewhere) => return elsewhere.into_response(),
     };
-    let params = match query::parse(request.uri()) {
-        Ok(params) => Params(params),
-        Err(error) => return error.into_response(),
+    let params = match request.uri().query().map(|_| query::parse(request.uri())) {
+        None => Params(PublishParams::default()),
+        Some(Ok(params)) => Params(params),
+        Some(Err(error)) => return error.into_response(),
     };
     let published = publish(app, direct, Topic(topic), params, request);
     published.await.into_response()

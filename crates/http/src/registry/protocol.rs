@@ -20,18 +20,19 @@ pub(crate) const JSON_TYPES: [&str; 3] = [
 pub(super) struct Context(pub(super) String);
 
 pub(crate) fn is_route(path: &str) -> bool {
-    matches!(
-        path.split('/').nth(1),
-        Some(
-            "subjects"
-                | "schemas"
-                | "compatibility"
-                | "config"
-                | "mode"
-                | "contexts"
-                | "associations"
+    !path.starts_with("/v1/")
+        && matches!(
+            path.split('/').nth(1),
+            Some(
+                "subjects"
+                    | "schemas"
+                    | "compatibility"
+                    | "config"
+                    | "mode"
+                    | "contexts"
+                    | "associations"
+            )
         )
-    )
 }
 
 /// Moves the prefix `/contexts/{context}` of a registry route into an extension, and drops a trailing slash.
