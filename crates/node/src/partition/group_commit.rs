@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use self::lone::SharedWriter;
@@ -73,6 +74,7 @@ impl GroupCommit {
             defers_until: Instant::now(),
             retire_at: None,
             discarding: None,
+            runtime: Handle::try_current().ok(),
         };
         let thread = thread::Builder::new().name("journal".into());
         let shared = Arc::new(SharedWriter::new(writer));
@@ -261,6 +263,7 @@ struct Writer {
     retire_at: Option<Instant>,
     /// The thread that flushes the segments of the previous file. It returns whether the file is gone.
     discarding: Option<JoinHandle<bool>>,
+    runtime: Option<Handle>,
 }
 
 impl Writer {
@@ -293,9 +296,17 @@ impl Writer {
             let logs = group.iter_mut().map(|(it, _)| &mut *it.done.log);
             self.commit(&mut logs.collect::<Vec<_>>(), bytes);
         }
-        for (appended, reply) in group {
-            // The task is gone only if the runtime is.
-            let _ = reply.send(appended);
+        let runtime = self.runtime.as_ref().filter(|_| 1 < group.len());
+        let respond = move || {
+            for (appended, reply) in group {
+                // The task is gone only if the runtime is.
+                let _ = reply.send(appended);
+            }
+        };
+        match runtime {
+            // From this thread, each response could take a system call to wake a worker.
+            Some(runtime) => drop(runtime.spawn(async move { respond() })),
+            None => respond(),
         }
         if let Some(reply) = close {
             let _ = reply.send(self.close());
