@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -B
-"""Compares the rate of durable writes with Valkey streams or with another build, as ratios within one run.
+"""Compares the rate of durable writes with Valkey streams, another build or benches/floor, as ratios within one run.
 
-usage: benches/compare.py PILGRIMAGE [CASE...] [--valkey DIR | --baseline OLDER] [--rounds N] [--seconds S] [--storage DIR]
+usage: benches/compare.py PILGRIMAGE [CASE...] [--valkey DIR | --baseline OLDER | --floor FLOOR] [--rounds N] [--seconds S] [--storage DIR]
 
 Every turn starts a new server on loopback, and the two sides alternate. Valkey runs with `appendfsync always`, so both
 flush a write before they acknowledge it. The load comes from wrk and valkey-benchmark, which must be installed; Redis
@@ -35,6 +35,9 @@ class Case(NamedTuple):
 
     def suits_valkey(self) -> bool:
         return self.nodes == 1 and not self.queue
+
+    def suits_floor(self) -> bool:
+        return self.suits_valkey() and self.batch == 1
 
 
 class Turn(NamedTuple):
@@ -86,8 +89,10 @@ def prepare(node: Node, case: Case, seconds: int, directory: Path) -> list[str]:
 def pilgrimage(program: str, case: Case, seconds: int, directory: Path) -> Turn:
     with start(program, directory / "node1", f"--nodes={case.nodes}") as node:
         arguments = prepare(node, case, seconds, directory)
-        # With one topic this is its leader. With many, the node forwards about two thirds of the requests.
-        url = max(node.call("GET", "/v1/cluster")["nodes"], key=lambda member: member["leads"])["url"]
+        url = f"http://{node.address[0]}:{node.address[1]}"
+        if case.nodes > 1:
+            # With one topic this is its leader. With many, the node forwards about two thirds of the requests.
+            url = max(node.call("GET", "/v1/cluster")["nodes"], key=lambda member: member["leads"])["url"]
         script = Path(__file__).with_suffix(".lua")
         load = ["wrk", "-t1", f"-c{case.connections}", f"-d{seconds}s", f"--script={script}", url, "--", *arguments]
         before = cpu_seconds(node.pid)
@@ -149,27 +154,30 @@ def compare(args: argparse.Namespace, name: str, sides: list[Callable[[Case, int
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Compares the rate of durable writes with Valkey or with another build.")
+    parser = argparse.ArgumentParser(description="Compares the rate of durable writes with Valkey, another build or the floor.")
     parser.add_argument("program", help="a release build of pilgrimage")
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"default: all that apply, of {', '.join(CASES)}")
     other = parser.add_mutually_exclusive_group()
     other.add_argument("--valkey", metavar="DIR", help="the directory of valkey-server and valkey-benchmark; default: PATH")
     other.add_argument("--baseline", metavar="OLDER", help="a build of pilgrimage to compare with, instead of Valkey")
+    other.add_argument("--floor", help="a build of benches/floor to compare single writes with, instead of Valkey")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2, help="of each turn")
     parser.add_argument("--storage", help="a directory on the disk to measure")
     args = parser.parse_intermixed_args()
-    possible = [name for name, case in CASES.items() if args.baseline or case.suits_valkey()]
+    possible = [name for name, case in CASES.items() if args.baseline or (case.suits_floor() if args.floor else case.suits_valkey())]
     for name in args.cases:
         if name not in possible:
             parser.error(f"the case {name} needs --baseline" if name in CASES else f"there is no case {name}")
     if min(args.rounds, args.seconds) < 1:
         parser.error("--rounds and --seconds must be at least 1")
-    for program in filter(None, ["wrk", "pgrep", args.program, args.baseline]):
+    server = args.baseline or args.floor
+    for program in filter(None, ["wrk", "pgrep", args.program, server]):
         if not shutil.which(program):
             parser.error(f"cannot find the program {program}")
-    theirs = partial(pilgrimage, args.baseline) if args.baseline else partial(valkey, find_valkey(args.valkey))
-    print(f"| Case | Records/s | CPU per record | {'Baseline' if args.baseline else 'Valkey'} | CPU per record | Ratio (range) |")
+    theirs = partial(pilgrimage, server) if server else partial(valkey, find_valkey(args.valkey))
+    title = "Baseline" if args.baseline else "Floor" if args.floor else "Valkey"
+    print(f"| Case | Records/s | CPU per record | {title} | CPU per record | Ratio (range) |")
     print("|---|---|---|---|---|---|", flush=True)
     for name in args.cases or possible:
         compare(args, name, [partial(pilgrimage, args.program), theirs])

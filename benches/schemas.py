@@ -90,9 +90,9 @@ class Node:
 
 
 @contextmanager
-def start(program: str, storage: Path, *flags: str) -> Iterator[Node]:
+def start(program: str, storage: Path, *flags: str, wrapper: tuple[str, ...] = ()) -> Iterator[Node]:
     command = [program, "start", f"--id=bench-{storage.name}", "--listen=0", f"--storage={storage}", "--log-level=warn"]
-    with subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen([*wrapper, *command, *flags], stdout=subprocess.PIPE, text=True) as process:
         try:
             console = next((line for line in process.stdout or [] if "Console" in line), None)
             if console is None:
