@@ -65,7 +65,8 @@ impl Writer {
                 if *question == FORBIDS && 1 < partitions.len() {
                     // It has come in between, and the others are still to get their parts.
                     for partition in &partitions {
-                        self.find(topic, Partition(*partition), key, ALLOWS).await?;
+                        // Boxed, because every write carries this future.
+                        Box::pin(self.find(topic, Partition(*partition), key, ALLOWS)).await?;
                     }
                 }
                 return Ok(spread);
