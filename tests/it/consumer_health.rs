@@ -176,3 +176,43 @@ async fn subscriptions_and_schedules_that_do_not_deliver_are_not_healthy() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_keeps_failing_is_stuck_and_one_behind_a_delay_is_not() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    for queue in ["ordered", "poison"] {
+        admin
+            .put(
+                &format!("/v1/queues/{queue}"),
+                json!({"lock": "1s", "key_ordered": true}),
+            )
+            .await
+            .success();
+    }
+    let records = json!([{"key": "k", "value": 1, "headers": {"deliver-after": "1h"}}, {"key": "k", "value": 2}]);
+    admin
+        .post("/v1/topics/ordered/records", records)
+        .await
+        .success();
+    admin
+        .post("/v1/queues/ordered/acquire", json!({}))
+        .await
+        .success();
+    admin.publish("poison", "bad").await.success();
+    for delay in ["1ms", "1ms", "1h"] {
+        let token = admin
+            .post("/v1/queues/poison/acquire", json!({"wait": "30s"}))
+            .await
+            .each("messages", "token")
+            .remove(0);
+        admin
+            .post(
+                "/v1/queues/poison/acknowledge",
+                json!({"release": [{"token": token, "delay": delay}]}),
+            )
+            .await
+            .success();
+    }
+    wait_for_health(admin, &["queue ordered healthy", "queue poison stuck"]).await;
+}

@@ -300,6 +300,7 @@ carried!(
     queues::Needs,
     queues::backlog::FindUnseen,
     queues::latest::ReadState,
+    queues::health::FindObstacles,
     queues::latest::ReserveScans,
     queues::messages::Cancel,
     queues::messages::FindDelayed,

@@ -1,9 +1,12 @@
 //! Samples a queue for the health monitor.
 
+use serde::{Deserialize, Serialize};
+
 use super::chosen_letters::FindRemoved;
 use super::dead_letters::is_letter_of;
 use super::{QueuePartition, Queues};
 use crate::GroupError;
+use crate::coordinators::question;
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::health::{HealthState, Lane, Sample};
 use pilgrimage_core::queue::Counts;
@@ -11,6 +14,21 @@ use pilgrimage_core::types::{GroupName, Partition, TopicName};
 
 /// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
 const SCAN_BYTES: usize = 256 * 1024;
+
+/// Returns the messages that keep failing, and how many wait behind delayed ones. From cluster level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindObstacles(GroupName);
+
+question!(
+    FindObstacles,
+    "/queue/obstacles",
+    (Vec<String>, u64),
+    |asked, desk| {
+        let wall = desk.wall;
+        let queue = super::find(desk, &asked.0)?;
+        Ok((queue.retried(), queue.behind_delays(wall)))
+    }
+);
 
 impl Queues {
     pub(crate) async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
@@ -25,12 +43,19 @@ impl Queues {
         lane.finished = (lane.finished + counts.finished_ahead).saturating_sub(counts.expired);
         lane.backlog += counts.in_flight + counts.waiting;
         lane.has_consumer = counts.in_flight + counts.waiting != 0;
-        sample.lanes.push(lane);
+
         (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
         sample
             .states
             .extend(self.warning(queue).map(|_| HealthState::Full));
         let counted = async {
+            if self.has_scans() {
+                let (retried, blocked) = self
+                    .coordinators
+                    .consult(queue, FindObstacles(queue.clone()))
+                    .await?;
+                (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
+            }
             let settings = self.queue_settings(queue).await?;
             sample.processing_ms = settings.lock_ms.into();
             match &settings.dead_letter {
@@ -44,6 +69,7 @@ impl Queues {
         if counted.await.is_err() || partitions.iter().any(|at| at.end.is_none()) {
             sample.states.push(HealthState::Unknown);
         }
+        sample.lanes.push(lane);
         sample
     }
 

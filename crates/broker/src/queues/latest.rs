@@ -54,7 +54,7 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
 });
 
 impl Queues {
-    fn has_scans(&self) -> bool {
+    pub(super) fn has_scans(&self) -> bool {
         LEVEL <= self.node.store().catalog().level() && self.coordinators.has_groups()
     }
 

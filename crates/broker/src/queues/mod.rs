@@ -8,7 +8,7 @@ mod dead_letter_topic;
 pub(super) mod dead_letters;
 pub(super) mod feed;
 mod full;
-mod health;
+pub(super) mod health;
 pub(super) mod latest;
 mod look;
 pub(super) mod messages;

@@ -36,6 +36,8 @@ pub struct Lane {
 pub struct Sample {
     /// Its work.
     pub lanes: Vec<Lane>,
+    /// The messages that keep failing, even if others pass.
+    pub retried: Vec<String>,
     /// How long a consumer may take for one record.
     pub processing_ms: u64,
     /// Dead letters that were neither redriven nor discarded.
@@ -66,6 +68,8 @@ struct History {
     first_at: u64,
     /// For each lane with a backlog, its `finished` and since when that is unchanged.
     stalls: BTreeMap<Option<TopicPartition>, (u64, u64)>,
+    /// Since when each message has kept failing.
+    retried: BTreeMap<String, u64>,
     /// The longest recent pause that ended in progress, and when it ended.
     usual_pause: (u64, u64),
     /// The count of lost records, and when it last grew.
@@ -88,6 +92,11 @@ impl History {
         let before = std::mem::take(&mut self.conditions);
         self.track_stalls(lanes, is_partial, now);
         self.report_stalls(lanes, sample.processing_ms, now);
+        self.report_retried(
+            if is_halted { &[] } else { &sample.retried },
+            sample.processing_ms,
+            now,
+        );
         let backlog = lanes.iter().map(|it| it.backlog).sum();
         if !is_partial {
             let finished = lanes
@@ -191,6 +200,25 @@ impl History {
                     },
                 );
             }
+        }
+    }
+
+    fn report_retried(&mut self, retried: &[String], processing_ms: u64, now: u64) {
+        let since = |name| self.retried.get(name).map_or(now, |it| *it);
+        self.retried = retried
+            .iter()
+            .map(|name| (name.clone(), since(name)))
+            .collect();
+        if let Some(&since) = self.retried.values().min()
+            && since + processing_ms + STALL_MS <= now
+        {
+            self.conditions
+                .entry(HealthState::Stuck)
+                .or_insert(Condition {
+                    since,
+                    count: retried.len() as u64,
+                    partition: None,
+                });
         }
     }
 

@@ -41,7 +41,7 @@ pub enum HealthState {
     Paused,
     /// A queue has reached its limit of unfinished messages.
     Full,
-    /// Records wait, and their consumer finishes none.
+    /// Records wait, and their consumer finishes none, or one keeps failing.
     Stuck,
     /// There are dead letters that were neither redriven nor discarded.
     DeadLetters,
@@ -140,7 +140,7 @@ impl ConsumerProblem {
                         "its consumer commits nothing; a record that it cannot process blocks the partition"
                     }
                     Subscription => &describe,
-                    _ => "messages were delivered, but none is acknowledged; check the consumers",
+                    _ => "messages were delivered, but are not acknowledged; check the consumers",
                 },
             ),
             (HealthState::DeadLetters, _) => (

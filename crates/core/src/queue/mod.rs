@@ -18,6 +18,7 @@ mod cancel;
 mod change;
 mod describe;
 mod latest;
+mod obstacles;
 mod prepared;
 mod reserve;
 mod settings;
