@@ -216,6 +216,11 @@ async fn a_user_with_300_groups_in_userinfo_logs_in_and_escapes_no_deny_acl() {
     admin
         .acl(&format!("role:{team}-299 allow read topic orders"))
         .await;
+    for resource in ["group", "topic"] {
+        admin
+            .acl(&format!("oidc:grace allow all {resource} ticks"))
+            .await;
+    }
 
     let browser = Browser::start().await;
     browser.open(&console).await;
@@ -230,9 +235,31 @@ async fn a_user_with_300_groups_in_userinfo_logs_in_and_escapes_no_deny_acl() {
         json!(["oidc:grace", [format!("{team}-299"), "viewer"]])
     );
     grace.read("orders").await.success();
+    grace
+        .put(
+            "/v1/schedules/ticks",
+            json!({"topic": "ticks", "record": {"value": 1}, "every": "1s"}),
+        )
+        .await
+        .success();
 
     admin
         .acl(&format!("role:{team}-7 deny read topic orders"))
         .await;
     grace.read("orders").await.unauthorized();
+    wait_until("the schedule to stop", || async {
+        admin
+            .get("/v1/schedules/ticks")
+            .await
+            .body
+            .contains("the ACLs of roles have changed")
+    })
+    .await;
+
+    writeln!(provider.process.stdin.as_mut().unwrap()).unwrap();
+    assert_eq!(provider.output.next().unwrap().unwrap(), "down");
+    let browser = Browser::start().await;
+    browser.open(&console).await;
+    provider.log_in(&browser, "grace", &console).await;
+    says(&browser, FAILURE, "userinfo endpoint failed").await;
 }

@@ -69,6 +69,17 @@ async function logIn(request, response) {
   return provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });
 }
 
+// A further line of input takes the userinfo endpoint down.
+let isDown = false;
+input.on("line", () => {
+  isDown = true;
+  console.log("down");
+});
+provider.use(async (context, next) => {
+  if (isDown && context.path === "/me") context.status = 503;
+  else await next();
+});
+
 const serve = provider.callback();
 server.on("request", (request, response) => (request.url.startsWith("/interaction/") ? logIn : serve)(request, response));
 console.log("ready");

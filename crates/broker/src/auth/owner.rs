@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gate::Current;
 use super::{Access, Authenticated};
+use pilgrimage_core::auth::sign_on::Profile;
 use pilgrimage_core::auth::{
     AuthError, Directory, OidcOptions, Operation, Proof, Quota, Resource, Subject,
 };
@@ -24,6 +25,9 @@ pub struct Owner {
     /// The provider of an OIDC identity. Release 6db1ad5 ignores it and does not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     issuer: Option<String>,
+    /// Present if `roles` are not all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    profile: Option<Profile>,
 }
 
 impl Owner {
@@ -51,6 +55,15 @@ impl Owner {
             (Some(at), Ok(user)) if user.created_at == at => (&user.roles, user.limits),
             _ => return Err(format!("its owner {name} was deleted")),
         };
+        if self
+            .profile
+            .as_ref()
+            .is_some_and(|it| it.check(directory).is_err())
+        {
+            return Err(format!(
+                "the ACLs of roles have changed since its owner {name} saved it"
+            ));
+        }
         if let Some(id) = &self.api_key {
             let key = directory.keys.get(id);
             if key.is_none_or(|key| key.expires_at.is_some_and(|at| at <= now)) {
@@ -95,6 +108,7 @@ impl Authenticated {
             .oidc_options()
             .filter(|_| user_created_at.is_none());
         Ok(Owner {
+            profile: self.proof().profile().and_then(Profile::if_incomplete),
             issuer: provider.map(|it| it.issuer.clone()),
             name: subject.name.clone(),
             user_created_at,

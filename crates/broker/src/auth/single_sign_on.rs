@@ -33,6 +33,8 @@ const CONCURRENT_EXCHANGES: usize = 32;
 const FIELD_BYTES: usize = 8192;
 /// Most characters of a provider's error that are passed on.
 const ERROR_CHARACTERS: usize = 300;
+/// By default, nginx takes 4 KiB of response headers in all.
+const PROXIED_TOKEN_BYTES: usize = 3000;
 /// What RFC 6749 wants encoded in Basic credentials.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -213,9 +215,19 @@ impl<'a> SingleSignOn<'a> {
         let mut sources = vec![token::claims_of(id_token)];
         sources.extend(verified.ok().map(|_| token::claims_of(access_token)));
         let userinfo = self.userinfo(access_token, &sources[0]["sub"]).await;
-        let userinfo_error = userinfo.map(|claims| sources.push(claims)).err();
+        let is_down = userinfo.is_err();
+        let userinfo_error = userinfo.flatten().map(|claims| sources.push(claims)).err();
         let (mut profile, roles) = Profile::read(&sources, &provider.options().roles_claim);
         subject.roles = roles;
+        if is_down && !profile.allow_unknown_roles(&directory) {
+            tracing::warn!(
+                userinfo_error,
+                "the OIDC provider's userinfo endpoint failed"
+            );
+            return Err(unavailable(
+                "the OIDC provider's userinfo endpoint failed, so roles may be missing".into(),
+            ));
+        }
         if let Some(claim) = &profile.missing_claim {
             tracing::warn!(
                 user = subject.name,
@@ -233,29 +245,47 @@ impl<'a> SingleSignOn<'a> {
         let issue = |subject, profile| {
             token::issue_oidc_session(key, (subject, signer, profile), id, expires_at)
         };
-        let session = issue(subject.clone(), profile.clone()).or_else(|_| {
-            // It does not fit into a cookie.
-            match DROPPED_ROLES_LEVEL <= access.node.store().catalog().level() {
-                true => profile.drop_unused_roles(&mut subject, &directory),
-                false => profile = Profile::default(),
+        let may_drop = DROPPED_ROLES_LEVEL <= access.node.store().catalog().level();
+        let session = match issue(subject.clone(), profile.clone()) {
+            Ok(session) if !may_drop || session.expose().len() <= PROXIED_TOKEN_BYTES => session,
+            _ if may_drop => {
+                profile.drop_unused_roles(&mut subject, &directory);
+                issue(subject, profile)?
             }
-            issue(subject, profile)
-        })?;
+            _ => issue(subject, Profile::default())?,
+        };
         Ok((name, session))
     }
 
     /// The userinfo endpoint's claims about the user `sub`. Some providers refuse an access token that is for an API.
-    async fn userinfo(&self, access_token: &str, sub: &Value) -> Result<Value, String> {
+    /// The outer error is an outage.
+    async fn userinfo(
+        &self,
+        access_token: &str,
+        sub: &Value,
+    ) -> Result<Result<Value, String>, String> {
         let discovery = self.provider.discovery().await;
         let url = discovery.and_then(|it| endpoint(&it, "userinfo_endpoint"));
-        let request = self.provider.http.get(url.map_err(|it| it.to_string())?);
-        let sent = request.bearer_auth(access_token).send().await;
-        let response = sent.and_then(reqwest::Response::error_for_status);
-        let claims = read_json("the response", response.map_err(|it| causes(&it))?).await?;
-        match sub.is_string() && claims["sub"] == *sub {
-            true => Ok(claims),
-            false => Err("its sub is not that of the ID token".into()),
-        }
+        let request = match url {
+            Ok(url) => self.provider.http.get(url),
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        let response = request
+            .bearer_auth(access_token)
+            .send()
+            .await
+            .map_err(|it| causes(&it))?;
+        let claims = match response.status().as_u16() {
+            status @ (429 | 500..) => return Err(format!("status {status}")),
+            status @ 300.. => Err(format!("status {status}")),
+            _ => read_json("the response", response).await,
+        };
+        Ok(
+            claims.and_then(|claims| match sub.is_string() && claims["sub"] == *sub {
+                true => Ok(claims),
+                false => Err("its sub is not that of the ID token".into()),
+            }),
+        )
     }
 
     /// The token endpoint's response.

@@ -64,8 +64,22 @@ impl Profile {
         self.denied_roles = Some(denied_roles(directory));
     }
 
+    /// Notes that some roles are unknown. False if a deny ACL could name one of them.
+    pub fn allow_unknown_roles(&mut self, directory: &Directory) -> bool {
+        self.denied_roles = Some(denied_roles(&Directory::default()));
+        self.check(directory).is_ok()
+    }
+
+    /// What a subscription or schedule must keep for [`check`](Self::check); none if the session has all roles.
+    pub fn if_incomplete(&self) -> Option<Self> {
+        Some(Self {
+            denied_roles: Some(self.denied_roles.clone()?),
+            ..Self::default()
+        })
+    }
+
     /// Ends a session that could escape a deny ACL for a role that it left out.
-    pub(super) fn check(&self, directory: &Directory) -> Result<(), AuthError> {
+    pub fn check(&self, directory: &Directory) -> Result<(), AuthError> {
         match &self.denied_roles {
             Some(then) if *then != denied_roles(directory) => Err(AuthError::unauthenticated(
                 "the ACLs of roles have changed; log in again",
