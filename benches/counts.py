@@ -36,6 +36,7 @@ CALLS = {
     "Task wake-ups": r"^tokio::runtime::task::waker::wake_by_(val|ref)$",
     "Task polls": r"^tokio::runtime::task::raw::poll$",
 }
+RESPONSE = r"^<hyper::proto::h1::role::Server as .*>::encode$"
 SYSTEM_CALLS = {
     "System calls": r"total",
     "- on sockets": r"recvfrom|sendto|writev",
@@ -51,6 +52,9 @@ class Run(NamedTuple):
     storage: str | None
     # Where the tool writes.
     profile: Path
+
+    def per_write(self, count: int) -> float:
+        return count / (self.waves * CONNECTIONS)
 
 
 def await_response(connection: socket.socket) -> None:
@@ -84,21 +88,33 @@ def warm_server(run: Run, *wrapper: str) -> Iterator[tuple[str, Callable[[int], 
         yield str(node.pid), send
 
 
-def callgrind(run: Run) -> dict[str, int]:
+def callgrind(run: Run) -> dict[str, float]:
     options = ["--instr-atstart=no", "--compress-strings=no", "--separate-recs=1", f"--callgrind-out-file={run.profile}"]
     with warm_server(run, *VALGRIND, "--tool=callgrind", *options) as (pid, send):
-        subprocess.run(["callgrind_control", "--instr=on", pid], capture_output=True, check=True)
-        send(run.waves)
-        subprocess.run(["callgrind_control", "--instr=off", pid], capture_output=True, check=True)
+        for state, waves in (("on", run.waves), ("off", 0)):
+            command = ["vgdb", f"--pid={pid}", "--max-invoke-ms=0", "instrumentation", state]
+            with subprocess.Popen(command, stderr=subprocess.DEVNULL) as control:
+                # Under strace, only a busy server notices the command.
+                while control.poll() is None:
+                    send(1)
+            if control.returncode:
+                raise SystemExit(f"{' '.join(command)} failed")
+            send(waves)
     profile = run.profile.read_text()
     calls: Counter[str] = Counter()
     for function, count in re.findall(r"^cfn=(.*)\ncalls=(\d+)", profile, re.MULTILINE):
         calls[function] += int(count)
-    rows = {row: sum(count for function, count in calls.items() if re.search(pattern, function)) for row, pattern in CALLS.items()}
-    return {"Instructions": int(profile.rsplit("totals:", 1)[1])} | rows
+
+    def calls_of(pattern: str) -> int:
+        return sum(count for function, count in calls.items() if re.search(pattern, function))
+
+    if not (responses := calls_of(RESPONSE)):
+        raise SystemExit(f"the profile of {run.program} shows no responses; the build must keep its function names")
+    rows = {"Instructions": int(profile.rsplit("totals:", 1)[1])} | {row: calls_of(pattern) for row, pattern in CALLS.items()}
+    return {row: count / responses for row, count in rows.items()}
 
 
-def dhat(run: Run) -> dict[str, int]:
+def dhat(run: Run) -> dict[str, float]:
     """DHAT counts from start to exit, so a run without load is subtracted."""
 
     def copied(waves: int) -> int:
@@ -107,10 +123,10 @@ def dhat(run: Run) -> dict[str, int]:
         return sum(point["tb"] for point in json.loads(run.profile.read_text())["pps"])
 
     idle = copied(0)
-    return {"Bytes copied": copied(run.waves) - idle}
+    return {"Bytes copied": run.per_write(copied(run.waves) - idle)}
 
 
-def strace(run: Run) -> dict[str, int]:
+def strace(run: Run) -> dict[str, float]:
     with warm_server(run) as (pid, send):
         command = ["strace", "-f", "-c", "-Ucalls,name", f"-o{run.profile}", f"-p{pid}"]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
@@ -122,7 +138,7 @@ def strace(run: Run) -> dict[str, int]:
                 tracer.send_signal(signal.SIGINT)
                 tracer.communicate()
     calls = re.findall(r"^ *(\d+) (\w+)$", run.profile.read_text(), re.MULTILINE)
-    return {row: sum(int(count) for count, name in calls if re.fullmatch(pattern, name)) for row, pattern in SYSTEM_CALLS.items()}
+    return {row: run.per_write(sum(int(n) for n, name in calls if re.fullmatch(pattern, name))) for row, pattern in SYSTEM_CALLS.items()}
 
 
 TOOLS = {"callgrind": callgrind, "dhat": dhat, "strace": strace}
@@ -137,7 +153,7 @@ def print_table(args: argparse.Namespace, topics: int, profiles: Path) -> None:
             for column, program in enumerate(args.programs)
         ]
         for row in columns[0]:
-            values = (column[row] / (args.waves * CONNECTIONS) for column in columns)
+            values = (column[row] for column in columns)
             cells = (f"{value:,.0f}" if value >= 100 else f"{value:.2f}" for value in values)
             print(f"| {row} | {' | '.join(cells)} |", flush=True)
 
@@ -153,7 +169,7 @@ def main() -> None:
     args = parser.parse_args()
     if min(args.waves, *args.topics) < 1:
         parser.error("--waves and --topics must be at least 1")
-    for program in ["valgrind", "callgrind_control", "strace", *args.programs]:
+    for program in ["valgrind", "vgdb", "strace", *args.programs]:
         if not shutil.which(program):
             parser.error(f"cannot find the program {program}")
     with tempfile.TemporaryDirectory() as scratch:
