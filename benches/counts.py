@@ -9,6 +9,7 @@ Needs Linux, Valgrind and strace. The method is in src/docs/verification.md.
 import argparse
 import itertools
 import json
+import os
 import re
 import shutil
 import signal
@@ -70,7 +71,7 @@ def warm_server(run: Run, *wrapper: str) -> Iterator[tuple[str, Callable[[int], 
     """Yields its process id, and a function that sends waves of one request on each connection."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=run.storage)))
-        node = stack.enter_context(start(run.program, directory / "node1", wrapper=wrapper))
+        node = stack.enter_context(start(run.program, directory / f"counts{os.getpid()}", wrapper=wrapper))
         for topic in range(run.topics):
             node.call("PUT", f"/v1/topics/t{topic}", {"partitions": 1})
         connections = [stack.enter_context(socket.create_connection(node.address, TIMEOUT_SECONDS)) for _ in range(CONNECTIONS)]
