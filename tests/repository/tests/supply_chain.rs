@@ -53,7 +53,15 @@ const BANNED: &[(&str, &str)] = &[
 
 /// The crates that may depend on `time`. Ours use jiff; rcgen needs `time` for the dates in a certificate, and the
 /// others are its optional or own dependencies.
-const MAY_USE_TIME: &[&str] = &["asn1-rs", "rcgen", "x509-parser", "yasna"];
+/// AWS's signer uses it for the dates in signatures.
+const MAY_USE_TIME: &[&str] = &[
+    "asn1-rs",
+    "aws-sigv4",
+    "aws-smithy-types",
+    "rcgen",
+    "x509-parser",
+    "yasna",
+];
 
 /// Versions below which a crate has a defect that matters here.
 const AT_LEAST: &[(&str, [u64; 3], &str)] = &[
@@ -96,6 +104,8 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
         "0.14: dashmap (stateright, tests alone); 0.16: hashlink (sqlx-core), metrics-util",
     ),
     ("heck", 2, "0.4: ouroboros_macro; not in the binary"),
+    ("http", 2, "aws-sigv4 also supports 0.2"),
+    ("http-body", 2, "aws-smithy-types also supports 0.4"),
     (
         "itertools",
         3,
@@ -287,7 +297,7 @@ fn every_crate_comes_from_crates_io_and_none_is_banned_or_known_to_be_defective(
 }
 
 #[test]
-fn time_comes_in_only_through_rcgen() {
+fn time_comes_in_only_through_certificates_and_signatures() {
     let packages = own_lock();
     let uses_time = |package: &&Locked| package.dependencies.iter().any(|name| name == "time");
     let users = packages.iter().filter(uses_time);
