@@ -261,5 +261,10 @@ async fn a_user_with_300_groups_in_userinfo_logs_in_and_escapes_no_deny_acl() {
     let browser = Browser::start().await;
     browser.open(&console).await;
     provider.log_in(&browser, "grace", &console).await;
-    says(&browser, FAILURE, "userinfo endpoint failed").await;
+    says(
+        &browser,
+        FAILURE,
+        "The OIDC provider's userinfo endpoint failed",
+    )
+    .await;
 }

@@ -270,7 +270,10 @@ async fn principals(admin: &Caller) -> Vec<(String, Caller, Rights)> {
         let name = format!("acl-{operation}");
         let caller = admin.user(&name, &[]).await;
         let cluster = (operation == "all").then_some("cluster");
-        for resource in ["topic", "group", "subject"].into_iter().chain(cluster) {
+        for resource in ["topic", "group", "subject", "transaction"]
+            .into_iter()
+            .chain(cluster)
+        {
             let rule = format!("{name} allow {operation} {resource} *");
             admin.acl(&rule).await;
         }
