@@ -98,6 +98,10 @@ async fn a_subject_is_registered_read_and_deleted() {
         http.read_json("/subjects?deletedOnly=true").await,
         json!(["a/b"])
     );
+    assert_eq!(
+        http.read_json("/subjects?deleted_only=True").await,
+        json!(["a/b"])
+    );
     assert_eq!(http.register("a%2Fb", first).await.id_and_version(), (1, 3));
     http.delete("/subjects/a%2Fb").await.expect(200);
     assert_eq!(

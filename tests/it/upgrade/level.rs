@@ -55,7 +55,6 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     let hook = json!({"topics": ["plain"], "url": url, "give_up_after": "1h"});
     for (path, settings) in [
         ("/v1/queues/new", json!({"latest_per_key": true})),
-        ("/v1/queues/unlimited", json!({"max_deliveries": u32::MAX})),
         ("/v1/subscriptions/new", hook),
     ] {
         assert!(
@@ -74,6 +73,15 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
         refused
             .expect(400)
             .field("message")
+            .contains("cluster level 4")
+    );
+    let refused = caller
+        .put("/v1/queues/new", json!({"max_deliveries": u32::MAX}))
+        .await;
+    assert!(
+        refused
+            .expect(400)
+            .field("detail")
             .contains("cluster level 4")
     );
     let jobs = nodes[0].client().queue_messages(&"jobs".parse().unwrap());

@@ -56,7 +56,7 @@ impl RouteOptions {
             if self
                 .0
                 .iter()
-                .any(|(name, place)| *place == QUERY && *name == given)
+                .any(|(name, place)| *place == QUERY && is_spelling_of(&given, name))
             {
                 continue;
             }
@@ -70,6 +70,11 @@ impl RouteOptions {
         }
         Ok(())
     }
+}
+
+/// Only the registry has names in camel case. Confluent's Python client writes `deletedOnly` as `deleted_only`.
+pub(crate) fn is_spelling_of(given: &str, name: &str) -> bool {
+    given == name || (name.contains(char::is_uppercase) && stem(given) == stem(name))
 }
 
 /// What the spellings of a name have in common.

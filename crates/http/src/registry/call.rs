@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::protocol::{Context, response_type};
 use crate::auth::caller::Caller;
 use crate::auth::gate::AuditDetail;
+use crate::codec::misplaced::is_spelling_of;
 use crate::error::ApiError;
 use crate::extract::{cut, path_param};
 use crate::{AdmittedApp, App};
@@ -82,7 +83,10 @@ impl Call {
     }
 
     pub(super) fn params<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let named = self.query.iter().filter(move |(found, _)| found == name);
+        let named = self
+            .query
+            .iter()
+            .filter(move |(found, _)| is_spelling_of(found, name));
         named.map(|(_, value)| value.as_str())
     }
 
