@@ -144,3 +144,63 @@ async fn records_of_many_busy_partitions_are_read_at_once_and_survive_kills() {
     }
     assert_stored(&Node::start_in(&storage, &arguments).await, &values).await;
 }
+
+#[tokio::test]
+async fn a_busy_journal_reuses_its_files_and_survives_a_power_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = dir.path().join("data");
+    let topic: TopicName = "busy".parse().unwrap();
+    let value = |index: usize| format!("{index:08}").repeat(12_000);
+    let mut count = 0;
+    // Until a file starts with another entry than it did.
+    let mut publish_until_reuse = async |client: Client| {
+        let mut starts = std::collections::HashMap::new();
+        loop {
+            assert!(count < 5_000, "no file is reused");
+            client
+                .publish(
+                    &topic,
+                    &Publish::new(value(count)),
+                    &ProduceOptions::default(),
+                )
+                .await
+                .unwrap();
+            count += 1;
+            for path in journal_files(&storage) {
+                let mut start = [0; 64];
+                if File::open(&path)
+                    .and_then(|file| file.read_exact_at(&mut start, 0))
+                    .is_ok()
+                    && *starts.entry(path).or_insert(start) != start
+                {
+                    return;
+                }
+            }
+        }
+    };
+    let mut node = Node::start_in(&storage, &[]).await;
+    publish_until_reuse(node.client()).await;
+    node.kill();
+    assert!(!lose_journaled_writes(&storage).is_empty());
+
+    let node = Node::start_in(&storage, &[]).await;
+    publish_until_reuse(node.client()).await;
+    let mut next = 0;
+    while next < count {
+        let url = format!(
+            "{}/v1/topics/busy/partitions/0/records?from={next}",
+            node.url()
+        );
+        let page: serde_json::Value = http().get(url).send().await.unwrap().json().await.unwrap();
+        let records = page["records"].as_array().unwrap();
+        assert!(!records.is_empty(), "{next} of {count}");
+        for record in records {
+            assert!(record["value"] == value(next), "record {next}");
+            next += 1;
+        }
+    }
+    wait_until("an empty journal", || async {
+        journal_files(&storage).is_empty()
+    })
+    .await;
+}

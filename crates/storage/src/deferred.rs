@@ -38,7 +38,9 @@ impl Deferred {
     ) -> bool {
         let mut tail = self.tail();
         let waiting = tail.as_ref().map_or(0, |tail| tail.bytes.len());
-        if DEFERRED_BYTES < waiting + slices.iter().map(|it| it.len()).sum::<usize>() {
+        let bytes: usize = slices.iter().map(|it| it.len()).sum();
+        // Copying a larger append costs more than its own write.
+        if DEFERRED_BYTES < waiting + bytes || DEFERRED_BYTES / 4 < bytes {
             return false;
         }
         if tail.is_none() {
@@ -111,6 +113,18 @@ impl DiskFile for Completed {
             }
         }
         self.file.read_at(&mut buffer[..len], position)
+    }
+
+    fn read_vec(&self, len: usize, position: u64) -> io::Result<Vec<u8>> {
+        let written = self
+            .deferred
+            .tail()
+            .as_ref()
+            .map_or(u64::MAX, |tail| tail.position);
+        self.file.read_vec(
+            written.saturating_sub(position).min(len as u64) as usize,
+            position,
+        )
     }
 
     fn len(&self) -> io::Result<u64> {

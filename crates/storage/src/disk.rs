@@ -102,6 +102,14 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// Those of the operating system.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+    /// Reads the start of `len` bytes at `position` into memory that need not be zeroed first. It may return none,
+    /// as by default: the caller continues with [`read_at`](Self::read_at).
+    ///
+    /// # Errors
+    /// The operating system's.
+    fn read_vec(&self, _len: usize, _position: u64) -> io::Result<Vec<u8>> {
+        Ok(Vec::new())
+    }
     /// Makes bytes, and what is needed to find them again, durable (fdatasync).
     ///
     /// # Errors
@@ -330,6 +338,19 @@ impl DiskFile for StdFile {
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         FileExt::read_at(&self.0, buffer, position)
+    }
+
+    fn read_vec(&self, len: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(len);
+        if len != 0 {
+            rustix::io::pread(
+                &self.0,
+                rustix::buffer::spare_capacity(&mut bytes),
+                position,
+            )?;
+        }
+        bytes.truncate(len);
+        Ok(bytes)
     }
 
     fn sync_data(&self) -> io::Result<()> {

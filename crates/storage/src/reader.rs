@@ -316,11 +316,15 @@ impl LogReader {
 
     fn window(&self, segment: &Segment, start: u64, len: u64) -> Result<Window, ReadError> {
         let place = &self.shared.place;
-        let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
+        let len = usize::try_from(len).unwrap_or(0);
         let file = segment.open(place)?;
+        let mut bytes = file.read_vec(len, start).unwrap_or_default();
+        let read = bytes.len();
+        bytes.reserve_exact(len - read);
+        bytes.resize(len, 0);
         // What cannot be read fails its checksum: the batches before and behind it are whole.
-        let have = read_readable(file.as_ref(), &mut bytes, start);
-        bytes.truncate(have);
+        let rest = read_readable(file.as_ref(), &mut bytes[read..], start + read as u64);
+        bytes.truncate(read + rest);
         Ok(Window { bytes, start })
     }
 

@@ -21,11 +21,13 @@ use super::{AppendError, chain, once};
 use pilgrimage_core::record;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::{Durability, TopicPartition};
-use pilgrimage_storage::{FileCache, Journal, PartitionLog, Replayed, StorageError};
+use pilgrimage_storage::{FileCache, Journal, JournalFile, PartitionLog, Replayed, StorageError};
 
-/// The age at which a journal file is discarded. This bounds how long deleted records remain in it, and how long
+/// The age at which a journal file is retired. This bounds how long deleted records remain in it, and how long
 /// the journal pauses after a failure.
 const FILE_AGE: Duration = Duration::from_secs(5);
+/// A file that has taken so much is reused, which triples the time that records may remain in it.
+const REUSED_BYTES: u64 = 1024 * 1024;
 /// Poll interval while the previous file is still being discarded.
 const DISCARD_POLL: Duration = Duration::from_millis(100);
 /// Most bytes and appends that share a flush.
@@ -261,8 +263,8 @@ struct Writer {
     state: State,
     defers_until: Instant,
     retire_at: Option<Instant>,
-    /// The thread that flushes the segments of the previous file. It returns whether the file is gone.
-    discarding: Option<JoinHandle<bool>>,
+    /// The thread that flushes the segments of the previous file. It returns the file if that is to be reused.
+    discarding: Option<JoinHandle<Result<Option<JournalFile>, StorageError>>>,
     runtime: Option<Handle>,
 }
 
@@ -331,22 +333,36 @@ impl Writer {
         }
     }
 
-    /// Has the current file discarded in the background, once the previous one is.
+    /// Has the current file discarded or recycled in the background, once the previous one is.
     fn retire(&mut self) {
         if self.discarding.as_ref().is_some_and(|it| !it.is_finished()) {
             self.retire_at = Some(Instant::now() + DISCARD_POLL);
             return;
         }
-        self.await_discarded();
-        self.retire_at = None;
+        let (retired, has_next) = match self.await_discarded() {
+            Some(recycled) => (self.journal.reuse(recycled), true),
+            None => (self.journal.retire(), false),
+        };
+        let recycles = retired
+            .as_ref()
+            .is_some_and(|file| REUSED_BYTES <= file.written_bytes());
+        // Also without further appends, so that an idle node deletes its files.
+        self.retire_at = (has_next || recycles).then(|| Instant::now() + FILE_AGE);
         if self.state == State::Paused {
             self.state = State::Running;
         }
-        let Some(file) = self.journal.retire() else {
+        let Some(file) = retired else {
             return;
         };
         let thread = thread::Builder::new().name("journal-flush".into());
-        match thread.spawn(move || is_discarded(file.discard())) {
+        let flush = move || {
+            match recycles {
+                true => file.recycle(),
+                false => file.discard().map(|()| None),
+            }
+            .inspect_err(log_kept_file)
+        };
+        match thread.spawn(flush) {
             Ok(thread) => self.discarding = Some(thread),
             Err(error) => {
                 tracing::error!(%error, "cannot start a thread; the journal stops until the next start");
@@ -355,34 +371,37 @@ impl Writer {
         }
     }
 
-    fn await_discarded(&mut self) {
-        if let Some(thread) = self.discarding.take()
-            && !thread.join().unwrap_or(false)
-        {
+    /// Returns the previous file if it was recycled.
+    fn await_discarded(&mut self) -> Option<JournalFile> {
+        let Ok(Ok(recycled)) = self.discarding.take()?.join() else {
             self.state = State::Failed;
-        }
+            return None;
+        };
+        recycled
     }
 
     /// Returns whether no file is left.
     fn close(&mut self) -> bool {
-        self.await_discarded();
-        let file = self.journal.retire();
-        match file.is_none_or(|file| is_discarded(file.discard())) {
-            true if self.state != State::Failed => self.state = State::Closed,
-            _ => self.state = State::Failed,
+        for file in [self.await_discarded(), self.journal.retire()]
+            .into_iter()
+            .flatten()
+        {
+            if file.discard().inspect_err(log_kept_file).is_err() {
+                self.state = State::Failed;
+            }
+        }
+        if self.state != State::Failed {
+            self.state = State::Closed;
         }
         (self.retire_at, self.files) = (None, None);
         self.state == State::Closed
     }
 }
 
-fn is_discarded(discarded: Result<(), StorageError>) -> bool {
-    let logged = |error: &StorageError| {
-        let error = chain(error);
-        tracing::error!(
-            error,
-            "a journal file stays for the next start, and the journal stops"
-        );
-    };
-    discarded.inspect_err(logged).is_ok()
+fn log_kept_file(error: &StorageError) {
+    let error = chain(error);
+    tracing::error!(
+        error,
+        "a journal file stays for the next start, and the journal stops"
+    );
 }

@@ -22,7 +22,7 @@ use pilgrimage_core::types::Timestamp;
 /// The extension of a marker file.
 const MARKER: &str = ".journaled";
 /// The largest append that is journaled. A larger one gains less from a shared flush than it costs to write it twice.
-const APPEND_BYTES: usize = 32 * 1024;
+const APPEND_BYTES: usize = entry::MAX_BATCH_BYTES;
 /// Milliseconds between the checkpoints of journaled appends. They are written while other logs wait.
 const CHECKPOINT_MS: i64 = 1_000;
 

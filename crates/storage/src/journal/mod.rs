@@ -2,7 +2,7 @@
 //!
 //! An append is written to its segment without a flush, or deferred, and copied to the journal with its position. A log's durable
 //! records are therefore in flushed parts of its segments or in the journal, and [`replay`] puts the latter back
-//! before any log is opened. A journal file is deleted once the segments that it covers are flushed. [`lease`] keeps
+//! before any log is opened. A journal file is deleted or reused once the segments that it covers are flushed. [`lease`] keeps
 //! old entries away from a segment that has changed since. Layout: `docs/log_format.md`, "Journal".
 
 mod entry;
@@ -46,7 +46,7 @@ pub struct Journal {
     dir: PathBuf,
     file_bytes: u64,
     file_segments: u64,
-    /// The number of files that were created.
+    /// The number of files that were created or reused.
     serial: u64,
     current: Option<JournalFile>,
 }
@@ -126,6 +126,12 @@ impl Journal {
         self.current.take()
     }
 
+    /// Has the next commits overwrite a [recycled](JournalFile::recycle) file. Returns the file that it replaces.
+    pub fn reuse(&mut self, file: JournalFile) -> Option<JournalFile> {
+        self.serial += 1;
+        self.current.replace(file)
+    }
+
     fn create(&mut self) -> Result<JournalFile, StorageError> {
         let (disk, dir) = (self.disk.as_ref(), &self.dir);
         if self.serial == 0 {
@@ -172,13 +178,37 @@ impl JournalFile {
     ///
     /// # Errors
     /// When a segment cannot be flushed. The file then stays, for the next start to replay.
-    pub fn discard(self) -> Result<(), StorageError> {
-        let mut flushed = Ok(());
-        for segment in self.segments {
-            flushed = flushed.and(segment.flush());
-        }
-        flushed?;
+    pub fn discard(mut self) -> Result<(), StorageError> {
+        self.flush_segments()?;
         // Not synced: replaying the file again would do no harm.
         remove_if_there(self.disk.as_ref(), &self.path)
+    }
+
+    /// The bytes of the entries that it has taken.
+    pub fn written_bytes(&self) -> u64 {
+        self.end
+    }
+
+    /// As [`discard`](Self::discard), but keeps a sound file for [`Journal::reuse`]: overwriting its blocks makes a flush
+    /// about twice as fast. Its old entries do no harm, because replay is idempotent.
+    ///
+    /// # Errors
+    /// If a segment cannot be flushed. The file then stays for the next start.
+    pub fn recycle(mut self) -> Result<Option<Self>, StorageError> {
+        self.flush_segments()?;
+        // Entries of earlier uses go, or deleted records could stay in the file for ever.
+        if self.failed || self.file.set_len(self.end).is_err() {
+            return self.discard().map(|()| None);
+        }
+        (self.len, self.end) = (self.end, 0);
+        Ok(Some(self))
+    }
+
+    fn flush_segments(&mut self) -> Result<(), StorageError> {
+        let mut flushed = Ok(());
+        for segment in self.segments.drain(..) {
+            flushed = flushed.and(segment.flush());
+        }
+        flushed
     }
 }

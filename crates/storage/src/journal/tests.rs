@@ -28,6 +28,8 @@ enum Step {
     Checkpoint(usize),
     /// Discards the current journal file.
     Discard,
+    /// Flushes what the current journal file covers, and overwrites it from then on.
+    Reuse,
     /// Removes so many records from the end.
     Truncate(usize, u64),
     /// Deletes all but the last so many records.
@@ -127,7 +129,7 @@ impl Run {
         for step in steps {
             if self.step(*step).is_none() {
                 succeeded = false;
-                if !matches!(step, Group | Direct(_) | Discard) {
+                if !matches!(step, Group | Direct(_) | Discard | Reuse) {
                     break;
                 }
             }
@@ -181,6 +183,10 @@ impl Run {
             Direct(log) => self.append(log).then(|| self.acknowledge(log))??,
             Checkpoint(log) => node.logs[log].checkpoint(),
             Discard => node.journal.retire()?.discard().ok()?,
+            Reuse => {
+                let file = node.journal.retire()?.recycle().ok()??;
+                node.journal.reuse(file);
+            }
             Truncate(log, records) => {
                 let to = node.logs[log].log_end().0.checked_sub(records)?;
                 expected[log].durable.end = expected[log].durable.end.min(to);
@@ -259,7 +265,9 @@ fn crashes(seed: u64) -> [Crash; 4] {
 }
 
 #[rustfmt::skip]
-const WORKLOADS: [&[Step]; 4] = [
+const WORKLOADS: [&[Step]; 5] = [
+    // Old entries, whole and partly overwritten, lie behind new ones, and some are of records that were replaced.
+    &[Group, Group, Group, Group, Reuse, Truncate(0, 2), Direct(0), Group, Reuse, Group, Group, Discard, Group],
     // Segments are sealed, recompressed and deleted while the journal has entries of theirs.
     &[Group, Group, Group, Direct(0), Group, Checkpoint(1), Group, Group, Group, Group, Group, Group, Group,
       Recompress(0), Trim(1, 1), Group, Trim(0, 0), Group, Group],
@@ -414,6 +422,16 @@ fn deferred_appends_that_cannot_be_written_stay_readable_and_keep_the_journal() 
     assert!(!run.steps(&[Discard]));
     assert_readable(&run);
     run.check(disk.crash(Crash::DropAll), "not written");
+}
+
+#[test]
+fn a_reused_file_keeps_only_the_entries_of_its_last_use() {
+    let (disk, mut run) = journaled_run();
+    let entries = || entry::parse(&disk.bytes(&journal_file(&disk)).into()).len();
+    assert!(run.steps(&[Reuse]));
+    assert_eq!(entries(), 3 * LOGS);
+    assert!(run.steps(&[Group, Reuse]));
+    assert_eq!(entries(), LOGS);
 }
 
 #[test]

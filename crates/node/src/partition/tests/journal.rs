@@ -76,7 +76,7 @@ async fn small_appends_are_acknowledged_from_the_journal_and_large_ones_bypass_i
     let disk = SimDisk::default();
     let group = group_commit(&disk);
     let (one, two) = tokio::join!(leader(&disk, &group, 0), leader(&disk, &group, 1));
-    let large = "x".repeat(100_000);
+    let large = "x".repeat(200_000);
     tokio::try_join!(append(&one, "b"), append(&two, &large)).unwrap();
     assert_eq!(ends_after_power_loss(&disk, 0), (2, 4));
     assert_eq!(ends_after_power_loss(&disk, 1), (4, 4));
