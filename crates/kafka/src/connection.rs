@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admit::{Entry, admit, admit_unacknowledged};
 use crate::frames::{self, Closed, Input, Output, Stream};
-use crate::handlers::{self, Call, Reply, Session};
+use crate::handlers::{self, Call, Fetches, Reply, Session};
 use crate::limits::{
     FRAME_BYTES, LOGIN_TIMEOUT, PIPELINED_REQUESTS, SHORTAGE_TIMEOUT, SMALL_FRAME_BYTES,
 };
@@ -42,6 +42,7 @@ pub(crate) async fn serve(
     let served = async {
         let mut login = Login::new(shared, peer);
         let mut user = None;
+        let mut fetches = Fetches::default();
         if shared.admission.requires_auth() {
             let first = login.first(certificate.as_deref(), (&mut input, &mut output));
             user = Some(in_time(&closing, first.boxed()).await?);
@@ -53,7 +54,8 @@ pub(crate) async fn serve(
                 user,
                 closing: closing.child_token(),
             };
-            let (header, request) = exchange(&session, &login, &mut input, &mut output).await?;
+            let (header, request) =
+                exchange(&session, &login, &mut input, &mut output, &mut fetches).await?;
             let handled = login.handle(&header, request, (&mut input, &mut output));
             user = in_time(&closing, handled.boxed()).await?.or(session.user);
         }
@@ -78,6 +80,7 @@ async fn exchange(
     login: &Login<'_>,
     input: &mut Input<'_>,
     output: &mut Output<'_>,
+    fetches: &mut Fetches,
 ) -> Result<(RequestHeader, Request), Closed> {
     let permits = Semaphore::new(PIPELINED_REQUESTS as usize);
     let (due, responses) = mpsc::unbounded_channel();
@@ -86,7 +89,7 @@ async fn exchange(
         session.closing.cancel();
         written
     };
-    let read = read_requests(session, login, input, &permits, due);
+    let read = read_requests(session, login, input, &permits, due, fetches);
     let (written, read) = tokio::join!(write, read);
     written.and(read)
 }
@@ -122,14 +125,30 @@ async fn read_requests<'a>(
     input: &mut Input<'_>,
     permits: &'a Semaphore,
     due: mpsc::UnboundedSender<Due<'a>>,
+    fetches: &mut Fetches,
 ) -> Result<(RequestHeader, Request), Closed> {
     let closing = &session.closing;
     loop {
         let permit = permits.acquire().await.map_err(Closed::refused)?;
-        let received = closing.run_until_cancelled(receive(session, input)).await;
+        if fetches.ahead.is_planned() {
+            // Sending the response comes first.
+            drop(permits.acquire_many(PIPELINED_REQUESTS - 1).await);
+            let read = fetches
+                .ahead
+                .read(session.shared.admission.budgets())
+                .boxed();
+            closing.run_until_cancelled(read).await;
+        }
+        let received = {
+            let next = std::pin::pin!(closing.run_until_cancelled(receive(session, input)));
+            fetches.ahead.expire_during(next).await
+        };
         let (entry, frame, share) = received.ok_or(Closed::Quietly)??;
         let len = frame.len();
         let (decoded, decoded_share) = decode(session.shared, frame).await?;
+        if !matches!(decoded, Decoded::Request(_, Request::Fetch(_))) {
+            fetches.ahead.discard();
+        }
         let reply = match decoded {
             Decoded::Negotiation(frame) => std::future::ready(Ok(frame.into())).boxed(),
             // Also with expired credentials: an idle client renews them only when it has something to send.
@@ -155,7 +174,7 @@ async fn read_requests<'a>(
             Decoded::Request(header, request) => {
                 drop(permits.acquire_many(PIPELINED_REQUESTS - 1).await);
                 let call = Call::new(session, header, entry)?;
-                let handled = handlers::handle(call, request).boxed();
+                let handled = handlers::handle(call, request, fetches).boxed();
                 let reply = attend(session, input, handled, [&share, &decoded_share]).await?;
                 std::future::ready(Ok(budgeted(session.shared, reply).await?)).boxed()
             }

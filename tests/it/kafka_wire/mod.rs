@@ -9,6 +9,7 @@ mod configs;
 pub(crate) mod consumer_groups;
 mod epochs;
 mod fetch;
+mod fetch_state;
 mod input;
 mod produce;
 mod record_limits;

@@ -48,8 +48,7 @@ NOT_OFFERED = {
         "(DescribeCluster|Metadata), operations: /ClusterAuthorizedOperations is 1280,",
         "DescribeGroups, operations: .*/AuthorizedOperations is 328,",
     ],
-    "Fetching from followers, fetch sessions, `DescribeTopicPartitions`, the newest versions of some requests": [
-        "Fetch, new session: /SessionId",
+    "Fetching from followers, `DescribeTopicPartitions`, the newest versions of some requests": [
         "DescribeTopicPartitions is not announced",
         "(Produce|Fetch|ListOffsets|Metadata|OffsetCommit|OffsetFetch|Describe(Groups|LogDirs|Cluster)) lacks newer versions",
     ],

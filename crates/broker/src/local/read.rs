@@ -41,6 +41,16 @@ impl LedPartition {
         }
     }
 
+    /// Whether a [`read`](Self::read) at `offset` is known to find nothing. It is much cheaper than the read.
+    pub fn ends_at(&self, offset: Offset) -> bool {
+        let (role, log) = (self.handle.role(), self.handle.reader());
+        role.leads
+            && role.caught_up
+            && log.high_watermark() == offset
+            && log.last_stable_offset() == offset
+            && self.local.node.contact().is_current()
+    }
+
     /// The high watermark, if an open Kafka transaction keeps readers from it.
     pub fn hidden_end(&self) -> Option<Offset> {
         let log = self.handle.reader();

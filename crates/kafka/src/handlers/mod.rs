@@ -16,6 +16,7 @@ mod transaction_admin;
 mod transactions;
 
 pub(crate) use call::{Call, Reply, Session};
+pub(crate) use fetch::Fetches;
 pub(crate) use produce::produce;
 
 use crate::frames::Closed;
@@ -25,7 +26,11 @@ use pilgrimage_kafka_wire::messages::{
 use pilgrimage_kafka_wire::{ErrorCode, Request};
 
 /// Handles any request but Produce.
-pub(crate) async fn handle(call: Call<'_>, request: Request) -> Result<Reply, Closed> {
+pub(crate) async fn handle(
+    call: Call<'_>,
+    request: Request,
+    fetches: &mut Fetches,
+) -> Result<Reply, Closed> {
     match request {
         Request::ApiVersions(_) => call.respond(ApiVersionsResponse::supported()),
         Request::Metadata(it) => call.respond(metadata::metadata(&call, it).await),
@@ -43,7 +48,7 @@ pub(crate) async fn handle(call: Call<'_>, request: Request) -> Result<Reply, Cl
         Request::DescribeProducers(it) => {
             call.respond(transaction_admin::describe_producers(&call, it).await)
         }
-        Request::Fetch(it) => fetch::fetch(call, it).await,
+        Request::Fetch(it) => fetch::fetch(call, it, fetches).await,
         Request::ListOffsets(it) => call.respond(log_offsets::list(&call, it).await),
         Request::OffsetForLeaderEpoch(it) => call.respond(log_offsets::epoch_ends(&call, it).await),
         Request::DescribeAcls(it) => call.respond(acls::describe(&call, it).await),

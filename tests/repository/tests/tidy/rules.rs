@@ -59,6 +59,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/kafka/src/acls.rs",
     "crates/kafka/src/configs/",
     "crates/kafka/src/error.rs",
+    "crates/kafka/src/handlers/fetch/session.rs",
     "crates/kafka/src/records.rs",
     "crates/core/src/placement/",
     "crates/core/src/scaling/",

@@ -1,5 +1,9 @@
 //! Fetch: reads the partitions that this node leads, and waits until they have enough records.
 
+mod read_ahead;
+mod session;
+
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -7,6 +11,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use self::read_ahead::ReadAhead;
+use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
 use crate::epochs;
@@ -31,6 +37,13 @@ const EMPTY_BATCH_VERSION: i16 = 11;
 /// What clients fetch of a partition by default. So much is converted without a second trip to a blocking thread.
 const INLINE_FETCH_BYTES: usize = 1024 * 1024;
 
+/// What a connection keeps between its fetches.
+#[derive(Default)]
+pub(crate) struct Fetches {
+    session: FetchSession,
+    pub(crate) ahead: ReadAhead,
+}
+
 /// One partition, and what has been read of it.
 struct Cursor {
     partition: LedPartition,
@@ -44,6 +57,8 @@ struct Cursor {
     takes_empty_batch: bool,
     /// The end of the log for this client at the last read.
     end: Offset,
+    /// Its batches were read ahead, and stand for the next read.
+    is_prepared: bool,
 }
 
 /// A partition's index, and its cursor unless it has failed.
@@ -62,12 +77,16 @@ struct Total<'a> {
     is_due: bool,
 }
 
-pub(super) async fn fetch(mut call: Call<'_>, request: FetchRequest) -> Result<Reply, Closed> {
-    // Responses name session 0, which tells clients that there is none. Epochs 0 and -1 end the session that a client
-    // has brought from another broker, and are full fetches.
-    if request.session_id != 0 && 0 < request.session_epoch {
+pub(super) async fn fetch(
+    mut call: Call<'_>,
+    mut request: FetchRequest,
+    kept: &mut Fetches,
+) -> Result<Reply, Closed> {
+    // A session's memory is in no budget.
+    let new_id = (!call.features.budgets.is_limited()).then(random_id);
+    if let Err(error_code) = kept.session.expand(&mut request, new_id) {
         return call.respond(FetchResponse {
-            error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+            error_code,
             ..FetchResponse::default()
         });
     }
@@ -98,6 +117,7 @@ pub(super) async fn fetch(mut call: Call<'_>, request: FetchRequest) -> Result<R
         is_full: call.is_over_quota,
         is_due: false,
     };
+    kept.ahead.hand_over(&mut topics, &mut total);
     loop {
         read_all(&mut topics, &mut total).await;
         let is_enough = total.is_due || total.is_full || size(request.min_bytes) <= total.bytes;
@@ -124,16 +144,18 @@ pub(super) async fn fetch(mut call: Call<'_>, request: FetchRequest) -> Result<R
         .throttle
         .max(pause.unwrap_or_default())
         .min(BRIEF_DELAY);
+    kept.ahead.plan(&topics, &total);
     let responses = topics.into_iter().map(|(topic, parts)| FetchResponseTopic {
         topic,
         partitions: parts.into_iter().map(respond).collect(),
     });
-    let reply = call.respond(FetchResponse {
-        responses: responses.collect(),
-        ..FetchResponse::default()
-    })?;
+    let reply = call.respond(kept.session.respond(responses.collect()))?;
     let share = total.share;
     Ok(Reply { share, ..reply })
+}
+
+fn random_id() -> i32 {
+    ((RandomState::new().hash_one(()) >> 33) as i32).max(1)
 }
 
 fn size(number: i32) -> usize {
@@ -229,10 +251,18 @@ impl Cursor {
             max_bytes: size(at.partition_max_bytes),
             batches: Vec::new(),
             records: 0,
+            is_prepared: false,
         })
     }
 
     async fn read(&mut self, total: &mut Total<'_>) -> Result<(), Failure> {
+        if std::mem::take(&mut self.is_prepared) {
+            return Ok(());
+        }
+        if self.partition.ends_at(self.next) {
+            self.end = self.next;
+            return epochs::check(&self.partition, self.known_epoch);
+        }
         let total_left = total.max_bytes.saturating_sub(total.bytes);
         let mut _reading = Share::default();
         let mut limit = total_left.min(self.max_bytes.saturating_sub(self.batches.len()));

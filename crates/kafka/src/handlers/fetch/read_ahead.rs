@@ -1,0 +1,192 @@
+//! Reads and converts a consumer's next response while it decodes the last one.
+//!
+//! Only a consumer with a backlog gets this, and only from the local disk and with memory that nobody else needs. Its
+//! next fetch is authorised and routed like any other, and then takes what was read for the same positions.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{Cursor, Part, Total};
+use crate::limits::SMALL_FRAME_BYTES;
+use pilgrimage_broker::budget::{Budgets, Share};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
+
+/// How long records wait for their fetch.
+const LIFETIME: Duration = Duration::from_secs(1);
+/// Responses that are not read ahead after one was read in vain.
+const BACKOFF_FETCHES: u8 = 16;
+
+#[derive(Default)]
+pub(crate) struct ReadAhead {
+    plan: Option<Plan>,
+    prepared: Option<Prepared>,
+    backoff: u8,
+}
+
+/// The fetch that is expected next.
+struct Plan {
+    cursors: Vec<Cursor>,
+    max_bytes: usize,
+}
+
+struct Prepared {
+    cursors: HashMap<Position, Cursor>,
+    max_bytes: usize,
+    share: Share,
+    expires: Instant,
+}
+
+/// All that decides what a read returns. Within a leader epoch, committed records are never replaced.
+#[derive(PartialEq, Eq, Hash)]
+struct Position {
+    topic: TopicId,
+    partition: Partition,
+    epoch: LeaderEpoch,
+    offset: Offset,
+    max_bytes: usize,
+    has_epochs: bool,
+    takes_empty_batch: bool,
+}
+
+impl Position {
+    fn of(cursor: &Cursor) -> Self {
+        let replica = cursor.partition.replica();
+        Self {
+            topic: cursor.partition.topic().entry.id,
+            partition: replica.name().partition,
+            epoch: replica.role().epoch,
+            offset: cursor.next,
+            max_bytes: cursor.max_bytes,
+            has_epochs: cursor.has_epochs,
+            takes_empty_batch: cursor.takes_empty_batch,
+        }
+    }
+}
+
+impl ReadAhead {
+    /// Notes where the consumer of this response will continue.
+    pub(super) fn plan(&mut self, topics: &[(String, Vec<Part>)], total: &Total<'_>) {
+        let has_backlog = total.is_due || total.is_full;
+        if !has_backlog || total.bytes <= SMALL_FRAME_BYTES || total.memory.is_limited() {
+            return;
+        }
+        if self.backoff != 0 {
+            self.backoff -= 1;
+            return;
+        }
+        let parts = topics.iter().flat_map(|(_, parts)| parts);
+        let mut behind: Vec<_> = parts
+            .flat_map(|(_, cursor)| cursor)
+            .filter(|it| it.next < it.end)
+            .collect();
+        // Clients and sessions move the partitions that were served to the end.
+        behind.sort_by_key(|cursor| !cursor.batches.is_empty());
+        let continued = |cursor: &Cursor| Cursor {
+            partition: cursor.partition.clone(),
+            batches: Vec::new(),
+            records: 0,
+            is_prepared: false,
+            ..*cursor
+        };
+        self.plan = Some(Plan {
+            cursors: behind.into_iter().map(continued).collect(),
+            max_bytes: total.max_bytes,
+        });
+    }
+
+    pub(crate) fn is_planned(&self) -> bool {
+        self.plan.is_some()
+    }
+
+    /// Reads what is planned. A failure is left for the fetch to find.
+    pub(crate) async fn read(&mut self, budgets: &Budgets) {
+        if let Some(plan) = self.plan.take() {
+            self.prepared = plan.read(budgets).await;
+        }
+    }
+
+    /// Gives a new fetch what was read for it, and drops the rest.
+    pub(super) fn hand_over(&mut self, topics: &mut [(String, Vec<Part>)], total: &mut Total<'_>) {
+        let Some(mut prepared) = self.prepared.take() else {
+            return;
+        };
+        if !total.is_full && prepared.max_bytes == total.max_bytes {
+            let parts = topics.iter_mut().flat_map(|(_, parts)| parts);
+            for cursor in parts.flat_map(|(_, cursor)| cursor) {
+                if cursor.partition.log_start() <= cursor.next
+                    && let Some(read) = prepared.cursors.remove(&Position::of(cursor))
+                {
+                    (cursor.batches, cursor.records, cursor.next) =
+                        (read.batches, read.records, read.next);
+                    (cursor.end, cursor.is_prepared) = (cursor.end.max(read.end), true);
+                    total.bytes += cursor.batches.len();
+                    total.is_due |= cursor.next < cursor.end;
+                }
+            }
+        }
+        total.share = prepared.share.split(total.bytes);
+        if total.bytes < prepared.share.bytes() {
+            self.backoff = BACKOFF_FETCHES;
+        }
+    }
+
+    /// Drops what was read.
+    pub(crate) fn discard(&mut self) {
+        if self.prepared.take().is_some() {
+            self.backoff = BACKOFF_FETCHES;
+        }
+    }
+
+    /// Runs `wait`, during which what was read may expire.
+    pub(crate) async fn expire_during<T>(
+        &mut self,
+        mut wait: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if let Some(prepared) = &self.prepared {
+            match timeout_at(prepared.expires, &mut wait).await {
+                Ok(done) => return done,
+                Err(_) => self.discard(),
+            }
+        }
+        wait.await
+    }
+}
+
+impl Plan {
+    async fn read(self, budgets: &Budgets) -> Option<Prepared> {
+        let (memory, max_bytes) = (&budgets.responses, self.max_bytes);
+        if memory.free() < memory.size() / 2 + max_bytes {
+            return None;
+        }
+        let mut total = Total {
+            memory,
+            reads: &budgets.reads,
+            // With a share, reads never wait for memory.
+            share: memory.try_take(1).ok()?,
+            bytes: 0,
+            max_bytes,
+            is_full: false,
+            is_due: false,
+        };
+        let (mut cursors, expires) = (HashMap::new(), Instant::now() + LIFETIME);
+        for mut cursor in self.cursors {
+            // Later partitions must not overtake one that the fetch has to read from the object store.
+            if total.is_full || cursor.next < cursor.partition.replica().reader().log_start() {
+                break;
+            }
+            let position = Position::of(&cursor);
+            cursor.read(&mut total).await.ok()?;
+            if !cursor.batches.is_empty() {
+                cursors.insert(position, cursor);
+            }
+        }
+        Some(Prepared {
+            cursors,
+            max_bytes,
+            share: total.share.split(total.bytes),
+            expires,
+        })
+    }
+}

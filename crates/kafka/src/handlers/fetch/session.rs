@@ -1,0 +1,147 @@
+//! Fetch sessions (KIP-227): requests and responses name only the partitions that have changed.
+//!
+//! A session belongs to its connection, so it needs no eviction and no check of its owner. After a reconnect the client
+//! is told that it is gone, and starts another.
+
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::{
+    FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse, FetchResponseTopic,
+};
+
+/// Most partitions of a session. A client with more sends full requests.
+const MAX_PARTITIONS: usize = 1024;
+/// No topic has a longer name.
+const MAX_NAME_BYTES: usize = 255;
+
+/// A connection's session. It has none while the id is 0.
+#[derive(Default)]
+pub(super) struct FetchSession {
+    id: i32,
+    next_epoch: i32,
+    /// In the order in which they are read.
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    topic: String,
+    wanted: FetchRequestPartition,
+    /// The high watermark, last stable offset and log start that the client knows.
+    told: Option<[i64; 3]>,
+}
+
+impl FetchSession {
+    /// Makes `request` a full one. If it asks for a new session, that gets `new_id`; none declines.
+    pub(super) fn expand(
+        &mut self,
+        request: &mut FetchRequest,
+        new_id: Option<i32>,
+    ) -> Result<(), ErrorCode> {
+        if request.session_id == 0 || request.session_epoch <= 0 {
+            *self = Self::default();
+            let Some(id) = new_id.filter(|_| request.session_epoch == 0) else {
+                return Ok(());
+            };
+            request.forgotten_topics_data.clear();
+            if !self.update(request) {
+                return Ok(());
+            }
+            self.id = id;
+        } else if request.session_id == self.id && request.session_epoch != self.next_epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        } else if request.session_id != self.id || !self.update(request) {
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(1);
+        let runs = self.entries.chunk_by(|a, b| a.topic == b.topic);
+        request.topics = runs
+            .map(|run| FetchRequestTopic {
+                topic: run[0].topic.clone(),
+                partitions: run.iter().map(|entry| entry.wanted.clone()).collect(),
+            })
+            .collect();
+        Ok(())
+    }
+
+    /// Applies the changes of a request. Returns false, and ends the session, if that would be too large.
+    fn update(&mut self, request: &FetchRequest) -> bool {
+        let named = request
+            .topics
+            .iter()
+            .flat_map(|it| it.partitions.iter().map(|wanted| (&it.topic, wanted)));
+        let forgotten = request
+            .forgotten_topics_data
+            .iter()
+            .flat_map(|it| it.partitions.iter().map(|index| (&it.topic, *index)));
+        if named.clone().count().max(forgotten.clone().count()) <= MAX_PARTITIONS
+            && request
+                .topics
+                .iter()
+                .all(|it| it.topic.len() <= MAX_NAME_BYTES)
+        {
+            for (topic, wanted) in named {
+                let wanted = wanted.clone();
+                match self.find(topic, wanted.partition) {
+                    Some(at) => self.entries[at].wanted = wanted,
+                    None => self.entries.push(Entry {
+                        topic: topic.clone(),
+                        wanted,
+                        told: None,
+                    }),
+                }
+            }
+            for (topic, index) in forgotten {
+                if let Some(at) = self.find(topic, index) {
+                    self.entries.remove(at);
+                }
+            }
+            if self.entries.len() <= MAX_PARTITIONS {
+                return true;
+            }
+        }
+        *self = Self::default();
+        false
+    }
+
+    fn find(&self, topic: &str, index: i32) -> Option<usize> {
+        self.entries
+            .iter()
+            .position(|it| it.wanted.partition == index && it.topic == topic)
+    }
+
+    /// The response to the last expanded request, given that to each of its partitions in order.
+    pub(super) fn respond(&mut self, mut responses: Vec<FetchResponseTopic>) -> FetchResponse {
+        if self.id != 0 {
+            let (mut entries, mut served) =
+                (std::mem::take(&mut self.entries).into_iter(), Vec::new());
+            self.entries.reserve_exact(entries.len());
+            for topic in &mut responses {
+                topic.partitions.retain(|it| {
+                    let Some(mut entry) = entries.next() else {
+                        return true;
+                    };
+                    let offsets = (it.error_code == ErrorCode::NONE).then_some([
+                        it.high_watermark,
+                        it.last_stable_offset,
+                        it.log_start_offset,
+                    ]);
+                    let is_news =
+                        std::mem::replace(&mut entry.told, offsets) != offsets || offsets.is_none();
+                    let has_records = it.records.as_ref().is_some_and(|it| !it.is_empty());
+                    match has_records {
+                        true => served.push(entry),
+                        false => self.entries.push(entry),
+                    }
+                    is_news || has_records
+                });
+            }
+            // The others go first next time, so that full responses starve no partition.
+            self.entries.append(&mut served);
+            responses.retain(|topic| !topic.partitions.is_empty());
+        }
+        FetchResponse {
+            session_id: self.id,
+            responses,
+            ..FetchResponse::default()
+        }
+    }
+}
