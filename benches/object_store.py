@@ -228,7 +228,7 @@ def histories(args: argparse.Namespace, root: Path, minio_url: str) -> None:
                     seen["plain"].append(plain_rate(minio_url, root / "minio", prefix))
                 seen[f"add {prefix}"].append(add_node(args.program, url, storage, topics[prefix], store))
 
-    report("Plain GETs and a cold read (goal: at least 0.60)", seen["plain"], seen["cold"], "{:,.0f} MB/s")
+    report("Plain GETs and a cold read (goal: at least 0.70)", seen["plain"], seen["cold"], "{:,.0f} MB/s")
     for title, name in [("added memory", "memory"), ("cached blocks", "cache")]:
         most = max(seen[name])
         print(f"  {title}: {most / MIB:.0f} MiB, ratio to the cache's size (goal: at most 1) {most / CACHE_BYTES:.2f}")

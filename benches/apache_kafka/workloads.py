@@ -152,6 +152,8 @@ class Comparison:
                     # Makes up for a profiled turn.
                     if missing := max(stored[it.name] for it in self.clusters) - stored[side.name]:
                         produce(side, missing)
+                    # Unmeasured, or the side that goes first would pay for the client's change of workload.
+                    consume(side)
                 self.measure(f"consume {name}", partitions, self.clusters, consume)
 
     def latency(self, partitions: int) -> None:
