@@ -13,6 +13,7 @@ mod input;
 mod output;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -27,6 +28,8 @@ use output::Output;
 
 /// Threads for file I/O, large checksums and compression.
 const BLOCKING_THREADS: usize = 96;
+/// An idle thread ends after this, which frees its memory. With tokio's 10 s, periodic maintenance keeps all alive.
+const THREAD_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -160,6 +163,7 @@ fn main() -> ExitCode {
         .enable_all()
         // One disk does not become faster with more threads, and each keeps memory of its own.
         .max_blocking_threads(BLOCKING_THREADS)
+        .thread_keep_alive(THREAD_IDLE_TIMEOUT)
         .build()
     {
         Ok(runtime) => runtime,
