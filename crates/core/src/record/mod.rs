@@ -67,6 +67,7 @@ pub enum Format {
 
 impl Format {
     #[doc(hidden)]
+    #[inline]
     pub fn from_bits(bits: u8) -> Option<Self> {
         Some(match bits {
             0 => Self::Binary,
