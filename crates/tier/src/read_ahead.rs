@@ -9,7 +9,7 @@ use crate::names::Dir;
 use crate::writer::BLOCK_BYTES;
 use pilgrimage_core::types::Offset;
 
-/// Blocks that every sequential reader gets ahead.
+/// Blocks that a sequential reader gets ahead at first.
 pub(crate) const MIN_BLOCKS: usize = 4;
 const MAX_BLOCKS: usize = 32;
 /// Most blocks in one request. A store spends more on a request than on a block's bytes.
@@ -20,7 +20,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ReadAhead {
     /// By the end of each reader's block: how many blocks it has passed in a row, and when.
     readers: Cache<(Dir, Offset), (usize, Instant)>,
-    /// What all readers together may have ahead, beyond their minimum.
+    /// What all readers together may have ahead. With more, blocks would leave the cache before their use.
     bytes: u64,
 }
 
@@ -48,6 +48,6 @@ impl ReadAhead {
             .count();
         self.readers.insert((dir, end), (passed + 1, now));
         let share = self.bytes as usize / (others + 1) / BLOCK_BYTES.max(block_bytes as usize);
-        (2 * passed).min(share).clamp(MIN_BLOCKS, MAX_BLOCKS)
+        (2 * passed).clamp(MIN_BLOCKS, MAX_BLOCKS).min(share)
     }
 }

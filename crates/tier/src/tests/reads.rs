@@ -217,4 +217,7 @@ async fn read_ahead_grows_with_a_sequential_reader_and_is_shared() {
     assert_eq!([0, 0, 1, 1, 2, 3, 4].map(read), [0, 0, 4, 0, 4, 4, 6]);
     assert_eq!((5..50).map(read).max(), Some(32));
     assert_eq!((100..150).map(read).max(), Some(16));
+    // More readers than the cache has room for.
+    let depths = Vec::from_iter((2..40).map(|reader| read(100 * reader) + read(100 * reader + 1)));
+    assert_eq!((depths[0], depths[13], depths[37]), (4, 2, 0));
 }
