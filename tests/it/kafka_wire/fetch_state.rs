@@ -160,7 +160,12 @@ async fn a_client_with_too_many_partitions_fetches_without_a_session() {
 
 #[tokio::test]
 async fn backlogs_are_read_whole_and_in_turns() {
-    let server = Server::start().await;
+    for arguments in [&[][..], &["--memory-limit", "192MiB"]] {
+        read_backlogs(Server::start_in(tempfile::tempdir().unwrap(), arguments).await).await;
+    }
+}
+
+async fn read_backlogs(server: Server) {
     create(&server, 5).await;
     let written = ["a", "b", "c", "d", "e"].map(backlog);
     for (values, partition) in written.iter().zip(0..) {
@@ -227,7 +232,7 @@ async fn what_was_read_ahead_is_not_returned_after_a_change() {
     let (mut kafka, next) = begin().await;
     server.http.delete("/v1/topics/t").await.success();
     create(&server, 1).await;
-    write(&server, 0, &backlog("new")).await;
+    write(&server, 0, &backlog("new")[..14]).await;
     assert!(values(&fetched(kafka.call(&at(&[(0, next)])).await))[0].starts_with("new"));
 
     let (mut kafka, next) = begin().await;

@@ -82,9 +82,8 @@ pub(super) async fn fetch(
     mut request: FetchRequest,
     kept: &mut Fetches,
 ) -> Result<Reply, Closed> {
-    // A session's memory is in no budget.
-    let new_id = (!call.features.budgets.is_limited()).then(random_id);
-    if let Err(error_code) = kept.session.expand(&mut request, new_id) {
+    let max_partitions = session::max_partitions(call.features.budgets.is_limited());
+    if let Err(error_code) = kept.session.expand(&mut request, random_id, max_partitions) {
         return call.respond(FetchResponse {
             error_code,
             ..FetchResponse::default()

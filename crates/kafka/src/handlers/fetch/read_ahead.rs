@@ -69,7 +69,7 @@ impl ReadAhead {
     /// Notes where the consumer of this response will continue.
     pub(super) fn plan(&mut self, topics: &[(String, Vec<Part>)], total: &Total<'_>) {
         let has_backlog = total.is_due || total.is_full;
-        if !has_backlog || total.bytes <= SMALL_FRAME_BYTES || total.memory.is_limited() {
+        if !has_backlog || total.bytes <= SMALL_FRAME_BYTES {
             return;
         }
         if self.backoff != 0 {
@@ -157,13 +157,13 @@ impl ReadAhead {
 impl Plan {
     async fn read(self, budgets: &Budgets) -> Option<Prepared> {
         let (memory, max_bytes) = (&budgets.responses, self.max_bytes);
-        if memory.free() < memory.size() / 2 + max_bytes {
+        if memory.free() < memory.size() / 2 + max_bytes || budgets.reads.is_short() {
             return None;
         }
         let mut total = Total {
             memory,
             reads: &budgets.reads,
-            // With a share, reads never wait for memory.
+            // With a share, reads do not wait for this budget.
             share: memory.try_take(1).ok()?,
             bytes: 0,
             max_bytes,

@@ -8,10 +8,13 @@ use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse, FetchResponseTopic,
 };
 
-/// Most partitions of a session. A client with more sends full requests.
-const MAX_PARTITIONS: usize = 1024;
 /// No topic has a longer name.
 const MAX_NAME_BYTES: usize = 255;
+
+/// Most partitions of a session, whose memory is in no budget. A client with more sends full requests.
+pub(super) fn max_partitions(is_memory_limited: bool) -> usize {
+    if is_memory_limited { 128 } else { 1024 }
+}
 
 /// A connection's session. It has none while the id is 0.
 #[derive(Default)]
@@ -30,25 +33,24 @@ struct Entry {
 }
 
 impl FetchSession {
-    /// Makes `request` a full one. If it asks for a new session, that gets `new_id`; none declines.
+    /// Makes `request` a full one. Starts or ends the session if it asks for that.
     pub(super) fn expand(
         &mut self,
         request: &mut FetchRequest,
-        new_id: Option<i32>,
+        new_id: impl FnOnce() -> i32,
+        max_partitions: usize,
     ) -> Result<(), ErrorCode> {
         if request.session_id == 0 || request.session_epoch <= 0 {
             *self = Self::default();
-            let Some(id) = new_id.filter(|_| request.session_epoch == 0) else {
-                return Ok(());
-            };
+
             request.forgotten_topics_data.clear();
-            if !self.update(request) {
+            if request.session_epoch != 0 || !self.update(request, max_partitions) {
                 return Ok(());
             }
-            self.id = id;
+            self.id = new_id();
         } else if request.session_id == self.id && request.session_epoch != self.next_epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-        } else if request.session_id != self.id || !self.update(request) {
+        } else if request.session_id != self.id || !self.update(request, max_partitions) {
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
         self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(1);
@@ -63,7 +65,7 @@ impl FetchSession {
     }
 
     /// Applies the changes of a request. Returns false, and ends the session, if that would be too large.
-    fn update(&mut self, request: &FetchRequest) -> bool {
+    fn update(&mut self, request: &FetchRequest, max_partitions: usize) -> bool {
         let named = request
             .topics
             .iter()
@@ -72,7 +74,7 @@ impl FetchSession {
             .forgotten_topics_data
             .iter()
             .flat_map(|it| it.partitions.iter().map(|index| (&it.topic, *index)));
-        if named.clone().count().max(forgotten.clone().count()) <= MAX_PARTITIONS
+        if named.clone().count().max(forgotten.clone().count()) <= max_partitions
             && request
                 .topics
                 .iter()
@@ -94,7 +96,7 @@ impl FetchSession {
                     self.entries.remove(at);
                 }
             }
-            if self.entries.len() <= MAX_PARTITIONS {
+            if self.entries.len() <= max_partitions {
                 return true;
             }
         }
