@@ -11,7 +11,7 @@ use super::client::{Connection, batch, fetch, fetched, messages, produce, produc
 async fn create(server: &Server, partitions: u32) {
     server
         .http
-        .post("/v1/topics", json!({"name": "t", "partitions": partitions}))
+        .put("/v1/topics/t", json!({ "partitions": partitions}))
         .await
         .success();
 }
