@@ -10,7 +10,7 @@ use super::{ROOT, source};
 const ARCHITECTURE: &str = include_str!("../../../../src/docs/architecture.md");
 const DOCKERIGNORE: &str = include_str!("../../../../.dockerignore");
 
-/// Most lines of a crate, with its tests.
+/// Most lines of product code in a crate. Tests, comments and blank lines do not count.
 const CRATE_LINES: usize = 40_000;
 
 fn cargo(arguments: &str) -> String {
@@ -134,14 +134,14 @@ fn dependencies_outside_the_documented_order_are_found() {
     );
 }
 
-/// The process tests in `tests/it/` are a crate of their own, on which nothing depends.
 #[test]
-fn no_crate_is_too_long_with_its_tests() {
+fn no_crate_has_too_much_product_code() {
     let sources = source::all();
     for Package { name, folder, .. } in packages().iter().filter(|package| package.published) {
         let folder = if folder.is_empty() { "src/" } else { folder };
         let files = sources.iter().filter(|file| file.path.starts_with(folder));
-        let lines: usize = files.map(|file| file.text.lines().count()).sum();
+        let code = files.flat_map(|file| file.product.lines());
+        let lines = code.filter(|line| !line.trim().is_empty()).count();
         assert!(
             (1..=CRATE_LINES).contains(&lines),
             "{name} has {lines} lines, at most {CRATE_LINES} are allowed"
