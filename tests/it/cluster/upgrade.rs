@@ -12,7 +12,7 @@ use crate::support::{BINARY, command};
 use crate::trio::replicated;
 
 /// The level of this version.
-const LEVEL: u32 = 4;
+const LEVEL: u32 = 5;
 
 /// Restarts a node with `binary`, while the others take writes.
 async fn restart(
