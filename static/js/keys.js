@@ -7,7 +7,10 @@ import { button, command, copyText, field, h, iconButton, select, toast } from "
 import { parseSpan } from "./format.js";
 import { minute, securityPage, textInput } from "./security.js";
 
-/** @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string, access_key?: boolean }} ApiKey */
+/**
+ * @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string, access_key?: boolean,
+ *   subscriptions?: string[], schedules?: string[] }} ApiKey
+ */
 
 /**
  * Shows a new key. It leaves the page with the dialog.
@@ -80,11 +83,15 @@ function createDialog(done) {
  * @param {ApiKey} key
  * @param {() => void} done
  */
-function revokeDialog({ id, name, user }, done) {
+function revokeDialog({ id, name, user, subscriptions = [], schedules = [] }, done) {
+  const stopped = [...subscriptions.map((one) => `subscription ${one}`), ...schedules.map((one) => `schedule ${one}`)];
   formDialog({
     title: `Revoke ${name}?`,
     intro: `Key ${id} of user ${user} stops working, also for open streams. It cannot be undone.`,
-    content: [],
+    content: stopped.length === 0 ? [] : [
+      h("p", {}, `This also stops ${stopped.join(", ")}.`),
+      h("p", { class: "hint" }, "To keep them running, first use another key to set each subscription's URL and to save each schedule again."),
+    ],
     action: "Revoke key",
     kind: "danger",
     async submit() {

@@ -42,7 +42,7 @@ enum Action {
         #[arg(long, short)]
         user: Option<String>,
     },
-    /// Revoke a key.
+    /// Revoke a key, and name the subscriptions and schedules that stop with it.
     Delete {
         /// The key's id, as `api-key list` shows it.
         id: String,
@@ -91,8 +91,14 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
                 return Err(Failure::usage("give the key's id, not the key itself")
                     .hint("`pilgrimage api-key list` shows the ids"));
             }
+            // A failure to list must not prevent the revocation.
+            let keys = client.api_keys().await.into_iter();
+            let key = keys.flat_map(|list| list.api_keys).find(|key| key.id == id);
             let deleted = client.delete_api_key(&id).await;
             deleted.map_err(|error| Failure::listed_by(error, "api-key"))?;
+            if let Some(warning) = key.and_then(|key| key.deletion_warning(usize::MAX)) {
+                output::remark(&warning);
+            }
             output.one(&json!({"deleted": id}), || format!("API key {id} deleted"))
         }
     }

@@ -1,5 +1,6 @@
 //! The features of one broker, and how they are wired. Each holds the lower ones that it uses, and none the whole.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::admin::Admin;
@@ -26,6 +27,7 @@ use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
 use crate::{Authenticated, KafkaGroups, ObjectStorage};
+use pilgrimage_api::v1::ApiKey;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::BrokerId;
 use pilgrimage_node::controller::Controller;
@@ -183,6 +185,21 @@ impl Features {
     /// The Kafka groups on this node, with the rights of `user`.
     pub fn kafka_groups<'a>(&'a self, user: Option<&'a Authenticated>) -> KafkaGroups<'a> {
         KafkaGroups::new(&self.node, &self.coordinators, user)
+    }
+
+    /// All API keys by id, each with the subscriptions and schedules that run with it.
+    pub async fn api_keys(&self) -> Vec<ApiKey> {
+        let keys = self.access.api_keys().await.into_iter();
+        let mut keys = BTreeMap::from_iter(keys.map(|key| (key.id.clone(), key)));
+        for (id, name) in self.subscriptions.api_key_uses() {
+            keys.entry(id)
+                .and_modify(|key| key.subscriptions.push(name.to_string()));
+        }
+        for (id, name) in self.schedules.api_key_uses() {
+            keys.entry(id)
+                .and_modify(|key| key.schedules.push(name.to_string()));
+        }
+        keys.into_values().collect()
     }
 
     /// The broker's id.

@@ -301,6 +301,7 @@ carried!(
     queues::backlog::FindUnseen,
     queues::latest::ReadState,
     queues::health::FindObstacles,
+    queues::health::ReadKeptFor,
     queues::latest::ReserveScans,
     queues::messages::Cancel,
     queues::messages::FindDelayed,

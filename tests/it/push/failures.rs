@@ -295,7 +295,7 @@ async fn an_outage_behind_a_proxy_that_accepts_and_closes_uses_no_attempt() {
 
 #[tokio::test]
 #[ignore = "soak: waits for longer than a lock lasts, and for several rounds of retention"]
-async fn a_slow_request_keeps_its_lock_and_its_record_until_the_subscription_is_paused() {
+async fn a_slow_request_keeps_its_lock_and_its_record_until_the_subscription_is_deleted() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| None));
     let caller = Caller::anonymous(&node);
     let settings = json!({"partitions": 1, "segment_bytes": 1 << 20, "retention_bytes": 1 << 20});
@@ -313,7 +313,7 @@ async fn a_slow_request_keeps_its_lock_and_its_record_until_the_subscription_is_
     assert!(Duration::from_secs(14) <= requests[1].at - requests[0].at);
     let first = "/v1/topics/t/partitions/0/records/0";
     caller.get(first).await.expect(200);
-    caller.act_on("t", "pause").await.expect(200);
+    caller.delete("/v1/subscriptions/t").await.success();
     wait_until("retention", || async {
         caller.get(first).await.status == 410
     })

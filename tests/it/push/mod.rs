@@ -5,6 +5,7 @@ mod cluster;
 mod delivery;
 mod failures;
 mod outages;
+mod pausing;
 mod policy;
 pub(crate) mod receiver;
 mod secrecy;

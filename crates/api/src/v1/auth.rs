@@ -237,6 +237,41 @@ pub struct ApiKey {
     /// Whether it only signs SQS requests, with `id` as the access key id and `key` as the secret access key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub access_key: bool,
+    /// The push subscriptions that run with this key, and pause when it ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<String>,
+    /// The schedules that run with this key, and fail when it ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<String>,
+}
+
+impl ApiKey {
+    /// Names up to `limit` subscriptions and schedules that stop with this key, and says how to hand them to
+    /// another. None if nothing stops.
+    pub fn deletion_warning(&self, limit: usize) -> Option<String> {
+        let (mut names, mut steps) = (Vec::new(), Vec::new());
+        for (kind, all, step) in [
+            (
+                "subscription",
+                &self.subscriptions,
+                "`pilgrimage subscription set NAME --endpoint URL` and `pilgrimage subscription resume NAME`",
+            ),
+            (
+                "schedule",
+                &self.schedules,
+                "`pilgrimage schedule set` with each schedule's settings",
+            ),
+        ] {
+            names.extend(all.iter().map(|name| format!("{kind} {name}")));
+            steps.extend(all.first().map(|_| step));
+        }
+        if limit < names.len() {
+            let more = names.split_off(limit).len();
+            names.push(format!("and {more} more"));
+        }
+        let (names, steps) = (names.join(", "), steps.join(", and "));
+        (!names.is_empty()).then(|| format!("Deleting this key stops {names}. To take over with another key, use it to run {steps}."))
+    }
 }
 
 /// All API keys, by id.

@@ -30,6 +30,8 @@ fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
     ApiKey::from(ApiKeyFields {
         id: id.to_owned(),
         key: None,
+        subscriptions: Vec::new(),
+        schedules: Vec::new(),
         access_key: key.signing.is_some(),
         user: key.user.clone(),
         name: key.name.clone(),

@@ -19,7 +19,7 @@ pub struct Owner {
     /// Tells a user from a later one of the same name. None for an OIDC identity.
     user_created_at: Option<Timestamp>,
     /// The id of the API key that it used, which has to stay valid.
-    api_key: Option<String>,
+    pub(crate) api_key: Option<String>,
     /// The roles in the token of an OIDC identity.
     roles: Vec<String>,
     /// The provider of an OIDC identity. Release 6db1ad5 ignores it and does not store it.

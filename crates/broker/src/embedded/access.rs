@@ -52,7 +52,7 @@ impl Broker {
 
     /// All API keys, by id.
     pub async fn api_keys(&self) -> Vec<ApiKey> {
-        self.features.access.api_keys().await
+        self.features.api_keys().await
     }
 
     /// Revokes an API key.

@@ -30,7 +30,48 @@ question!(
     }
 );
 
+/// The cluster level that has [`ReadKeptFor`].
+const KEPT_FOR_LEVEL: u32 = 5;
+
+/// Returns how many milliseconds longer retention spares the unfinished messages.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadKeptFor(GroupName);
+
+question!(
+    ReadKeptFor,
+    "/queue/kept-for",
+    Option<u64>,
+    |asked, desk| {
+        let now = desk.now;
+        Ok(super::find(desk, &asked.0)?.kept_for(now))
+    }
+);
+
 impl Queues {
+    /// None if retention threatens none of the queue's messages, or the queue does not protect them.
+    async fn kept_for(
+        &self,
+        queue: &GroupName,
+        partitions: &[QueuePartition],
+    ) -> Result<Option<u64>, GroupError> {
+        let is_at_risk = |at: &QueuePartition| {
+            let counts = &at.standing.counts;
+            at.unseen() + counts.waiting + counts.delayed != 0
+                && self.node.find_topic(&at.topic).is_some_and(|topic| {
+                    let settings = &topic.entry.settings;
+                    settings.retention_ms.is_some() || settings.retention_bytes.is_some()
+                })
+        };
+        if self.node.store().catalog().level() < KEPT_FOR_LEVEL
+            || !partitions.iter().any(is_at_risk)
+        {
+            return Ok(None);
+        }
+        self.coordinators
+            .consult(queue, ReadKeptFor(queue.clone()))
+            .await
+    }
+
     pub(crate) async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
         let (mut sample, mut lane, mut counts) =
             (Sample::default(), Lane::default(), Counts::default());
@@ -56,6 +97,7 @@ impl Queues {
                     .await?;
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
             }
+            sample.kept_for_ms = self.kept_for(queue, partitions).await?;
             let settings = self.queue_settings(queue).await?;
             sample.processing_ms = settings.lock_ms.into();
             match &settings.dead_letter {

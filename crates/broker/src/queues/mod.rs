@@ -216,6 +216,7 @@ question!(
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
         let queue = find(desk, &asked.queue)?;
+        queue.note_consumer(now);
         // Whoever waits has found nothing: what is free now was given back, stood behind one of its
         // key, or had no room.
         let had = queue.has_messages(now, wall);

@@ -111,6 +111,17 @@ impl Definition {
     }
 }
 
+impl Schedules {
+    /// The id of the API key and the name of each schedule that runs with a key.
+    pub(crate) fn api_key_uses(&self) -> Vec<(String, GroupName)> {
+        let catalog = self.node.store().catalog();
+        let all =
+            entries(&catalog).filter_map(|(_, text)| serde_json::from_str::<Definition>(text).ok());
+        all.filter_map(|it| Some((it.owner?.api_key?, it.name)))
+            .collect()
+    }
+}
+
 pub(super) fn key_of(name: &str) -> String {
     format!("{PREFIX}{name}")
 }

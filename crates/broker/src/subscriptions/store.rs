@@ -92,7 +92,7 @@ impl Definition {
             backoff_ms: 0,
             key_ordered: self.settings.key_ordered,
             dead_letter: self.dead_letter_topic(),
-            keep_unfinished: self.paused.is_none(),
+            keep_unfinished: true,
             ..queue::Settings::default()
         }
     }
@@ -145,6 +145,15 @@ pub(super) fn existing(
 }
 
 impl Subscriptions {
+    /// The id of the API key and the name of each subscription that runs with a key.
+    pub(crate) fn api_key_uses(&self) -> Vec<(String, GroupName)> {
+        let catalog = self.node.store().catalog();
+        let all =
+            entries(&catalog).filter_map(|(_, text)| serde_json::from_str::<Definition>(text).ok());
+        all.filter_map(|it| Some((it.owner?.api_key?, it.name)))
+            .collect()
+    }
+
     /// Stores the definition that `decide` returns, or deletes the subscription if it returns none.
     pub(super) async fn write_subscription<T>(
         &self,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::report::RETENTION_WARNING_MS;
 use super::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
 use crate::types::{GroupName, TopicPartition};
 
@@ -44,6 +45,8 @@ pub struct Sample {
     pub dead_letters: u64,
     /// Records that were deleted or dropped unfinished.
     pub lost: u64,
+    /// How much longer retention spares its unfinished records without a consumer, if it has any that could expire.
+    pub kept_for_ms: Option<u64>,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,
 }
@@ -76,6 +79,7 @@ struct History {
     loss: (u64, u64),
     window_start: Option<Totals>,
     is_falling_behind: bool,
+    kept_for_ms: Option<u64>,
     conditions: BTreeMap<HealthState, Condition>,
     healthy_since: Option<u64>,
 }
@@ -143,6 +147,20 @@ impl History {
                     partition: None,
                 },
             );
+        }
+        self.kept_for_ms = sample.kept_for_ms;
+        // An idle queue whose messages are all delayed has no other problem that could carry the warning.
+        if !is_halted
+            && sample
+                .kept_for_ms
+                .is_some_and(|left| left <= RETENTION_WARNING_MS)
+        {
+            let state = HealthState::NoConsumers;
+            self.conditions.entry(state).or_insert(Condition {
+                since: before.get(&state).map_or(now, |it| it.since),
+                count: backlog,
+                partition: None,
+            });
         }
         // What has not moved since the first sample may have been stuck for days, on another node or before a restart.
         let is_proven = self
@@ -278,6 +296,7 @@ impl Monitor {
                     it.count,
                     partition,
                 )
+                .kept_for(history.kept_for_ms)
             });
             let (state, since) = match (history.conditions.first_key_value(), history.healthy_since)
             {

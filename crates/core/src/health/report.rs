@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+const HOUR_MS: u64 = 3_600_000;
+/// How long before retention stops sparing unfinished records that becomes a warning. It outlasts a weekend.
+pub(super) const RETENTION_WARNING_MS: u64 = 72 * HOUR_MS;
+
 /// What a health report is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -106,9 +110,38 @@ pub struct ConsumerProblem {
     /// Of a group's affected partitions, the one that has waited longest, as `TOPIC/PARTITION`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
+    /// For a paused subscription or a queue without consumers, how much longer retention spares its unfinished records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_for_ms: Option<u64>,
 }
 
 impl ConsumerProblem {
+    /// Whether retention may delete unfinished records within three days.
+    pub fn risks_records(&self) -> bool {
+        self.kept_for_ms
+            .is_some_and(|left| left <= RETENTION_WARNING_MS)
+    }
+
+    /// Adds the time that is left, if this problem is the reason why it runs out.
+    pub(super) fn kept_for(mut self, left: Option<u64>) -> Self {
+        let (HealthState::Paused | HealthState::NoConsumers, Some(left)) = (self.state, left)
+        else {
+            return self;
+        };
+        self.kept_for_ms = Some(left);
+        let when = match left / HOUR_MS {
+            0 => "at any time".to_owned(),
+            hours => format!("in {hours} h"),
+        };
+        let text = if self.risks_records() {
+            &mut self.detail
+        } else {
+            &mut self.hint
+        };
+        *text = format!("{text}; retention may delete its unfinished records {when}");
+        self
+    }
+
     /// `count` is the number of records that it is about.
     pub(super) fn new(
         (kind, name): (ConsumerKind, &str),
@@ -165,7 +198,10 @@ impl ConsumerProblem {
                 },
             ),
             (HealthState::NoConsumers, _) => (
-                format!("has no consumer for {records}"),
+                match count {
+                    0 => "has no consumer".into(),
+                    _ => format!("has no consumer for {records}"),
+                },
                 "start a consumer, or delete what is no longer used",
             ),
             (HealthState::Unknown | HealthState::Healthy, _) => (
@@ -179,6 +215,7 @@ impl ConsumerProblem {
             detail: format!("{noun} {name} {what}"),
             hint: hint.to_owned(),
             partition,
+            kept_for_ms: None,
         }
     }
 }

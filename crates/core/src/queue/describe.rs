@@ -130,7 +130,7 @@ impl Queue {
     }
 }
 
-const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
+pub(super) const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
 
 impl Share {
     /// `done`, `seen` and the counts, in a log that begins at `start`. The unseen messages among `passed`

@@ -17,6 +17,7 @@ mod agenda;
 mod cancel;
 mod change;
 mod describe;
+mod idle;
 mod latest;
 mod obstacles;
 mod prepared;

@@ -20,6 +20,9 @@ use pilgrimage_broker::Access;
 use pilgrimage_core::auth::AclResource;
 use pilgrimage_core::types::parse_size;
 
+/// The most names in a warning header. Proxies limit the size of headers.
+const WARNING_NAMES: usize = 16;
+
 impl Patch for UserPatch {
     const READ_ONLY: &[&str] = &["name", "has_password", "created_at"];
 
@@ -135,7 +138,7 @@ pub(crate) async fn delete_user(
 /// All API keys, without their secrets.
 #[utoipa::path(get, path = "/v1/api-keys", tag = "Users and ACLs", responses((status = 200, body = ApiKeyList)))]
 pub(crate) async fn list_api_keys(app: AdmittedApp) -> axum::Json<ApiKeyList> {
-    let api_keys = app.access.api_keys().await;
+    let api_keys = app.api_keys().await;
     axum::Json(ApiKeyList::from(ApiKeyListFields { api_keys }))
 }
 
@@ -158,15 +161,20 @@ pub(crate) async fn create_api_key(
 #[utoipa::path(delete, path = "/v1/api-keys/{id}", tag = "Users and ACLs",
     params(("id" = String, Path, description = "Id of the key")),
     responses(
-        (status = 204, description = "The key is revoked"),
+        (status = 204, description = "The key is revoked. The header `pilgrimage-warning` names the subscriptions and schedules that stop"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_api_key(
     app: AdmittedApp,
     Path(id): Path<String>,
-) -> Result<StatusCode, ApiError> {
+) -> Result<impl IntoResponse, ApiError> {
+    let key = app.api_keys().await.into_iter().find(|key| key.id == id);
     secured(&app)?.delete_api_key(&id).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let warning = key.and_then(|key| key.deletion_warning(WARNING_NAMES));
+    Ok((
+        warning.map(|text| [("pilgrimage-warning", text)]),
+        StatusCode::NO_CONTENT,
+    ))
 }
 
 /// All ACLs.

@@ -14,7 +14,9 @@ pub(in crate::admin) fn findings(all: Vec<ConsumerHealth>) -> Vec<Finding> {
             // The findings about nodes and partitions cover these.
             HealthState::Full | HealthState::Unknown => continue,
             // These are often intended.
-            HealthState::Paused | HealthState::NoConsumers => Severity::Notice,
+            HealthState::Paused | HealthState::NoConsumers if !problem.risks_records() => {
+                Severity::Notice
+            }
             _ => Severity::Warning,
         };
         let text = format!(

@@ -5,6 +5,7 @@ mod acquiring;
 mod cancelling;
 mod due;
 mod gaps;
+mod idle;
 mod keeping;
 mod latest;
 mod preparing;

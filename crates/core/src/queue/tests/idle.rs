@@ -1,0 +1,15 @@
+//! The week for which an idle queue keeps its messages.
+
+use super::*;
+
+#[test]
+fn the_reported_time_ends_with_the_protection_and_a_consumer_restarts_both() {
+    let mut queue = Bed::new(settings(), 1).queue;
+    let week = 7 * 24 * 3_600_000;
+    let at = |queue: &Queue, now| (queue.kept_for(now), queue.needed(now).len());
+    queue.note_consumer(0);
+    assert_eq!(at(&queue, week - 1), (Some(1), 1));
+    assert_eq!(at(&queue, week + 1), (Some(0), 0));
+    queue.note_consumer(week + 1);
+    assert_eq!(at(&queue, week + 1), (Some(week), 1));
+}
