@@ -28,6 +28,7 @@ use super::subscriptions::DescribeActivity;
 use super::topics::{Describe, Trim};
 use super::transactions::requests::{Decide, Finish, Judge};
 use super::transactions::two_phase;
+use super::write::conditional::AppendIfUnchanged;
 use super::write::peer::{NO_ROOM, room_for, serve_stream};
 use super::write::{forward, streamed_leader};
 use super::{consumers, queues};
@@ -89,7 +90,7 @@ async fn dispatch(
         }
         _ => {}
     }
-    let appends = path == Append::PATH || path == Appends::PATH;
+    let appends = [Append::PATH, Appends::PATH, AppendIfUnchanged::PATH].contains(&path.as_str());
     let _serving = appends.then(|| writer.passing.serve());
     let permit = appends.then(|| room_for(&writer.passing.records, &incoming));
     if let Some(None) = permit {
@@ -119,6 +120,12 @@ async fn dispatch(
         Appends::PATH => {
             on(bytes, |ask, batches| {
                 features.writer.serve_appends(ask, batches)
+            })
+            .await
+        }
+        AppendIfUnchanged::PATH => {
+            on(bytes, |ask, batch| {
+                writer.serve_append_if_unchanged(ask, batch)
             })
             .await
         }
@@ -303,6 +310,7 @@ carried!(
     queues::health::FindObstacles,
     queues::health::ReadKeptFor,
     queues::latest::ReserveScans,
+    queues::foreign_copies::FindRedundant,
     queues::messages::Cancel,
     queues::messages::FindDelayed,
     queues::chosen_letters::CutLetters,

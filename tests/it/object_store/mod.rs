@@ -11,6 +11,7 @@ mod kill;
 mod minio;
 mod proxy;
 mod readers;
+mod redrive;
 mod repair;
 mod restore;
 mod schedules;

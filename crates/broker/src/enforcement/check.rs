@@ -61,7 +61,7 @@ impl Checked {
 }
 
 /// The released enums cannot gain a variant, so the message travels in the one that has a text.
-pub(super) fn refusal(index: usize, message: String) -> ProduceError {
+pub(crate) fn refusal(index: usize, message: String) -> ProduceError {
     let source = InvalidRecord::Due { header: message };
     ProduceError::Record { index, source }
 }

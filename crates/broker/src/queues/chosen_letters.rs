@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Queues;
 use super::dead_letters::is_letter_of;
 use super::messages::{LEVEL, MessageError, QueueMessages};
+use super::redrive::Redrive;
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::{FetchError, GroupError};
@@ -134,12 +135,12 @@ impl QueueMessages {
         may_write: &(dyn Fn(&TopicName, usize) -> bool + Sync),
     ) -> Result<usize, MessageError> {
         let Chosen { topic, mut request } = self.choose(letters).await?;
+        let redrive = Redrive::new(&self.queues, &self.queue, &topic, may_write).await?;
         let (mut sent, mut failure) = (0, None);
         for (partition, offset) in std::mem::take(&mut request.letters) {
             let sending = async {
                 let letter = self.letter(&topic, partition, offset).await?;
-                let (queues, queue) = (&self.queues, &self.queue);
-                let sent = queues.send_back(queue, &topic, partition, letter, may_write);
+                let sent = redrive.send(partition, letter);
                 Ok::<_, MessageError>(sent.await?)
             };
             match sending.await {

@@ -1,27 +1,23 @@
-//! Copies dead messages to their queue's dead-letter topic, and redrives them from there.
+//! Copies dead messages to their queue's dead-letter topic.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{Queues, dead_letter_topic, find, keep};
-use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
-use crate::{FetchError, GroupError, Once, Place, Produce, ProduceError};
-use pilgrimage_core::group::REDRIVE;
+use crate::{FetchError, GroupError, Once, Produce, ProduceError};
 use pilgrimage_core::queue::{Cause, DeadLetter, Token};
 use pilgrimage_core::record::{
     Batch, Format, Record, RedrivenCopy, StoredRecord, hash_key, says_when,
 };
-use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::types::{
     Code, GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, limits,
 };
 use pilgrimage_node::coordinator::{Coordinator, Held};
-use pilgrimage_node::node::TopicError;
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
 /// deliveries, and why.
@@ -35,15 +31,13 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
     "dead-letter-reason",
 ];
 /// Says what of the message is left out, because it does not fit into the dead-letter topic or must not be uploaded.
-const CUT: &str = "dead-letter-cut";
+pub(super) const CUT: &str = "dead-letter-cut";
 /// How often it is looked for dead messages that nobody has told of.
 const LOOK: Duration = Duration::from_secs(1);
 /// Dead messages of one queue that are copied in one go.
 const AT_ONCE: usize = 100;
 /// Partitions whose dead messages are copied at once.
 const LANES: usize = 16;
-/// Letters that are looked past for others, because their topic does not exist or refuses them.
-const HOMELESS: usize = 10_000;
 
 /// Copies the dead messages of a coordinator's queues for as long as there is one.
 pub(crate) async fn run(queues: Weak<Queues>, coordinator: Coordinator) {
@@ -67,10 +61,10 @@ pub(crate) async fn run(queues: Weak<Queues>, coordinator: Coordinator) {
 }
 
 /// Where a letter stood at first that was put behind others.
-const FIRST: &str = "dead-letter-first";
+pub(super) const FIRST: &str = "dead-letter-first";
 
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
-fn is_ours_or_due(name: &str) -> bool {
+pub(super) fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
     told || [CUT, FIRST].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
 }
@@ -85,15 +79,6 @@ pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
 /// The partition that it is a message of.
 fn source(letter: &DeadLetter) -> (TopicId, Partition) {
     (letter.topic, letter.partition)
-}
-
-fn place(topic: &TopicName, partition: Partition, offset: Offset) -> Place {
-    Place {
-        topic: topic.clone(),
-        partition,
-        offset,
-        from: None,
-    }
 }
 
 impl Queues {
@@ -321,245 +306,5 @@ impl Queues {
             }
         }
         Ok(None)
-    }
-
-    /// As [`redrive`](crate::Broker::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
-    pub async fn redrive_where(
-        self: &Arc<Self>,
-        queue: &GroupName,
-        max: usize,
-        may_write: &(dyn Fn(&TopicName, usize) -> bool + Sync),
-    ) -> Result<usize, GroupError> {
-        let mut sent = 0;
-        let outcome = self.send_all_back(queue, max, may_write, &mut sent).await;
-        metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
-        match outcome {
-            Err(error) if sent == 0 => Err(error),
-            _ => Ok(sent),
-        }
-    }
-
-    /// Counts in `sent` how far it has come, whatever goes wrong then.
-    async fn send_all_back(
-        self: &Arc<Self>,
-        queue: &GroupName,
-        max: usize,
-        may_write: &(dyn Fn(&TopicName, usize) -> bool + Sync),
-        sent: &mut usize,
-    ) -> Result<(), GroupError> {
-        let Some(from) = self.await_dead_letters(queue).await? else {
-            return Ok(());
-        };
-        if self.node.known_topic(&from).await?.is_none() {
-            return Ok(());
-        }
-        // How far that is done is kept as the offsets of a group that nobody else uses.
-        let group: GroupName = format!("{queue}{REDRIVE}").parse()?;
-        let known = match self.groups.describe_group(&group).await {
-            Ok(described) => described.partitions,
-            Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        let messages = self.queue_messages(queue.clone());
-        let mut removed = messages.removed(&from).await?;
-        let (mut gone, mut why) = (None, None);
-        for partition in (0..self.reader.partition_count(&from)?).map(Partition) {
-            let known = known
-                .iter()
-                .find(|at| at.topic == from && at.partition == partition);
-            let (start, end) = match self.reader.bounds(&from, partition).await {
-                Ok(bounds) => bounds,
-                // The letters of the others need not wait.
-                Err(error) => {
-                    why.get_or_insert(GroupError::from(error));
-                    continue;
-                }
-            };
-            let first = known.and_then(|at| at.offset).unwrap_or(start).max(start);
-            let (mut at, mut kept, mut failed) = (first, first, None);
-            let mut homeless = Vec::new();
-            while at < end && *sent < max && homeless.len() < HOMELESS {
-                let mut next = Offset(at.0 + 1);
-                let sent_back = match self.record_at(&from, partition, at).await {
-                    Ok(Some(_)) if removed.contains(partition, at) => Ok(false),
-                    Ok(Some(stored)) => {
-                        self.send_back(queue, &from, partition, stored, may_write)
-                            .await
-                    }
-                    Ok(None) => {
-                        next = self
-                            .reader
-                            .end_of_gap(&from, partition, next)
-                            .await
-                            .min(end);
-                        Ok(false)
-                    }
-                    Err(error) => Err(error.into()),
-                };
-                match sent_back {
-                    Ok(is_new) => *sent += usize::from(is_new),
-                    Err(
-                        waits @ (GroupError::Topic(TopicError::NotFound(_))
-                        | GroupError::Produce(ProduceError::Record { .. })),
-                    ) => {
-                        gone = Some(waits);
-                        homeless.push(at);
-                    }
-                    Err(error) => {
-                        failed = Some(error);
-                        break;
-                    }
-                }
-                at = next;
-                // Whoever asked may go away at any moment.
-                if kept.0 + AT_ONCE as u64 <= at.0 && (homeless.len() as u64) < at.0 - kept.0 {
-                    self.put_behind(&from, partition, std::mem::take(&mut homeless))
-                        .await?;
-                    kept = at;
-                    self.groups
-                        .commit(&group, None, &[place(&from, partition, at)])
-                        .await?;
-                    removed = messages.removed(&from).await?;
-                }
-            }
-            // Where no others are left, they stay where they are.
-            let others = (homeless.len() as u64) < at.0 - kept.0;
-            if others || (homeless.len() == HOMELESS && at < end) {
-                self.put_behind(&from, partition, homeless).await?;
-                self.groups
-                    .commit(&group, None, &[place(&from, partition, at)])
-                    .await?;
-            }
-            why = why.or(failed);
-        }
-        let why = why.or(gone);
-        why.map_or(Ok(()), Err)
-    }
-
-    /// Writes letters anew that cannot be sent back yet, so that others can be finished with.
-    async fn put_behind(
-        &self,
-        from: &TopicName,
-        partition: Partition,
-        homeless: Vec<Offset>,
-    ) -> Result<(), GroupError> {
-        let id = self.node.existing_topic(from).await?.entry.id;
-        for offset in homeless {
-            if let Some(stored) = self.record_at(from, partition, offset).await? {
-                let mut letter = stored.record;
-                letter.timestamp = None;
-                let here = format!("{id}/{partition}/{offset}");
-                let key = format!("behind/{here}");
-                if letter.headers.iter().all(|(name, _)| name != FIRST) {
-                    letter.headers.push((FIRST.to_owned(), here.into()));
-                }
-                self.send_once(from, letter, key).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the letter is one of this queue's and was neither sent back before nor superseded.
-    pub(super) async fn send_back(
-        &self,
-        queue: &GroupName,
-        from: &TopicName,
-        partition: Partition,
-        stored: StoredRecord,
-        may_write: &(dyn Fn(&TopicName, usize) -> bool + Sync),
-    ) -> Result<bool, GroupError> {
-        let mut record = stored.record;
-        let header = |wanted: &str| {
-            let mut headers = record.headers.iter();
-            let (_, value) = headers.find(|(name, _)| name == wanted)?;
-            std::str::from_utf8(value).ok()
-        };
-        let is_ours = header(DEAD_LETTER_HEADERS[0]) == Some(queue.as_str());
-        let Some(topic) =
-            header(DEAD_LETTER_HEADERS[1]).and_then(|name| TopicName::try_from(name).ok())
-        else {
-            return Ok(false);
-        };
-        // Anybody may write letters: none of ours names a topic that nobody may write to.
-        if !is_ours || topic.is_internal() {
-            return Ok(false);
-        }
-        if !may_write(&topic, record.size()) {
-            return Err(TopicError::NotFound(topic).into());
-        }
-        let source = self.node.existing_topic(&topic).await?;
-        // A topic that was made anew has other letters at the same places.
-        let id = self.node.existing_topic(from).await?.entry.id;
-        let here = format!("{id}/{partition}/{}", stored.offset);
-        let first = header(FIRST).map_or(here, ToOwned::to_owned);
-        let key = u128::from_le_bytes(hash_key(first.as_bytes()));
-        let number = |name| header(name).and_then(|text| text.parse::<u64>().ok());
-        let origin = number(DEAD_LETTER_HEADERS[2])
-            .map(|partition| Partition(u32::try_from(partition).unwrap_or(u32::MAX)))
-            .zip(number(DEAD_LETTER_HEADERS[3]).map(Offset));
-        if header(CUT).is_some() {
-            let Some((partition, offset)) = origin else {
-                return Ok(false);
-            };
-            let time = header(DEAD_LETTER_HEADERS[4]).unwrap_or_default();
-            let whole = self.record_at(&topic, partition, offset).await?;
-            // A topic that was made anew has another message there.
-            match whole.filter(|whole| whole.timestamp.0.to_string() == time) {
-                Some(whole) => record = whole.record,
-                None if record.value.is_some() => {}
-                None => {
-                    tracing::error!(%queue, letter = %stored.offset, "the original message of a truncated dead letter no longer \
-                                                                      exists");
-                    return Ok(false);
-                }
-            }
-        }
-        // In a compacted topic the copy replaces its key's latest record, which must therefore be the original.
-        let replaced = origin.filter(|_| source.cleanup.compacts() && record.key.is_some());
-        if let (Some(original), Some(key)) = (replaced, &record.key)
-            && !self.reader.is_latest(&source, key, original).await?
-        {
-            return Ok(false);
-        }
-        record.headers.retain(|(name, _)| !is_ours_or_due(name));
-        record.timestamp = None;
-        let key = format!("redrive/{key:032x}");
-        let original = replaced.map(|(_, offset)| offset);
-        let marked = RedrivenCopy::mark(&record, source.entry.id, queue, original);
-        let to = replaced.map(|(partition, _)| partition);
-        let checked = self
-            .enforcement
-            .check_records(&topic, vec![(to, marked)], false);
-        let mut checked = checked.await?;
-        // The topic took the message once, whatever its schema is now. Anybody may write letters, though.
-        if checked.refusal.is_some() && self.is_stored(&topic, origin, &record).await? {
-            checked.refusal = None;
-        }
-        match self.send_checked(&topic, checked, key).await {
-            // Anybody may write letters: one says of itself what another is.
-            Err(error) if error.code() == Code::IdempotencyKeyReuse => Ok(false),
-            sent => sent,
-        }
-    }
-
-    /// Whether the topic has this message at `origin`.
-    async fn is_stored(
-        &self,
-        topic: &TopicName,
-        origin: Option<(Partition, Offset)>,
-        message: &Record,
-    ) -> Result<bool, FetchError> {
-        let Some((partition, offset)) = origin else {
-            return Ok(false);
-        };
-        let stored = match self.record_at(topic, partition, offset).await {
-            Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => None,
-            stored => stored?,
-        };
-        Ok(stored.is_some_and(|StoredRecord { mut record, .. }| {
-            record.headers.retain(|(name, _)| !is_ours_or_due(name));
-            record.timestamp = None;
-            record == *message
-        }))
     }
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt, stream};
 
-use super::Queues;
 use super::acquire::{AT_ONCE, TAKE_BYTES};
+use super::{Queues, foreign_copies};
 use crate::{FetchError, From};
 use pilgrimage_core::queue::{Candidate, Found, Read};
 use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
@@ -178,10 +178,12 @@ impl Queues {
                     let mut stored = record.to_stored();
                     let copy = RedrivenCopy::of(&batch.header, &record);
                     let is_copy = copy.is_some();
+                    let is_replacing = copy.is_some_and(|it| it.replaces.is_some())
+                        && foreign_copies::can_replace(self);
                     if let Some(copy) = copy {
                         match copy.replaces {
                             _ if copy.is_for(queue) => {}
-                            Some(original) => replacements.push((records.len(), original)),
+                            Some(original) => replacements.push((original, stored.clone())),
                             None => continue,
                         }
                         // The consumer gets the message as it was first written.
@@ -193,6 +195,9 @@ impl Queues {
                         false => left -= 1,
                     }
                     messages.push(match read.is_scan() {
+                        true if is_replacing => {
+                            candidate(&record).replacing(record.value.is_none())
+                        }
                         true => candidate(&record).scanned(record.value.is_none(), is_copy),
                         false => candidate(&record),
                     });
@@ -204,12 +209,16 @@ impl Queues {
                 break;
             }
         }
-        for (index, original) in replacements.into_iter().rev() {
-            let has_had = self.has_finished(queue, (topic, read), original, &records[index]);
-            if Box::pin(has_had).await {
-                messages.remove(index);
-                records.remove(index);
-            }
+        if !replacements.is_empty() {
+            let redundant = Box::pin(foreign_copies::redundant(
+                self,
+                queue,
+                (topic, read),
+                &replacements,
+            ))
+            .await;
+            messages.retain(|it| !redundant.contains(&it.offset));
+            records.retain(|it| !redundant.contains(&it.offset));
         }
         let found = Found {
             to: at,
@@ -217,30 +226,6 @@ impl Queues {
             messages,
         };
         Ok((found, retained_from, records))
-    }
-
-    /// Whether it is certain that the queue has finished the record at `original`, of which `copy` is a copy.
-    async fn has_finished(
-        &self,
-        queue: &GroupName,
-        (topic, read): (&TopicName, &Read),
-        original: Offset,
-        copy: &StoredRecord,
-    ) -> bool {
-        let Ok((_, standings)) = self.coordinated_state(queue).await else {
-            return false;
-        };
-        let is_past = standings.iter().any(|at| {
-            (at.topic, at.partition) == (read.topic, read.partition) && original < at.done
-        });
-        if !is_past {
-            return false;
-        }
-        // A queue also gets past a record that compaction has removed, so the original must still exist.
-        let Ok(Some(stored)) = self.record_at(topic, read.partition, original).await else {
-            return false;
-        };
-        stored.record.key == copy.record.key && stored.record.value == copy.record.value
     }
 }
 

@@ -7,12 +7,15 @@ mod dead_letter_list;
 mod dead_letter_topic;
 pub(super) mod dead_letters;
 pub(super) mod feed;
+pub(super) mod foreign_copies;
 mod full;
 pub(super) mod health;
 pub(super) mod latest;
 mod look;
 pub(super) mod messages;
 pub(super) mod read_cache;
+mod record_cursor;
+mod redrive;
 pub(super) mod retention_floor;
 pub(super) mod waiters;
 

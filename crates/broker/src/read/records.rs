@@ -37,19 +37,6 @@ impl Reader {
         }
         Ok((records, fetched.next))
     }
-
-    /// The offset of the first record from `at` on, or else the partition's end. `at` if it cannot be read.
-    pub(crate) async fn end_of_gap(
-        self: &Arc<Self>,
-        topic: &TopicName,
-        partition: Partition,
-        at: Offset,
-    ) -> Offset {
-        match self.records_from(topic, partition, at.into(), 1).await {
-            Ok((records, next)) => records.first().map_or(next.offset, |first| first.offset),
-            Err(_) => at,
-        }
-    }
 }
 
 /// The records of the first batch from `at` on. `None`: damaged.

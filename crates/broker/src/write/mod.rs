@@ -2,6 +2,7 @@
 
 pub(super) mod batching;
 mod client_batches;
+pub(super) mod conditional;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;

@@ -11,13 +11,14 @@ use std::ops::Range;
 use super::agenda::{Bench, Look};
 use super::reserve::{PARTITIONS, turns};
 use super::share::{End, Share, Stage};
-use super::{Candidate, Found, Queue, Ranges, Read, Reservation, Slot, Step, Token};
-use crate::types::{Timestamp, limits};
+use super::{Candidate, Found, Position, Queue, Ranges, Read, Reservation, Slot, Step, Token};
+use crate::types::{Offset, Timestamp, limits};
 
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
 const TOMBSTONE: Option<Timestamp> = Some(Timestamp(-1));
 pub(super) const REDRIVEN: Option<Timestamp> = Some(Timestamp(-2));
+const REPLACING: Option<Timestamp> = Some(Timestamp(-3));
 
 impl Read {
     /// Whether it asks for the rest of the log, as [scanned](Candidate::scanned) candidates.
@@ -44,9 +45,31 @@ impl Candidate {
         };
         Self { deliver_at, ..self }
     }
+
+    /// As a scan reports a redriven copy whose original compaction will remove. From cluster level 5.
+    #[doc(hidden)]
+    pub fn replacing(self, is_tombstone: bool) -> Self {
+        let deliver_at = if is_tombstone { TOMBSTONE } else { REPLACING };
+        Self { deliver_at, ..self }
+    }
 }
 
 impl Queue {
+    /// Whether the queue has finished `original`, other than by taking its redriven `copy` instead.
+    #[doc(hidden)]
+    pub fn has_finished_original(&self, original: Position, copy: Offset) -> bool {
+        let (slot, offset) = (
+            self.slot(original.topic, original.partition),
+            original.offset.0,
+        );
+        slot.and_then(|slot| self.share(slot)).is_some_and(|share| {
+            let is_unfinished = share.unseen.contains(offset)
+                || share.open.contains_key(&offset)
+                || share.dying.contains_key(&offset);
+            !is_unfinished && (!self.latest_per_key || share.unseen.contains(copy.0))
+        })
+    }
+
     /// Sets `latest_per_key` on a new queue. From cluster level 4.
     #[doc(hidden)]
     pub fn with_latest_per_key(mut self, is_on: bool) -> Self {
@@ -148,6 +171,15 @@ impl Share {
         self.first_unscanned() < self.live.end.unwrap_or(u64::MAX)
     }
 
+    /// When the key's latest message is due, if its header or a consumer has delayed it.
+    fn due_time(&mut self, key: u64) -> Option<Timestamp> {
+        let offset = *self.latest().get(&key)?;
+        match self.open.get(&offset)?.stage {
+            Stage::Kept { at } | Stage::Paused { at, .. } => Some(at),
+            _ => None,
+        }
+    }
+
     /// The latest unfinished message of each key. Built on first use, because a replay needs it before `resume`.
     fn latest(&mut self) -> &mut BTreeMap<u64, u64> {
         self.live.latest.get_or_insert_with(|| {
@@ -190,7 +222,10 @@ impl Bench<'_> {
     fn finish_replaced(&mut self, found: &Found) -> BTreeMap<Step, Ranges> {
         let mut finished = Ranges::default();
         for message in &found.messages {
-            let Some(key) = message.key.filter(|_| message.deliver_at != REDRIVEN) else {
+            let Some(key) = message
+                .key
+                .filter(|_| ![REDRIVEN, REPLACING].contains(&message.deliver_at))
+            else {
                 continue;
             };
             let latest = self.share.latest().get(&key.max(1)).copied();
@@ -238,9 +273,16 @@ impl Bench<'_> {
                         latest.is_some_and(|offset| !share.redriven.contains(&offset))
                     }
                 };
+            let mut kept = *message;
+            if message.deliver_at == REPLACING {
+                kept.deliver_at = newest
+                    .get(&key)
+                    .map_or_else(|| share.due_time(key), |original| original.deliver_at)
+                    .filter(|at| 0 < at.0);
+            }
             if is_outdated {
                 step(Step::Accepted, one(message));
-            } else if let Some(older) = newest.insert(key, *message) {
+            } else if let Some(older) = newest.insert(key, kept) {
                 step(Step::Accepted, one(&older));
             }
         }

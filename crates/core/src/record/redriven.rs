@@ -8,7 +8,7 @@ use crate::types::{GroupName, Offset, TopicId};
 
 /// Names the queue or subscription that a copy is for, followed by its [`suffix`].
 const FOR: &str = "redriven-for";
-/// On a compacted topic, the offset of the record that the copy replaces.
+/// On a compacted topic, the offset of the record that the copy replaces. A second one names the root.
 const REPLACES: &str = "redriven-replaces";
 
 /// What the headers of a redriven copy say.
@@ -18,26 +18,24 @@ pub struct RedrivenCopy<'a> {
     /// The original, if compaction will remove it in favour of the copy. Consumers that have not had the original
     /// then need the copy.
     pub replaces: Option<Offset>,
+    /// The record that a client wrote. It differs from `replaces` if that is a copy too.
+    pub root: Option<Offset>,
 }
 
 impl<'a> RedrivenCopy<'a> {
-    /// `record` with the headers of a copy for `queue` in `topic`, or without them if they exceed a limit.
+    /// `record` with the headers of a copy for `queue` in `topic`. `replaces` yields the replaced record, if any, and
+    /// then its root, if it has one.
     pub fn mark(
         record: &Record,
         topic: TopicId,
         queue: &GroupName,
-        replaces: Option<Offset>,
+        replaces: impl IntoIterator<Item = Offset>,
     ) -> Record {
         let suffix = suffix(topic, record.key.as_deref(), record.value.as_deref());
-        let mut marked = record.clone().with_header(FOR, owner(queue) + &suffix);
-        if let Some(original) = replaces {
-            marked = marked.with_header(REPLACES, original.to_string());
-        }
-        match marked.check(u32::MAX) {
-            // A Kafka client's record may be beyond the limits already.
-            Err(_) if record.check(u32::MAX).is_ok() => record.clone(),
-            _ => marked,
-        }
+        let marked = record.clone().with_header(FOR, owner(queue) + &suffix);
+        replaces.into_iter().fold(marked, |marked, offset| {
+            marked.with_header(REPLACES, offset.to_string())
+        })
     }
 
     /// Whether [`mark`](Self::mark) adds a header of this name.
@@ -50,13 +48,35 @@ impl<'a> RedrivenCopy<'a> {
         if !may_be_copy(batch) {
             return None;
         }
-        let value = |wanted| Some(record.headers().find(|(name, _)| *name == wanted)?.1);
-        let offset = |value| std::str::from_utf8(value).ok()?.parse().ok().map(Offset);
-        let mark = value(FOR)?;
-        let suffix = suffix(batch.topic_id, record.key, record.value);
+        Self::parse(record.headers(), || {
+            suffix(batch.topic_id, record.key, record.value)
+        })
+    }
+
+    /// As [`of`](Self::of), for a record that was read from `topic`.
+    pub fn of_record(topic: TopicId, record: &'a Record) -> Option<Self> {
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value[..]));
+        Self::parse(headers, || {
+            suffix(topic, record.key.as_deref(), record.value.as_deref())
+        })
+    }
+
+    fn parse(
+        mut headers: impl Iterator<Item = (&'a str, &'a [u8])>,
+        suffix: impl FnOnce() -> String,
+    ) -> Option<Self> {
+        let (_, mark) = headers.find(|(name, _)| *name == FOR)?;
+        let mut offsets = headers
+            .filter(|(name, _)| *name == REPLACES)
+            .filter_map(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok().map(Offset));
+        let replaces = offsets.next();
         Some(Self {
-            owner: mark.strip_suffix(suffix.as_bytes())?,
-            replaces: value(REPLACES).and_then(offset),
+            owner: mark.strip_suffix(suffix().as_bytes())?,
+            replaces,
+            root: replaces.map(|replaced| offsets.next().unwrap_or(replaced)),
         })
     }
 
@@ -101,7 +121,7 @@ pub fn without_redriven(batches: &Bytes) -> Bytes {
 mod tests {
     use super::*;
     use crate::record::{BatchBuilder, Codec, Producer};
-    use crate::types::{Timestamp, limits};
+    use crate::types::Timestamp;
 
     /// That of a batch that is not in a log yet.
     const TOPIC: TopicId = TopicId(uuid::Uuid::nil());
@@ -164,13 +184,5 @@ mod tests {
             let bytes = batch(&[record]).bytes().clone();
             assert_eq!(without_redriven(&bytes), bytes);
         }
-    }
-
-    #[test]
-    fn a_record_without_room_for_a_header_stays_as_it_is() {
-        let add = |record: Record, _| record.with_header("a", "b");
-        let full = (0..limits::HEADERS).fold(Record::text("x"), add);
-        let queue = "mails".parse().unwrap();
-        assert_eq!(RedrivenCopy::mark(&full, TOPIC, &queue, None), full);
     }
 }

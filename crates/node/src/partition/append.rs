@@ -18,6 +18,7 @@ pub struct Reservation<'a> {
     partition: &'a PartitionHandle,
     room: OwnedSemaphorePermit,
     retries_in_order: bool,
+    condition_key: Option<Box<[u8]>>,
 }
 
 /// An append in a partition's mailbox. Dropping this does not withdraw it.
@@ -110,6 +111,7 @@ impl PartitionHandle {
             partition,
             room,
             retries_in_order: false,
+            condition_key: None,
         }))
     }
 
@@ -136,17 +138,25 @@ impl Reservation<'_> {
         self
     }
 
+    /// Allows records after the request's expected offset, unless one has this key.
+    pub fn conditional_on(mut self, key: &[u8]) -> Self {
+        self.condition_key = Some(key.into());
+        self
+    }
+
     /// Puts the request into the mailbox, behind all that were enqueued before.
     pub fn enqueue(self, mut request: AppendRequest, acks: Acks) -> Result<Enqueued, AppendError> {
         let Self {
             partition,
             room,
             retries_in_order,
+            condition_key,
         } = self;
         let (reply, answer) = oneshot::channel();
         let unmasked = encrypt::early(partition.reader(), &mut request, room.num_permits());
         let append = Message::Append {
             request,
+            condition_key,
             unmasked,
             retries_in_order,
             acks,

@@ -150,6 +150,7 @@ pub(super) type Reply<T, E> = oneshot::Sender<Result<T, E>>;
 pub(super) enum Message {
     Append {
         request: AppendRequest,
+        condition_key: Option<Box<[u8]>>,
         unmasked: Option<Unmasked>,
         retries_in_order: bool,
         acks: Acks,

@@ -9,6 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::encrypt::{self, Unmasked};
 use super::handle::{AppendRequest, Appended, Message, Reply, Shared};
+use super::key_condition;
 use super::once::{self, Plan, Planned};
 use super::sought::OVERTAKEN;
 use super::{AppendError, MaintainError, SequenceError, chain};
@@ -21,6 +22,8 @@ use pilgrimage_storage::{self as storage, Horizon, PartitionLog, ReplicaBatches,
 /// A producer that waits, and what it waits for.
 pub(super) struct Waiting {
     pub(super) request: AppendRequest,
+    /// Narrows the expected offset of the request to this key.
+    pub(super) condition_key: Option<Box<[u8]>>,
     /// Present once the request is encrypted.
     pub(super) unmasked: Option<Unmasked>,
     pub(super) acks: Acks,
@@ -455,6 +458,7 @@ impl Commit {
     ) -> Result<Planned, Vec<Answer>> {
         let (end, now) = (log.log_end(), log.append_time(around.now));
         let reader = log.reader();
+        key_condition::decide(&reader, &mut self.group);
         if let Err(error) = encrypt::group(&reader, &mut self.group) {
             return Err(self.refuse(around, error.to_string()));
         }

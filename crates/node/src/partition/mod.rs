@@ -18,6 +18,7 @@ mod group_commit;
 mod handle;
 mod job;
 mod keep;
+mod key_condition;
 mod lead;
 mod once;
 mod pause;
@@ -35,6 +36,7 @@ pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,
     State, Upstream,
 };
+pub use key_condition::lacks_key;
 pub use lead::Proposal;
 pub use sought::{ALLOWS, ASKS, FORBIDS};
 pub(crate) use task::spawn_with;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::record::{Batch, Header, RecordRef, StoredRecord};
 use pilgrimage_core::types::Offset;
 use pilgrimage_storage::ReadError;
 
@@ -24,6 +24,9 @@ const FIRST_STEP: u64 = 4096;
 
 /// Reads batches as [`LogReader::read`](pilgrimage_storage::LogReader::read) does.
 pub(super) type ReadLog<'a> = &'a dyn Fn(Offset, usize) -> Result<Bytes, ReadError>;
+
+/// Whether a record with the sought key may be the result.
+pub(super) type Counts<'a> = &'a dyn Fn(&Header, &RecordRef<'_>) -> bool;
 
 /// The keys of a range of offsets.
 #[derive(Default)]
@@ -70,7 +73,7 @@ impl Index {
     /// Frees the memory of records that are gone from a log with this start and size.
     pub(super) fn prune(&mut self, log_start: Offset, log_bytes: u64) {
         while self.remove_oldest(log_start.0) {}
-        if 2 * log_bytes < self.stored_bytes {
+        if log_bytes.saturating_mul(2) < self.stored_bytes {
             self.clear();
         }
     }
@@ -80,6 +83,7 @@ impl Index {
         &mut self,
         read: ReadLog<'_>,
         key: &[u8],
+        counts: Counts<'_>,
         offsets: Range<Offset>,
     ) -> Result<Option<StoredRecord>, ReadError> {
         let (start, mut to) = (offsets.start.0, offsets.end.0);
@@ -90,14 +94,14 @@ impl Index {
                 Some(block) if block.offsets.end == to => {
                     let from = block.offsets.start.max(start);
                     match block.fingerprints.binary_search(&wanted) {
-                        Ok(_) => (from, scan(read, key, from..to, None)?),
+                        Ok(_) => (from, scan(read, key, counts, from..to, None)?),
                         Err(_) => (from, None),
                     }
                 }
                 below => {
                     let indexed = below.map_or(0, |block| block.offsets.end);
                     let from = to.saturating_sub(step).max(indexed).max(start);
-                    match scan(read, key, from..to, Some(self)) {
+                    match scan(read, key, counts, from..to, Some(self)) {
                         // Corrupt records matter only if the key has no record after them.
                         Err(ReadError::Corrupt { .. }) if 1 < to - from => {
                             step = (to - from) / 2;
@@ -171,6 +175,7 @@ fn fingerprint(key: &[u8]) -> u32 {
 fn scan(
     read: ReadLog<'_>,
     key: &[u8],
+    counts: Counts<'_>,
     offsets: Range<u64>,
     mut index: Option<&mut Index>,
 ) -> Result<Option<StoredRecord>, ReadError> {
@@ -198,7 +203,7 @@ fn scan(
             let Some(its) = record.key.filter(|_| (at..end).contains(&record.offset.0)) else {
                 continue;
             };
-            if its == key {
+            if its == key && counts(&batch.header, &record) {
                 last = Some(record);
             }
             if index.is_some() {
@@ -283,7 +288,12 @@ mod tests {
                 self.bytes_read.set(self.bytes_read.get() + batch.len());
                 Ok(batch)
             };
-            let found = index.find(&read, key.to_string().as_bytes(), Offset::ZERO..self.end())?;
+            let found = index.find(
+                &read,
+                key.to_string().as_bytes(),
+                &|_, _| true,
+                Offset::ZERO..self.end(),
+            )?;
             Ok(found.map(|record| record.offset.0))
         }
     }

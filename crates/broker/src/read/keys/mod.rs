@@ -1,4 +1,4 @@
-//! Finds the latest value of a key in a compacted topic, at the leader of the key's partition.
+//! Finds the latest value of a key for a lookup or a redrive, at the leader of the key's partition.
 
 mod index;
 
@@ -9,20 +9,22 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use self::index::Index;
 use super::Reader;
 use crate::FetchError;
 use pilgrimage_core::record::{
-    Batch, BatchBuilder, Codec, Producer, StoredRecord, partition_for_key,
+    Batch, BatchBuilder, Codec, Header, Producer, RecordRef, RedrivenCopy, StoredRecord,
+    partition_for_key,
 };
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Code, LeaderEpoch, Offset, Partition, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::node::{RouteError, Topic};
 use pilgrimage_node::partition::PartitionHandle;
-use pilgrimage_storage::{LogReader, ReadError};
+use pilgrimage_storage::ReadError;
 
 /// Memory of all key indexes of a node.
 const INDEX_BYTES: usize = 128 * 1024 * 1024;
@@ -66,9 +68,20 @@ impl LookupError {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FindKey {
     partition: PartitionKey,
+    #[serde(flatten)]
+    how: Search,
+}
+
+/// How a redrive's search differs from a user's lookup, which is the default.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Search {
     /// Whether to wait for the records that open Kafka transactions hide.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    waits: bool,
+    pub(crate) waits: bool,
+    /// Where the dead message was. The search then includes the object store, and passes over other redriven
+    /// copies unless they replace a record. Older binaries ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<(Partition, Offset)>,
 }
 
 ask!(
@@ -130,15 +143,16 @@ impl KeyIndexes {
         &self,
         handle: &PartitionHandle,
         key: Bytes,
+        origin: Option<(Partition, Offset)>,
     ) -> Result<Option<StoredRecord>, ReadError> {
         let mut indexed = self.of(PartitionKey::of(handle)).lock_owned().await;
         let permit = self.lookups.clone().acquire_owned().await;
-        let (reader, epoch) = (handle.reader().clone(), handle.role().epoch);
+        let (handle, epoch) = (handle.clone(), handle.role().epoch);
         let found = tokio::task::spawn_blocking(move || {
             if std::mem::replace(&mut indexed.epoch, epoch) != epoch {
                 indexed.index.clear();
             }
-            let found = search(&mut indexed.index, &reader, &key);
+            let found = search(&mut indexed.index, &handle, &key, origin);
             indexed.used = Instant::now();
             drop(permit);
             found
@@ -149,23 +163,42 @@ impl KeyIndexes {
 
 fn search(
     index: &mut Index,
-    reader: &LogReader,
+    handle: &PartitionHandle,
     key: &[u8],
+    origin: Option<(Partition, Offset)>,
 ) -> Result<Option<StoredRecord>, ReadError> {
-    let (mut from, mut found) = (reader.log_start(), None);
-    index.prune(from, reader.stats().bytes);
+    let reader = handle.reader();
+    let (mut from, mut found) = (origin.map_or(reader.log_start(), |_| handle.start()), None);
+    let is_local = reader.log_start() <= from;
+    index.prune(
+        from,
+        if is_local {
+            reader.stats().bytes
+        } else {
+            u64::MAX
+        },
+    );
+    let read = |at, bytes| match reader.read(at, bytes) {
+        Err(ReadError::Trimmed { .. }) if origin.is_some() => {
+            Handle::current().block_on(handle.read(at, bytes))
+        }
+        read => read,
+    };
+    let counts = |batch: &Header, record: &RecordRef<'_>| {
+        origin.is_none_or(|origin| origin == (handle.name().partition, record.offset))
+            || RedrivenCopy::of(batch, record).is_none_or(|copy| copy.replaces.is_some())
+    };
     // During a pass, compaction may remove the key's record in favour of one beyond the end of that pass.
     for _ in 0..PASSES {
         let end = reader.last_stable_offset();
-        let read = |at, bytes| reader.read(at, bytes);
-        found = index.find(&read, key, from..end)?.or(found);
+        found = index.find(&read, key, &counts, from..end)?.or(found);
         from = from.max(end);
     }
     Ok(found)
 }
 
 /// The key's partition under each partition count that the topic has had, the current one first.
-fn partitions_of(topic: &Topic, key: &[u8]) -> Vec<Partition> {
+pub(crate) fn partitions_of(topic: &Topic, key: &[u8]) -> Vec<Partition> {
     let steps = topic.partitions.windows(2).zip(1..);
     let grown = steps.filter(|(pair, _)| pair[0].record.added_at != pair[1].record.added_at);
     let counts = grown.map(|(_, count)| count);
@@ -187,31 +220,17 @@ impl Reader {
         partition: Option<Partition>,
     ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
         let partitions = partition.map_or_else(|| partitions_of(topic, key), |one| vec![one]);
-        self.last_among(topic, &partitions, key, false).await
-    }
-
-    /// Whether the record at this partition and offset is still the last one with its key.
-    pub(crate) async fn is_latest(
-        &self,
-        topic: &Arc<Topic>,
-        key: &[u8],
-        (partition, offset): (Partition, Offset),
-    ) -> Result<bool, FetchError> {
-        let mut partitions = partitions_of(topic, key);
-        if !partitions.contains(&partition) {
-            partitions = topic.check_partition(partition).into_iter().collect();
-        }
-        let last = self.last_among(topic, &partitions, key, true).await?;
-        Ok(last.is_some_and(|(found_in, record)| (found_in, record.offset) == (partition, offset)))
+        self.last_among(topic, &partitions, key, Search::default())
+            .await
     }
 
     /// The last record with this key, which may be a tombstone. `partitions` are as from [`partitions_of`].
-    async fn last_among(
+    pub(crate) async fn last_among(
         &self,
         topic: &Arc<Topic>,
         partitions: &[Partition],
         key: &[u8],
-        waits: bool,
+        how: Search,
     ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
         let key = Bytes::copy_from_slice(key);
         let mut latest: Option<(Partition, StoredRecord)> = None;
@@ -222,7 +241,7 @@ impl Reader {
             {
                 break;
             }
-            let last = self.last_with_key(topic, partition, &key, waits).await?;
+            let last = self.last_with_key(topic, partition, &key, how).await?;
             let time = latest.as_ref().map(|(_, record)| record.timestamp);
             if let Some(record) = last.filter(|record| time < Some(record.timestamp)) {
                 latest = Some((partition, record));
@@ -253,15 +272,15 @@ impl Reader {
         topic: &Arc<Topic>,
         partition: Partition,
         key: &Bytes,
-        waits: bool,
+        how: Search,
     ) -> Result<Option<StoredRecord>, FetchError> {
         topic.check_partition(partition)?;
         let found = self.node.at_leader(
             topic,
             partition,
-            |partition| FindKey { partition, waits },
+            |partition| FindKey { partition, how },
             std::slice::from_ref(key),
-            |handle| async move { self.find_key_here(&handle, key.clone(), waits).await },
+            |handle| async move { self.find_key_here(&handle, key.clone(), how).await },
         );
         let (offset, mut batch) = found.await?;
         let Some(offset) = offset? else {
@@ -284,7 +303,7 @@ impl Reader {
         &self,
         handle: &PartitionHandle,
         key: Bytes,
-        waits: bool,
+        how: Search,
     ) -> Result<(Result<Option<Offset>, FetchError>, Bytes), NotLeader> {
         let failed = |error: FetchError| Ok((Err(error), Bytes::new()));
         // The response must cover every write that was acknowledged before the request (PROTOCOL R2, X4).
@@ -301,7 +320,11 @@ impl Reader {
                 .first_open_transaction()
                 .is_some_and(|first| first <= last)
         };
-        if let Some(topic) = self.node.find_topic(&handle.name().topic).filter(|_| waits) {
+        if let Some(topic) = self
+            .node
+            .find_topic(&handle.name().topic)
+            .filter(|_| how.waits)
+        {
             let mut progress = topic.progress.subscribe();
             let _ = tokio::time::timeout(HIDDEN_TIMEOUT, progress.wait_for(|_| !is_hidden())).await;
             if is_hidden() {
@@ -313,7 +336,7 @@ impl Reader {
                 );
             }
         }
-        match self.key_indexes.find(handle, key).await {
+        match self.key_indexes.find(handle, key, how.origin).await {
             Ok(None) => Ok((Ok(None), Bytes::new())),
             Ok(Some(stored)) => {
                 let mut builder = BatchBuilder::default();
@@ -338,7 +361,7 @@ impl Reader {
         key: Bytes,
     ) -> (<FindKey as Ask>::Answer, Bytes) {
         let found = match self.node.led_partition(request.partition) {
-            Ok((_, handle)) => self.find_key_here(&handle, key, request.waits).await,
+            Ok((_, handle)) => self.find_key_here(&handle, key, request.how).await,
             Err(not_leader) => Err(not_leader),
         };
         match found {

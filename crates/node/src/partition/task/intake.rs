@@ -12,6 +12,7 @@ impl Task {
         match message {
             Message::Append {
                 request,
+                condition_key,
                 unmasked,
                 retries_in_order,
                 acks,
@@ -19,6 +20,7 @@ impl Task {
                 room,
             } => self.admit(Waiting {
                 request,
+                condition_key,
                 unmasked,
                 acks,
                 reply,

@@ -1,5 +1,7 @@
 //! Dead letters are listed at once, and a redrive reaches only their own queue or subscription.
 
+mod keys;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pilgrimage::broker::MasterKeys;
@@ -184,4 +186,52 @@ async fn on_a_compacted_topic_only_consumers_without_the_original_get_the_copy()
     assert_eq!(drain(&api, "mails", "accept").await, ["a"]);
     assert_eq!(drain(&api, "late", "accept").await, ["a"]);
     assert_eq!(poll(&api, "group", 10).await, ["a"]);
+}
+
+#[tokio::test]
+async fn others_skip_the_copy_of_a_message_at_the_limit_of_headers() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let records = json!([{"value": "a", "headers": vec![["name", "value"]; 64]}]);
+    api.post("/v1/topics/orders/records", records)
+        .await
+        .success();
+    drain(&api, "mails", "reject").await;
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    for queue in ["mails", "billing"] {
+        assert_eq!(drain(&api, queue, "accept").await, ["a"]);
+    }
+    assert_eq!(poll(&api, "group", 10).await, ["a"]);
+}
+
+#[tokio::test]
+async fn letters_that_cannot_be_redriven_stay_pending() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    for (queue, value, header, why) in [
+        ("cut", None, "dead-letter-cut", "has the message's value"),
+        (
+            "twice",
+            Some("b"),
+            "dead-letter-first",
+            "a different record",
+        ),
+    ] {
+        drain(&api, queue, "accept").await;
+        let headers =
+            json!({"dead-letter-queue": queue, "dead-letter-topic": TOPIC, header: "value"});
+        let letters =
+            [Some("a"), value].map(|value| json!({"key": "k", "value": value, "headers": headers}));
+        api.post(
+            &format!("/v1/topics/{queue}.dead-letters/records"),
+            json!(letters),
+        )
+        .await
+        .success();
+        assert_eq!(redrive(&api, &format!("queues/{queue}")).await, 1);
+        let refused = api
+            .post(&format!("/v1/queues/{queue}/redrive"), json!({}))
+            .await;
+        assert!(refused.field("detail").contains(why), "{refused:?}");
+    }
 }

@@ -1,0 +1,96 @@
+//! Decides whether a queue needs the copies that other queues have redriven into a compacted topic.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::record_cursor::RecordCursor;
+use super::{Queues, find};
+use crate::GroupError;
+use crate::coordinators::question;
+use pilgrimage_core::queue::{Position, Read};
+use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::types::{GroupName, Offset, TopicName};
+
+/// The cluster level that has [`FindRedundant`].
+const LEVEL: u32 = 5;
+
+/// For each original and its copy, returns whether the queue has finished the original.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindRedundant(GroupName, Vec<(Position, Offset)>);
+
+question!(
+    FindRedundant,
+    "/queue/redundant-copies",
+    Vec<bool>,
+    |asked, desk| {
+        let (queue, copies) = (find(desk, &asked.0)?, asked.1.into_iter());
+        Ok(copies
+            .map(|(original, copy)| queue.has_finished_original(original, copy))
+            .collect())
+    }
+);
+
+/// Whether a copy may take the place of its original. An older binary would then drop the copy as redundant.
+pub(super) fn can_replace(queues: &Queues) -> bool {
+    LEVEL <= queues.node.store().catalog().level()
+}
+
+/// The offsets of the copies whose originals the queue has certainly finished. In doubt, it gets a duplicate.
+pub(super) async fn redundant(
+    queues: &Queues,
+    queue: &GroupName,
+    (topic, read): (&TopicName, &Read),
+    copies: &[(Offset, StoredRecord)],
+) -> BTreeSet<Offset> {
+    let finished = finished(queues, queue, read, copies)
+        .await
+        .unwrap_or_default();
+    let mut originals = RecordCursor::new(&queues.reader, topic, read.partition);
+    let mut redundant = BTreeSet::new();
+    for ((original, copy), is_finished) in copies.iter().zip(finished) {
+        // A queue also gets past a record that compaction has removed, so the original must still exist.
+        let was_read = is_finished
+            && matches!(originals.get(*original).await, Ok((Some(StoredRecord { record, .. }), _))
+                if record.key == copy.record.key && record.value == copy.record.value);
+        if was_read || redundant.contains(original) {
+            redundant.insert(copy.offset);
+        }
+    }
+    redundant
+}
+
+async fn finished(
+    queues: &Queues,
+    queue: &GroupName,
+    &Read {
+        topic, partition, ..
+    }: &Read,
+    copies: &[(Offset, StoredRecord)],
+) -> Result<Vec<bool>, GroupError> {
+    if can_replace(queues) {
+        let position = |offset| Position {
+            topic,
+            partition,
+            offset,
+        };
+        let pairs = Vec::from_iter(
+            copies
+                .iter()
+                .map(|(original, copy)| (position(*original), copy.offset)),
+        );
+        return queues
+            .coordinators
+            .consult(queue, FindRedundant(queue.clone(), pairs))
+            .await;
+    }
+    let (_, all) = queues.coordinated_state(queue).await?;
+    let standing = all
+        .iter()
+        .find(|at| (at.topic, at.partition) == (topic, partition));
+    let done = standing.map_or(Offset::ZERO, |at| at.done);
+    Ok(copies
+        .iter()
+        .map(|(original, _)| *original < done)
+        .collect())
+}

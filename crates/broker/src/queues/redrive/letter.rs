@@ -1,0 +1,179 @@
+//! Turns one dead letter back into its message, and appends the copy.
+
+use std::sync::Arc;
+
+use super::Redrive;
+use crate::enforcement::{Checked, refusal};
+use crate::queues::dead_letters::{CUT, FIRST, is_letter_of, is_ours_or_due};
+use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
+use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
+use pilgrimage_core::types::{Code, Offset, Partition, TopicName};
+use pilgrimage_node::node::{Topic, TopicError};
+
+/// The cluster level from which a log may hold any headers.
+const ANY_HEADERS_LEVEL: u32 = 4;
+
+/// A letter that is being redriven. Clients can write letters too, so what it says of its origin may be wrong.
+pub(super) struct Letter {
+    /// Its position in the dead-letter topic, as `PARTITION:OFFSET`.
+    name: String,
+    pub(super) source: Arc<Topic>,
+    pub(super) origin: Option<(Partition, Offset)>,
+    pub(super) message: Record,
+    pub(super) idempotency_key: String,
+}
+
+impl Letter {
+    /// The error that leaves this letter pending, and lets the redrive continue with others.
+    pub(super) fn stays(&self, why: &str) -> GroupError {
+        refusal(0, format!("dead letter {} stays pending: {why}", self.name)).into()
+    }
+}
+
+fn message_of(mut record: Record) -> Record {
+    record.headers.retain(|(name, _)| !is_ours_or_due(name));
+    record.timestamp = None;
+    record
+}
+
+impl Redrive<'_> {
+    /// Returns false if the letter is not this queue's, was redriven before, or its message was replaced.
+    pub(in crate::queues) async fn send(
+        &self,
+        partition: Partition,
+        stored: StoredRecord,
+    ) -> Result<bool, GroupError> {
+        let Some(letter) = self.open(partition, &stored).await? else {
+            return Ok(false);
+        };
+        let sent = match &letter.message.key {
+            Some(key) if self.latest_per_key || letter.source.cleanup.compacts() => {
+                Box::pin(self.send_unless_replaced(&letter, key)).await
+            }
+            _ => {
+                let copy = self.copy_of(&letter, None, Vec::new()).await?;
+                let appended = self.append(
+                    &letter.source.entry.name,
+                    copy,
+                    letter.idempotency_key.clone(),
+                );
+                appended.await.map_err(GroupError::from)
+            }
+        };
+        sent.map_err(|error| match error.code() {
+            Code::IdempotencyKeyReuse => letter.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
+            _ => error,
+        })
+    }
+
+    async fn open(
+        &self,
+        partition: Partition,
+        stored: &StoredRecord,
+    ) -> Result<Option<Letter>, GroupError> {
+        let header = |wanted: &str| {
+            let (_, value) = stored
+                .record
+                .headers
+                .iter()
+                .find(|(name, _)| name == wanted)?;
+            std::str::from_utf8(value).ok()
+        };
+        let [_, topic, from_partition, from_offset, time, ..] = DEAD_LETTER_HEADERS.map(header);
+        let topic = topic.and_then(|name| TopicName::try_from(name).ok());
+        let Some(topic) = topic.filter(|it| !it.is_internal() && is_letter_of(self.queue, stored))
+        else {
+            return Ok(None);
+        };
+        if !(self.may_write)(&topic, stored.record.size()) {
+            return Err(TopicError::NotFound(topic).into());
+        }
+        let identity =
+            header(FIRST).map_or_else(|| self.identity(partition, stored.offset), str::to_owned);
+        let origin = || {
+            Some((
+                Partition(from_partition?.parse().ok()?),
+                Offset(from_offset?.parse().ok()?),
+            ))
+        };
+        let mut letter = Letter {
+            name: format!("{partition}:{}", stored.offset),
+            source: self.queues.node.existing_topic(&topic).await?,
+            origin: origin(),
+            message: message_of(stored.record.clone()),
+            idempotency_key: format!(
+                "redrive/{:032x}",
+                u128::from_le_bytes(hash_key(identity.as_bytes()))
+            ),
+        };
+        if header(CUT).is_some() {
+            // A recreated topic has another message there.
+            match self
+                .original(&letter)
+                .await?
+                .filter(|it| time == Some(it.timestamp.0.to_string().as_str()))
+            {
+                Some(whole) => letter.message = message_of(whole.record),
+                None if letter.message.value.is_some() => {}
+                None => {
+                    return Err(letter.stays(
+                        "neither it nor its source topic has the message's value; discard it",
+                    ));
+                }
+            }
+        }
+        Ok(Some(letter))
+    }
+
+    /// The record that is now at the letter's origin.
+    pub(super) async fn original(
+        &self,
+        letter: &Letter,
+    ) -> Result<Option<StoredRecord>, FetchError> {
+        let Some((partition, offset)) = letter.origin else {
+            return Ok(None);
+        };
+        let read =
+            self.queues
+                .reader
+                .records_from(&letter.source.entry.name, partition, offset.into(), 1);
+        match read.await {
+            Ok((records, _)) => Ok(records.into_iter().find(|it| it.offset == offset)),
+            Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => Ok(None),
+            Err(error) => error.goes_on().map(|_| None).ok_or(error),
+        }
+    }
+
+    /// The marked copy, checked against the topic's schema.
+    pub(super) async fn copy_of(
+        &self,
+        letter: &Letter,
+        to: Option<Partition>,
+        replaces: Vec<Offset>,
+    ) -> Result<Checked, GroupError> {
+        let topic = &letter.source.entry;
+        let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
+        if self.queues.node.store().catalog().level() < ANY_HEADERS_LEVEL
+            && copy.check(u32::MAX).is_err()
+        {
+            return Err(
+                letter.stays("its headers need cluster level 4; run `pilgrimage cluster finalize`")
+            );
+        }
+        let mut checked = self
+            .queues
+            .enforcement
+            .check_records(&topic.name, vec![(to, copy)], false)
+            .await?;
+        // The topic accepted the message once, whatever its schema is now.
+        if checked.refusal.is_some()
+            && self
+                .original(letter)
+                .await?
+                .is_some_and(|it| message_of(it.record) == letter.message)
+        {
+            checked.refusal = None;
+        }
+        Ok(checked)
+    }
+}

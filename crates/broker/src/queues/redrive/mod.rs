@@ -1,0 +1,218 @@
+//! Redrives the dead letters of a queue in order, and stores how far that has come.
+
+mod letter;
+mod replaced;
+
+use std::sync::Arc;
+
+use super::Queues;
+use super::dead_letters::FIRST;
+use super::record_cursor::RecordCursor;
+use crate::coordinators::error::Denial;
+use crate::enforcement::Checked;
+use crate::{GroupError, Once, Place, Produce, ProduceError};
+use pilgrimage_core::group::REDRIVE;
+use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_node::node::TopicError;
+
+/// Offsets after which progress is stored, because the caller may disconnect at any time.
+const COMMIT_INTERVAL: u64 = 100;
+/// The most letters in a row that are passed over because they cannot be redriven now.
+const PENDING_MAX: usize = 10_000;
+
+/// Whether the caller may write so many bytes to a topic.
+type MayWrite<'a> = &'a (dyn Fn(&TopicName, usize) -> bool + Sync);
+
+/// One request to redrive letters.
+pub(super) struct Redrive<'a> {
+    queues: &'a Arc<Queues>,
+    queue: &'a GroupName,
+    /// The dead-letter topic. One that was recreated has another id, and other letters at the same offsets.
+    from: &'a TopicName,
+    from_id: TopicId,
+    latest_per_key: bool,
+    may_write: MayWrite<'a>,
+}
+
+#[derive(Default)]
+struct Progress {
+    sent: usize,
+    /// Why the last letter that was passed over stays pending.
+    refusal: Option<GroupError>,
+}
+
+impl Queues {
+    /// As [`redrive`](crate::Broker::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
+    pub async fn redrive_where(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        max: usize,
+        may_write: MayWrite<'_>,
+    ) -> Result<usize, GroupError> {
+        let Some(from) = self.await_dead_letters(queue).await? else {
+            return Ok(0);
+        };
+        if self.node.known_topic(&from).await?.is_none() {
+            return Ok(0);
+        }
+        Redrive::new(self, queue, &from, may_write)
+            .await?
+            .send_all(max)
+            .await
+    }
+}
+
+impl<'a> Redrive<'a> {
+    pub(super) async fn new(
+        queues: &'a Arc<Queues>,
+        queue: &'a GroupName,
+        from: &'a TopicName,
+        may_write: MayWrite<'a>,
+    ) -> Result<Self, GroupError> {
+        Ok(Self {
+            queues,
+            queue,
+            from,
+            from_id: queues.node.existing_topic(from).await?.entry.id,
+            latest_per_key: queues.queue_details(queue).await?.0,
+            may_write,
+        })
+    }
+
+    /// The group whose offsets store the progress.
+    fn group(&self) -> Result<GroupName, GroupError> {
+        Ok(format!("{}{REDRIVE}", self.queue).parse()?)
+    }
+
+    /// Fails only if no letter was sent. A partition that fails does not hold up the others.
+    async fn send_all(&self, max: usize) -> Result<usize, GroupError> {
+        let known = match self.queues.groups.describe_group(&self.group()?).await {
+            Ok(described) => described.partitions,
+            Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let (mut progress, mut failure) = (Progress::default(), None);
+        for partition in (0..self.queues.reader.partition_count(self.from)?).map(Partition) {
+            let known = known
+                .iter()
+                .find(|at| at.topic == *self.from && at.partition == partition);
+            let first = known.and_then(|at| at.offset).unwrap_or(Offset::ZERO);
+            let sent = self
+                .send_partition(partition, first, max, &mut progress)
+                .await;
+            failure = failure.or(sent.err());
+        }
+        metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
+        match failure.or(progress.refusal) {
+            Some(error) if progress.sent == 0 => Err(error),
+            _ => Ok(progress.sent),
+        }
+    }
+
+    async fn send_partition(
+        &self,
+        partition: Partition,
+        first: Offset,
+        max: usize,
+        progress: &mut Progress,
+    ) -> Result<(), GroupError> {
+        let messages = self.queues.queue_messages(self.queue.clone());
+        let mut removed = messages.removed(self.from).await?;
+        let (start, end) = self.queues.reader.bounds(self.from, partition).await?;
+        let mut letters = RecordCursor::new(&self.queues.reader, self.from, partition);
+        let mut at = first.max(start);
+        let (mut committed, mut pending, mut outcome) = (at, Vec::new(), Ok(()));
+        while at < end && progress.sent < max && pending.len() < PENDING_MAX {
+            let (sent, next) = match letters.get(at).await {
+                Ok((Some(letter), next)) if !removed.contains(partition, at) => {
+                    (self.send(partition, letter).await, next)
+                }
+                Ok((_, next)) => (Ok(false), next),
+                Err(error) => (Err(error.into()), at),
+            };
+            match sent {
+                Ok(is_new) => progress.sent += usize::from(is_new),
+                Err(
+                    refusal @ (GroupError::Topic(TopicError::NotFound(_))
+                    | GroupError::Produce(ProduceError::Record { .. })),
+                ) => {
+                    progress.refusal = Some(refusal);
+                    pending.push(at);
+                }
+                Err(error) => {
+                    outcome = Err(error);
+                    break;
+                }
+            }
+            at = next.min(end);
+            if COMMIT_INTERVAL.max(pending.len() as u64 + 1) <= at.0 - committed.0 {
+                self.commit(partition, at, std::mem::take(&mut pending))
+                    .await?;
+                committed = at;
+                removed = messages.removed(self.from).await?;
+            }
+        }
+        // If only pending letters are left, they stay where they are.
+        if (pending.len() as u64) < at.0 - committed.0 || (pending.len() == PENDING_MAX && at < end)
+        {
+            self.commit(partition, at, pending).await?;
+        }
+        outcome
+    }
+
+    /// Stores that the letters below `offset` are handled, after writing the `pending` ones again behind it.
+    async fn commit(
+        &self,
+        partition: Partition,
+        offset: Offset,
+        pending: Vec<Offset>,
+    ) -> Result<(), GroupError> {
+        let mut letters = RecordCursor::new(&self.queues.reader, self.from, partition);
+        for at in pending {
+            let Some(mut letter) = letters.get(at).await?.0.map(|it| it.record) else {
+                continue;
+            };
+            letter.timestamp = None;
+            let identity = self.identity(partition, at);
+            let key = format!("behind/{identity}");
+            if letter.headers.iter().all(|(name, _)| name != FIRST) {
+                letter.headers.push((FIRST.to_owned(), identity.into()));
+            }
+            self.append(self.from, Checked::exempt(vec![(None, letter)]), key)
+                .await?;
+        }
+        let place = Place {
+            topic: self.from.clone(),
+            partition,
+            offset,
+            from: None,
+        };
+        self.queues
+            .groups
+            .commit(&self.group()?, None, &[place])
+            .await
+    }
+
+    fn identity(&self, partition: Partition, offset: Offset) -> String {
+        format!("{}/{partition}/{offset}", self.from_id)
+    }
+
+    /// Returns false for a retry. The message was accepted once, so no limit on size or headers applies.
+    async fn append(
+        &self,
+        to: &TopicName,
+        record: Checked,
+        key: String,
+    ) -> Result<bool, ProduceError> {
+        let how = Produce {
+            once: Once::Key(key),
+            ..Produce::default()
+        };
+        let produced = self
+            .queues
+            .writer
+            .produce_checked(to, record, &how, Some(u32::MAX));
+        Ok(!produced.await?.replayed)
+    }
+}

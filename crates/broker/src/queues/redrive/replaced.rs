@@ -1,0 +1,143 @@
+//! Redrives a letter only while its message is the latest of its key (PROTOCOL Q12).
+
+use super::Redrive;
+use super::letter::Letter;
+use crate::GroupError;
+use crate::read::keys::{Search, partitions_of};
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::telemetry::QUEUE_DISCARDED;
+use pilgrimage_core::types::{GroupName, Offset, Partition};
+
+/// How often the key is looked up if writes come between the lookup and the append.
+const ATTEMPTS: usize = 8;
+
+/// What has happened to a letter's key since its message was written.
+enum Verdict {
+    /// Nothing. These are the offsets that a copy in a compacted topic names as replaced.
+    Latest(Vec<Offset>),
+    /// A newer record or a tombstone was written.
+    Replaced,
+    /// This queue has redriven the message already.
+    Redriven,
+    /// The records that would tell are gone.
+    Unknown,
+}
+
+/// The verdict, given the last record of the key.
+fn compare(
+    letter: &Letter,
+    queue: &GroupName,
+    partition: Partition,
+    last: &StoredRecord,
+) -> Verdict {
+    let copy = RedrivenCopy::of_record(letter.source.entry.id, &last.record);
+    let root = copy.and_then(|it| it.root);
+    // Between a copy and its root, the key has only other copies of the same message.
+    let is_same_message = last.record.value == letter.message.value
+        && letter.origin.is_some_and(|(from, offset)| {
+            from == partition && (root.unwrap_or(last.offset)..=last.offset).contains(&offset)
+        });
+    match copy.filter(|_| letter.origin != Some((partition, last.offset))) {
+        // An older binary does not search past such a copy.
+        Some(copy) if copy.replaces.is_none() => Verdict::Unknown,
+        _ if !is_same_message => Verdict::Replaced,
+        Some(copy) if copy.is_for(queue) => Verdict::Redriven,
+        _ => Verdict::Latest([last.offset].into_iter().chain(root).collect()),
+    }
+}
+
+impl Redrive<'_> {
+    pub(super) async fn send_unless_replaced(
+        &self,
+        letter: &Letter,
+        key: &[u8],
+    ) -> Result<bool, GroupError> {
+        let (source, reader) = (&letter.source, &self.queues.reader);
+        let compacts = source.cleanup.compacts();
+        let home = letter
+            .origin
+            .and_then(|(partition, _)| source.check_partition(partition).ok());
+        let mut partitions = partitions_of(source, key);
+        if let Some(named) = home.filter(|it| !partitions.contains(it)) {
+            partitions = vec![named];
+        }
+        // In a grown topic, a replacement goes to its original, and a reminder to where a tombstone would go now.
+        let to = home
+            .filter(|_| compacts)
+            .or(partitions.first().copied())
+            .unwrap_or_default();
+        for attempt in 0..ATTEMPTS {
+            let (_, since) = reader.bounds(&source.entry.name, to).await?;
+            // The append checks the records of open transactions, so they are awaited only if it has failed.
+            let how = Search {
+                waits: attempt != 0,
+                origin: letter.origin,
+            };
+            let verdict = match reader.last_among(source, &partitions, key, how).await? {
+                Some((partition, last)) => compare(letter, self.queue, partition, &last),
+                None => self.explain_absence(letter, home).await?,
+            };
+            let replaces = match verdict {
+                Verdict::Latest(replaces) if compacts => replaces,
+                Verdict::Latest(_) => Vec::new(),
+                Verdict::Redriven => return Ok(false),
+                Verdict::Replaced => {
+                    metrics::counter!(QUEUE_DISCARDED).increment(1);
+                    return Ok(false);
+                }
+                Verdict::Unknown => {
+                    return Err(letter.stays(
+                        "its source topic no longer shows whether it was replaced or cancelled; write the message \
+                         again if it still applies, and discard the letter",
+                    ));
+                }
+            };
+            let mut checked = self.copy_of(letter, Some(to), replaces).await?;
+            checked.refusal.map_or(Ok(()), Err)?;
+            let Some((_, copy)) = checked.records.pop() else {
+                break;
+            };
+            let appended = self.queues.writer.append_if_unchanged(
+                source,
+                (to, since),
+                copy,
+                letter.idempotency_key.clone(),
+            );
+            match appended.await {
+                Err(error) if error.end_offset().is_some() => {}
+                appended => return Ok(appended?),
+            }
+        }
+        Err(letter.stays("concurrent writes kept overtaking it; retry, after `pilgrimage cluster finalize` if an upgrade is under way"))
+    }
+
+    /// The verdict if no record of the key was found. `home` is the original's partition, if that exists.
+    async fn explain_absence(
+        &self,
+        letter: &Letter,
+        home: Option<Partition>,
+    ) -> Result<Verdict, GroupError> {
+        let unwritten = Verdict::Latest(Vec::new());
+        let Some((partition, (_, offset))) = home.zip(letter.origin) else {
+            return Ok(unwritten);
+        };
+        let found = self.original(letter).await?;
+        let (start, end) = self
+            .queues
+            .reader
+            .bounds(&letter.source.entry.name, partition)
+            .await?;
+        Ok(match found {
+            // An older binary does not search the object store.
+            Some(found) if found.record.key == letter.message.key => Verdict::Unknown,
+            // The topic was recreated.
+            Some(_) => unwritten,
+            None if end <= offset => unwritten,
+            // Compaction has removed it, and later its tombstone.
+            None if start <= offset => Verdict::Replaced,
+            // Retention has deleted it, but nothing after it.
+            None if start.0 == offset.0 + 1 && !letter.source.cleanup.compacts() => unwritten,
+            None => Verdict::Unknown,
+        })
+    }
+}
