@@ -1,6 +1,7 @@
 //! Appending once what is sent again: a group of requests, judged before the log is touched.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -71,6 +72,8 @@ pub(super) struct Plan<'a> {
     end: Offset,
     /// The Kafka transactions whose markers are in the group.
     ended: Vec<TransactionKey>,
+    /// The offset of each Kafka transaction's first batch in the group.
+    begun: BTreeMap<TransactionKey, Offset>,
     planned: Planned,
 }
 
@@ -112,6 +115,7 @@ impl<'a> Plan<'a> {
             draft,
             end,
             ended: Vec::new(),
+            begun: BTreeMap::new(),
             planned: Planned::default(),
         }
     }
@@ -180,8 +184,11 @@ impl<'a> Plan<'a> {
                 && let Ok(Some(mark)) = Mark::of(header, &batch)
             {
                 draft.suppose(&mark, self.end);
-                self.ended
-                    .extend(TransactionTag::of(&batch).and_then(|tag| tag.marker.map(|_| tag.key)));
+                match TransactionTag::of(&batch) {
+                    Some(tag) if tag.marker.is_some() => self.ended.push(tag.key),
+                    Some(tag) => _ = self.begun.entry(tag.key).or_insert(self.end),
+                    None => {}
+                }
             }
             // What is no batch was refused when it came; the log would refuse it too.
             let count = header.map_or(0, |header| u64::from(header.last_offset_delta) + 1);
@@ -222,6 +229,24 @@ impl<'a> Plan<'a> {
         })
     }
 
+    /// A batch is a duplicate only within its Kafka transaction (Y10). librdkafka reuses the sequence numbers of batches
+    /// that were unacknowledged at an abort, and would commit without their records.
+    fn within_transaction(&self, key: TransactionKey, verdict: Verdict) -> Verdict {
+        let holds = |offset| {
+            let stored = self
+                .log
+                .open_transactions(|open| open.all().find(|it| it.key == key).map(|it| it.first));
+            let first = stored.or(self.begun.get(&key).copied());
+            first.is_some_and(|first| first <= offset)
+        };
+        match verdict {
+            Verdict::Again(original) if holds(original.offset) => verdict,
+            // Kafka's producers take either for success.
+            Verdict::Again(_) | Verdict::TooOld => Verdict::SequenceReused,
+            _ => verdict,
+        }
+    }
+
     fn judge(&self, waiting: &Waiting) -> Judged {
         let batches = &waiting.request.batches;
         let Some(draft) = &self.draft else {
@@ -247,6 +272,9 @@ impl<'a> Plan<'a> {
                 && let again @ Verdict::Again(_) = ahead.judge(&sent)
             {
                 verdict = again;
+            }
+            if let Some(tag) = TransactionTag::of(batch) {
+                verdict = self.within_transaction(tag.key, verdict);
             }
             if waiting.resumes && verdict == Verdict::Unknown {
                 verdict = Verdict::Fresh;
