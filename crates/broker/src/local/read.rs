@@ -63,16 +63,36 @@ impl LedPartition {
         time: Timestamp,
         end: Offset,
     ) -> Result<Option<(Offset, Timestamp)>, FetchError> {
-        let (local, handle) = (&self.local, &self.handle);
-        match handle.offset_for_timestamp(time).await {
-            Ok(found) => Ok(found.filter(|(offset, _)| *offset < end)),
-            Err(ReadError::Closed) => Err(self.not_leader()),
-            Err(error) => {
-                let start = self.log_start();
-                local.replicas.read_failed(handle, start, &error);
-                Err(local.reader.unread(handle, start, error))
-            }
+        let found = self.handle.offset_for_timestamp(time).await;
+        let found = found.map_err(|error| self.lookup_failed(error))?;
+        Ok(found.filter(|(offset, _)| *offset < end))
+    }
+
+    /// The same among the records from `stable`, an earlier last stable offset, to the high watermark. They may be open or aborted.
+    #[doc(hidden)]
+    pub async fn unstable_offset_for_timestamp(
+        &self,
+        time: Timestamp,
+        stable: Offset,
+    ) -> Result<Option<(Offset, Timestamp)>, FetchError> {
+        let log = self.handle.reader().clone();
+        let offsets = stable.min(log.last_stable_offset())..log.high_watermark();
+        if offsets.is_empty() {
+            return Ok(None);
         }
+        let lookup = move || log.unstable_offset_for_timestamp(time, offsets);
+        let found = tokio::task::spawn_blocking(lookup).await;
+        let found = found.unwrap_or(Err(ReadError::Closed));
+        found.map_err(|error| self.lookup_failed(error))
+    }
+
+    fn lookup_failed(&self, error: ReadError) -> FetchError {
+        if let ReadError::Closed = error {
+            return self.not_leader();
+        }
+        let (local, handle, start) = (&self.local, &self.handle, self.log_start());
+        local.replicas.read_failed(handle, start, &error);
+        local.reader.unread(handle, start, error)
     }
 
     /// About `max_bytes` of batches with the records that a consumer group would get: without gaps, the copies of

@@ -104,7 +104,8 @@ async fn find(
     reads_committed: bool,
 ) -> Result<ListOffsetsResponsePartition, Failure> {
     let (replica, untimed) = (partition.replica(), |offset| Some((offset, Timestamp(-1))));
-    let end = replica.end_before_copies();
+    // In this order, so that a transaction that ends meanwhile leaves no offsets between the two unsearched.
+    let (stable, end) = (partition.last_stable_offset(), replica.end_before_copies());
     let found = match (time, call.header.version) {
         (Lookup::EARLIEST, _) => untimed(partition.log_start()),
         // Streams and Connect restore up to this offset, and need the committed records behind an open transaction.
@@ -112,14 +113,20 @@ async fn find(
             Some(end) => untimed(end),
             None => untimed(end.await),
         },
-        (Lookup::MAX_TIMESTAMP, 7..) => newest(partition, end.await).await?,
+        (Lookup::MAX_TIMESTAMP, 7..) => {
+            newest(partition, end.await, (!reads_committed).then_some(stable)).await?
+        }
         (Lookup::EARLIEST_LOCAL, 8..) => {
             untimed(replica.reader().log_start().max(partition.log_start()))
         }
+        // Clients that get no offset start at the end, so hidden records count at both isolation levels: their transaction
+        // may have ended by then.
         (0.., _) => {
-            partition
-                .offset_for_timestamp(Timestamp(time), end.await)
-                .await?
+            let end = end.await;
+            match first_since(partition, Timestamp(time), end, Some(stable)).await? {
+                Some((offset, time)) if reads_committed => Some((offset.min(end), time)),
+                found => found,
+            }
         }
         _ => {
             let why = "this special timestamp needs a later version";
@@ -140,19 +147,31 @@ async fn find(
     Ok(response)
 }
 
+/// The first record of this time or later below `end`, or else among the hidden ones from `unstable_from` on.
+async fn first_since(
+    partition: &LedPartition,
+    time: Timestamp,
+    end: Offset,
+    unstable_from: Option<Offset>,
+) -> Result<Option<(Offset, Timestamp)>, Failure> {
+    let found = partition.offset_for_timestamp(time, end).await?;
+    Ok(match (found, unstable_from) {
+        (None, Some(from)) => partition.unstable_offset_for_timestamp(time, from).await?,
+        _ => found,
+    })
+}
+
 /// The first record with the greatest timestamp, by bisection in at most 48 lookups. The maxima in the indexes would
 /// include trimmed and uncommitted records.
 async fn newest(
     partition: &LedPartition,
     end: Offset,
+    unstable_from: Option<Offset>,
 ) -> Result<Option<(Offset, Timestamp)>, Failure> {
     let (mut low, mut high, mut newest) = (0, MAX_TIMESTAMP, None);
     while low <= high {
         let middle = i64::midpoint(low, high);
-        match partition
-            .offset_for_timestamp(Timestamp(middle), end)
-            .await?
-        {
+        match first_since(partition, Timestamp(middle), end, unstable_from).await? {
             Some(found @ (_, time)) => (low, newest) = (time.0.saturating_add(1), Some(found)),
             None => high = middle - 1,
         }
