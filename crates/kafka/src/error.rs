@@ -186,7 +186,7 @@ pub(crate) fn transaction_code(
     match refusal {
         InvalidId => ErrorCode::INVALID_REQUEST,
         UnknownProducer => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
-        Fenced => match (api, version) {
+        Fenced | Restored => match (api, version) {
             (ApiKey::InitProducerId, 4..)
             | (ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn, 2..) => {
                 ErrorCode::PRODUCER_FENCED

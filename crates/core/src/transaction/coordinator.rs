@@ -62,7 +62,7 @@ pub enum Refusal {
     #[error("a transactional id has 1 to {ID_BYTES} bytes")]
     InvalidId,
     #[error(
-        "the producer id does not belong to the transactional id, which may have expired or been restored"
+        "the producer id does not belong to the transactional id: it has expired, or lost its transaction in a restore or an unclean election"
     )]
     UnknownProducer,
     #[error(
@@ -79,6 +79,11 @@ pub enum Refusal {
     TooLarge,
     #[error("a partition or coordinator has at most {OPEN} open transactions")]
     TooMany,
+    /// Only for a commit, so it is never sent between nodes.
+    #[error(
+        "the producer is from before a restore or an unclean election; if it only repeats a commit that was restored, nothing is lost"
+    )]
+    Restored,
 }
 
 /// The last events in which a coordinator may have lost changes.
@@ -121,6 +126,9 @@ pub struct TransactionalId {
     rollback: Rollback,
     /// It has no producer id that may be used: it is new, or restored.
     is_vacant: bool,
+    /// For each topic of the open transaction, the sum of its partitions' last unclean epochs. From level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unclean_epochs: BTreeMap<TopicId, u64>,
 }
 
 impl TransactionalId {
@@ -139,6 +147,7 @@ impl TransactionalId {
             used: Timestamp(0),
             rollback,
             is_vacant: true,
+            unclean_epochs: BTreeMap::new(),
         }
     }
 
@@ -168,8 +177,41 @@ impl TransactionalId {
     /// be used again under its id.
     pub fn on_rollback(&mut self, rollback: Rollback) {
         if self.predates(rollback) {
-            self.abort();
-            (self.rollback, self.is_vacant, self.previous) = (rollback, true, None);
+            self.rollback = rollback;
+            self.vacate();
+        }
+    }
+
+    fn vacate(&mut self) {
+        self.abort();
+        (self.is_vacant, self.previous) = (true, None);
+    }
+
+    /// Notes the last unclean election of each partition in the open transaction. Returns whether there has been
+    /// another since the last call, provided that no partition was added in between.
+    pub fn note_elections(
+        &mut self,
+        last_unclean: impl Fn(TopicId, Partition) -> Option<LeaderEpoch>,
+    ) -> bool {
+        let noted = std::mem::take(&mut self.unclean_epochs);
+        if self.phase == Phase::Open {
+            for (topic, partition) in self.participants.each_partition() {
+                let epoch = last_unclean(topic, partition).map_or(0, |it| u64::from(it.0));
+                *self.unclean_epochs.entry(topic).or_default() += epoch;
+            }
+        }
+        noted
+            .iter()
+            .any(|(topic, sum)| Some(sum) < self.unclean_epochs.get(topic))
+    }
+
+    /// Aborts the open transaction if an unclean election may have lost some of its records.
+    pub fn check_elections(
+        &mut self,
+        last_unclean: impl Fn(TopicId, Partition) -> Option<LeaderEpoch>,
+    ) {
+        if self.note_elections(last_unclean) {
+            self.vacate();
         }
     }
 
@@ -258,8 +300,27 @@ impl TransactionalId {
         }
     }
 
-    /// Decides the open transaction. A repetition succeeds.
+    /// Whether this producer is from before a rollback, and had committed or has a successor.
+    fn has_finished(&self, producer: ProducerEpoch) -> bool {
+        if producer.id != self.producer.id {
+            return producer.id < self.producer.id && self.rollback != Rollback::default();
+        }
+        let last_epoch = self.producer.epoch - i16::from(self.is_fenced);
+        let has_committed = matches!(
+            self.phase,
+            Phase::Ending(Decision::Commit) | Phase::Ended(Decision::Commit)
+        );
+        self.is_vacant
+            && (producer.epoch < last_epoch || (producer.epoch == last_epoch && has_committed))
+    }
+
+    /// Decides the open transaction. A repetition succeeds, except after a rollback: the request names no transaction, so
+    /// it could be for a later one that was lost. Flink continues after [`Refusal::Restored`], and stops at
+    /// [`Refusal::UnknownProducer`].
     pub fn end(&mut self, producer: ProducerEpoch, decision: Decision) -> Result<(), Refusal> {
+        if decision == Decision::Commit && self.has_finished(producer) {
+            return Err(Refusal::Restored);
+        }
         self.check(producer)?;
         match self.phase {
             Phase::Open => self.phase = Phase::Ending(decision),

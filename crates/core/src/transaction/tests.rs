@@ -80,10 +80,11 @@ fn a_restore_aborts_what_is_open_and_completes_what_is_decided() {
             restored_at: 5,
             unclean_epoch: None,
         });
-        assert_eq!(
-            state.end(producer, Decision::Commit),
-            Err(Refusal::UnknownProducer)
-        );
+        let refusal = match decision {
+            Decision::Commit => Refusal::Restored,
+            Decision::Abort => Refusal::UnknownProducer,
+        };
+        assert_eq!(state.end(producer, Decision::Commit), Err(refusal));
         assert_eq!(state.decision_for_orphan(key), None);
         state.on_complete(key);
         let next = init(&mut state, Some(producer), Some(9)).unwrap().unwrap();

@@ -216,6 +216,12 @@ pub(super) async fn end(call: &Call<'_>, request: EndTxnRequest) -> EndTxnRespon
                 decision,
             )
             .await;
+        if let Err(KafkaTransactionError::Refused(
+            why @ (Refusal::Restored | Refusal::UnknownProducer),
+        )) = &ended
+        {
+            call.warn(format_args!("{id:?}: {why}"));
+        }
         ended.map_err(|error| failure(call, error))
     };
     EndTxnResponse {

@@ -9,6 +9,7 @@ use super::logged::Logged;
 use super::transaction::Transaction;
 use pilgrimage_core::group::Topics;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
+use pilgrimage_metadata::View;
 
 /// The state, for as long as one request looks at it.
 pub struct Desk<'a> {
@@ -18,6 +19,7 @@ pub struct Desk<'a> {
     pub(super) stirs: bool,
     /// The last unclean election of this coordinator.
     pub(super) unclean_epoch: Option<LeaderEpoch>,
+    pub(super) view: Arc<View>,
     /// The topics that exist, at least as new as the metadata that gave this node the lead.
     pub topics: Arc<Topics>,
     /// Milliseconds of this coordinator's monotonic clock.

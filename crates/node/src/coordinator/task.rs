@@ -509,6 +509,7 @@ impl Owner {
             wall: self.clock.now(),
             restored_at: self.restored_at,
             unclean_epoch: self.unclean_epoch,
+            view: self.views.borrow().clone(),
         }
     }
 

@@ -13,6 +13,8 @@ use pilgrimage_core::types::{Cutoff, Timestamp};
 
 /// Idle ids that are removed in one step.
 const REMOVED_AT_ONCE: usize = 1000;
+/// The cluster level from which an id stores the unclean elections of its partitions.
+const ELECTIONS_LEVEL: u32 = 5;
 
 pub(super) fn state_of(held: &Held) -> Option<&TransactionalId> {
     match held {
@@ -97,7 +99,18 @@ impl Desk<'_> {
         let before = self.transactional_id(id).or(absent)?;
         let mut state = before.clone();
         state.on_rollback(self.rollback());
+        let last_unclean = |topic, partition| {
+            let record = self.view.partition(topic, partition)?;
+            record.unclean_epochs.last().copied()
+        };
+        let tracks_elections = ELECTIONS_LEVEL <= self.view.catalog.level();
+        if tracks_elections {
+            state.check_elections(last_unclean);
+        }
         let response = request(&mut state);
+        if tracks_elections {
+            state.note_elections(last_unclean);
+        }
         if state != *before {
             state.used = self.wall;
             self.put(
