@@ -13,9 +13,14 @@ import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js"
 import { follow, queueFindings, queueSettings, queueStateOf, settingsDialog } from "./queues.js";
 import { resetDialog } from "./reset.js";
 import { may } from "./session.js";
+import { facts } from "./settings.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
 import { topicHref } from "./topics.js";
 
+const EXITS = {
+  dead_lettered: "Dead-lettered", dropped: "Dropped without a letter", cancelled: "Cancelled", replaced: "Replaced by key",
+  skipped: "Compacted or skipped", expired: "Expired", purged: "Passed over by a reset", detached: "Removed with their topic",
+};
 
 /** Fills the page of the queue `name`. */
 export function queue(root, signal, name) {
@@ -60,6 +65,8 @@ export function queue(root, signal, name) {
   const lettersPart = h("section", { class: "section" },
     h("div", { class: "card-head wrap" }, lettersHead, h("div", { class: "row" }, all, chooser.element, sendBack)), letters.element);
   const settings = h("div", {});
+  const exits = h("div", {});
+  const exitsPart = h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Left without being accepted")), exits);
   const body = h("div", {},
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
@@ -67,6 +74,7 @@ export function queue(root, signal, name) {
     later.element,
     lettersPart,
     h("section", { class: "section" }, h("h2", {}, "Partitions"), partitions.element),
+    exitsPart,
     h("section", { class: "card section" },
       h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
       settings));
@@ -90,7 +98,7 @@ export function queue(root, signal, name) {
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
     health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
-    tiles["In flight"].set(amount(now.counts.in_flight), "not yet acknowledged");
+    tiles["In flight"].set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : "not yet acknowledged");
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
@@ -103,7 +111,11 @@ export function queue(root, signal, name) {
     chooser.update({ topics: now.topics, letters: box.waiting, mayAlter: may("alter", "group", name) });
     later.update({ topics: now.topics, delayed: now.counts.delayed, mayAlter: may("alter", "group", name) });
     partitions.update(now.partitions);
-    const { counts, partitions: _, ...told } = now;
+    const { counts, partitions: _, exits: left, dying, ...told } = now;
+    const ways = Object.entries(EXITS).filter(([key]) => left?.[key]);
+    const listed = facts(ways.map(([key, label]) => [label, count(left[key]), key]));
+    if (exits.textContent !== listed.textContent) exits.replaceChildren(listed);
+    exitsPart.hidden = ways.length === 0;
     if (settled !== JSON.stringify(told)) settings.replaceChildren(queueSettings(now));
     settled = JSON.stringify(told);
     draw(now.counts);

@@ -32,6 +32,7 @@ export function queueFindings({ queue, box }, health) {
     return box.waiting.length === 0 ? one : { ...one, hint: `the most frequent reason is “${reasonsOf(box.waiting)[0][0]}”; ${one.hint}`, letters: true };
   });
   if (queue.warning) found.push({ severity: "warning", text: queue.warning });
+  if (queue.dead_letter_error) found.push({ severity: "warning", text: `${plural(queue.dying, "dead letter")} cannot be copied: ${queue.dead_letter_error}` });
   const full = queue.partitions.find((at) => queue.max_in_flight <= at.in_flight);
   if (full) {
     found.push({

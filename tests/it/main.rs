@@ -77,6 +77,7 @@ mod passing_conditions;
 mod problems;
 mod push;
 mod query_options;
+mod queue_exits;
 mod queues;
 mod real_input;
 mod recover;

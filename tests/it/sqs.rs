@@ -157,6 +157,8 @@ async fn deduplication_and_retention_end_on_time_across_restarts() {
             reply.json()["Messages"][0]["Body"] == received
         })
         .await;
+        let queue = http.get("/v1/queues/q.fifo").await.json();
+        assert_eq!(queue["counts"]["expired"], stored.len() - 1);
         node.kill();
     }
 }

@@ -82,6 +82,9 @@ enum Action {
     Delete {
         /// The queue's name.
         queue: GroupName,
+        /// Do not wait for dead letters that are still being copied. They are lost.
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -222,8 +225,11 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             let result = client.reset_queue(&queue, &reset.request()).await?;
             output.one(&result, || moved(&result))
         }
-        Action::Delete { queue } => {
-            client.delete_queue(&queue).await?;
+        Action::Delete { queue, force } => {
+            match force {
+                true => client.force_delete_queue(&queue).await?,
+                false => client.delete_queue(&queue).await?,
+            }
             output.one(
                 &Deleted {
                     deleted: queue.clone(),
@@ -296,8 +302,11 @@ fn describe(details: &QueueDetails) -> String {
     if let Some(warning) = &details.warning {
         output::warn(warning);
     }
+    if let Some(error) = &details.dead_letter_error {
+        output::warn(&format!("dead letters cannot be copied: {error}"));
+    }
     let (settings, counts) = (&queue.settings, &queue.counts);
-    let head = output::fields(&[
+    let mut fields = vec![
         ("Queue", queue.queue.clone()),
         ("Topics", settings.topics.join(", ")),
         ("Lock", millis(settings.lock_ms.into())),
@@ -355,7 +364,20 @@ fn describe(details: &QueueDetails) -> String {
         ("Delayed", counts.delayed.to_string()),
         ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
-    ]);
+    ];
+    let exits = details.exits.unwrap_or_default();
+    let rare = [
+        ("Dying", details.dying),
+        ("Dropped", exits.dropped),
+        ("Cancelled", exits.cancelled),
+        ("Replaced", exits.replaced),
+        ("Skipped", exits.skipped),
+        ("Purged", exits.purged),
+        ("Detached", exits.detached),
+    ];
+    let rare = rare.into_iter().filter(|(_, count)| *count != 0);
+    fields.extend(rare.map(|(name, count)| (name, count.to_string())));
+    let head = output::fields(&fields);
     let rows = queue.partitions.iter().map(|at| {
         vec![
             at.topic.clone(),

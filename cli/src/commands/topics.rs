@@ -61,6 +61,9 @@ enum Action {
         /// Do not ask for confirmation.
         #[arg(long, short)]
         yes: bool,
+        /// Do not wait for dead letters that are still being copied. They are lost.
+        #[arg(long)]
+        force: bool,
     },
     /// Seal the active segments of a compacted topic and compact it now.
     Compact {
@@ -308,7 +311,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 format!("topic {name} altered\n{}", describe(&topic))
             })
         }
-        Action::Delete { name, yes } => {
+        Action::Delete { name, yes, force } => {
             if !yes {
                 let question = format!("Delete topic {name} and all its records? Type its name: ");
                 input::confirm(
@@ -317,7 +320,10 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                     &format!("topic {name} was not deleted"),
                 )?;
             }
-            client.delete_topic(&name).await?;
+            match force {
+                true => client.force_delete_topic(&name).await?,
+                false => client.delete_topic(&name).await?,
+            }
             output.one(&Deleted { deleted: &name }, || {
                 format!("topic {name} deleted")
             })

@@ -83,6 +83,7 @@ impl Features {
         let coordinators = Arc::new(Coordinators::start(&node));
         let schemas = Schemas::new(&node);
         let topics = Topics::new(&node, &tiering, &coordinators);
+        replicas.spare_letters(topics.first_uncopied());
         let reader = Reader::new(
             &node,
             &replicas,

@@ -25,7 +25,7 @@ use super::read::peer::{Bounds, Fetch, Resolve};
 use super::read::remote_watch;
 use super::schedules::progress;
 use super::subscriptions::DescribeActivity;
-use super::topics::{Describe, Trim};
+use super::topics::{Describe, Trim, letters};
 use super::transactions::requests::{Decide, Finish, Judge};
 use super::transactions::two_phase;
 use super::write::conditional::AppendIfUnchanged;
@@ -299,11 +299,17 @@ carried!(
     queues::Reserve,
     queues::Take,
     queues::Acknowledge,
-    queues::CutQueue,
-    queues::ResetQueue,
+    queues::exits::CutQueue,
+    queues::exits::ResetQueue,
     queues::DescribeQueue,
     DescribeRetained,
-    queues::DeleteQueue,
+    queues::exits::DeleteQueue,
+    queues::exits::Expire,
+    queues::exits::ForceDelete,
+    queues::exits::ReadExits,
+    queues::exits::TryAcknowledge,
+    letters::FindUncopied,
+    letters::ReportBounds,
     queues::Needs,
     queues::backlog::FindUnseen,
     queues::latest::ReadState,

@@ -141,6 +141,16 @@ impl Client {
             .map(drop)
     }
 
+    /// Deletes a queue without waiting for dead letters that are still being copied. They are lost.
+    ///
+    /// # Errors
+    /// As [`delete_queue`](Self::delete_queue).
+    pub async fn force_delete_queue(&self, queue: &GroupName) -> Result<(), ClientError> {
+        let call = self.request(Method::DELETE, &path(queue, ""));
+        let call = call.with(|request| request.query(&[("force", true)]));
+        call.answer().await.map(drop)
+    }
+
     /// Sends dead letters back to the topics that they came from, for this queue only.
     ///
     /// # Errors

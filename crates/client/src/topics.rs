@@ -160,6 +160,16 @@ impl Client {
             .map(drop)
     }
 
+    /// Deletes a topic without waiting for dead letters that are still being copied. They are lost.
+    ///
+    /// # Errors
+    /// As [`delete_topic`](Self::delete_topic).
+    pub async fn force_delete_topic(&self, topic: &TopicName) -> Result<(), ClientError> {
+        let call = self.request(Method::DELETE, &path(topic));
+        let call = call.with(|request| request.query(&[("force", true)]));
+        call.answer().await.map(drop)
+    }
+
     /// The partitions of a topic.
     ///
     /// # Errors

@@ -334,3 +334,13 @@ pub(super) fn no_page(headers: &HeaderMap) -> Result<(), ApiError> {
         _ => Ok(()),
     }
 }
+
+/// The options of deleting a topic or a queue.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct DeleteParams {
+    /// Do not wait for dead letters that are still being copied. They are lost.
+    #[serde(default)]
+    pub(crate) force: bool,
+}

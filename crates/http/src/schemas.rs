@@ -11,7 +11,7 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 use super::error::ProblemMembers;
 use pilgrimage_api::v1::{
     Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches,
-    QueueConfigPatch, QueueDetails, ReleaseWithReason, StreamAck,
+    QueueConfigPatch, QueueDetails, QueueExits, ReleaseWithReason, StreamAck,
 };
 
 use pilgrimage_core::types::{
@@ -116,6 +116,7 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
     schemas.insert(CompactionStatus::name().into(), CompactionStatus::schema());
+    schemas.insert(QueueExits::name().into(), QueueExits::schema());
     let status = ObjectBuilder::new().property(
         "compaction",
         Ref::from_schema_name(CompactionStatus::name()),

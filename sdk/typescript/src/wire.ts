@@ -91,6 +91,9 @@ export type Produced = {
 
 export type Queue = QueueSettings & {
   counts: QueueCounts;
+  dead_letter_error?: string | null;
+  dying?: number;
+  exits?: QueueExits;
   latest_per_key?: boolean;
   partitions: Array<QueuePartition>;
   queue: string;
@@ -399,6 +402,17 @@ export type QueueCounts = {
   expired: number;
   in_flight: number;
   ready: number;
+};
+
+export type QueueExits = {
+  cancelled: number;
+  dead_lettered: number;
+  detached: number;
+  dropped: number;
+  expired: number;
+  purged: number;
+  replaced: number;
+  skipped: number;
 };
 
 export type QueuePartition = QueueCounts & {

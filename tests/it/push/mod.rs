@@ -9,6 +9,7 @@ mod pausing;
 mod policy;
 pub(crate) mod receiver;
 mod secrecy;
+mod uncopied_letters;
 
 use serde_json::{Value, json};
 

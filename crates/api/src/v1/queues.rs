@@ -80,7 +80,7 @@ pub struct QueueSettings {
 pub struct QueueCounts {
     /// Still in the log, and not acknowledged, in flight or delayed.
     pub ready: u64,
-    /// In flight: locked by a consumer.
+    /// In flight: locked by a consumer, or being copied to the dead-letter topic.
     pub in_flight: u64,
     /// Scheduled for a later time.
     pub delayed: u64,
@@ -385,6 +385,39 @@ pub struct QueueDetails {
     /// Why newer messages are not delivered: the queue is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The messages in flight that are dead and being copied to the dead-letter topic.
+    #[serde(default)]
+    pub dying: u64,
+    /// Why they cannot be copied at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_error: Option<String>,
+    /// Absent below cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub exits: Option<QueueExits>,
+}
+
+/// The messages that left a queue without being accepted, including those of its former topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct QueueExits {
+    /// Stored in the dead-letter topic.
+    pub dead_lettered: u64,
+    /// Dead without a letter: the queue had no dead-letter topic, or their topic was deleted by force.
+    pub dropped: u64,
+    /// Cancelled by offset.
+    pub cancelled: u64,
+    /// Replaced by a newer record or a tombstone, with `latest_per_key`.
+    pub replaced: u64,
+    /// Removed by compaction, and other offsets that held no message for this queue.
+    pub skipped: u64,
+    /// Deleted by retention, a trim or a truncation.
+    pub expired: u64,
+    /// Passed over by a reset or a purge.
+    pub purged: u64,
+    /// Unfinished when their topic was deleted or removed from the queue.
+    pub detached: u64,
 }
 
 /// A [`Release`] that can say why. Build it from the token.

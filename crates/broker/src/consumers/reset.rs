@@ -6,7 +6,7 @@ use super::{Consumers, ListGroups, ListQueues};
 use crate::coordinators::error::Denial;
 use crate::groups::requests::Reset;
 use crate::queues::chosen_letters::cut_letters;
-use crate::queues::{CutQueue, ResetQueue};
+use crate::queues::exits::CutQueue;
 use crate::{FetchError, From, GroupDescription, GroupError, Place};
 use pilgrimage_core::group::Offsets;
 use pilgrimage_core::queue::Position;
@@ -128,11 +128,7 @@ impl Consumers {
                     offset: place.offset,
                 });
             }
-            let reset = ResetQueue {
-                queue: queue.clone(),
-                positions,
-            };
-            self.coordinators.consult(queue, reset).await?;
+            self.queues.reset(queue, positions).await?;
         }
         Ok(resets)
     }

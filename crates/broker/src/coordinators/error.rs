@@ -134,8 +134,13 @@ impl GroupError {
                 Denial::Group(refusal) => refusal.code(),
                 Denial::Queue(refusal) => match refusal {
                     // It is never invalid by itself, and the released enum can gain no variant.
-                    queue::Refusal::Settings(it) if it.setting == "latest_per_key" => {
+                    queue::Refusal::Settings(it)
+                        if matches!(&*it.setting, "latest_per_key" | "force") =>
+                    {
                         Code::Conflict
+                    }
+                    queue::Refusal::Settings(it) if queue::Uncopied::is_cause_of(it) => {
+                        Code::Overloaded
                     }
                     queue::Refusal::Settings(_) => Code::InvalidSettings,
                     queue::Refusal::KeyOrderIsFixed => Code::Conflict,

@@ -175,7 +175,8 @@ impl Queues {
             .map(|read| read.max_messages() as usize)
             .sum();
         let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
-        let (mut found, retained_from, mut records) = self.look(queue, &reservation.reads).await;
+        let (mut found, retained_from, key_tails, mut records) =
+            self.look(queue, &reservation.reads).await;
         if !fits(records.values().map(|it| it.record.size()).sum()) {
             found.fill_with(|| None);
             records.clear();
@@ -186,6 +187,7 @@ impl Queues {
             reservation,
             found,
             retained_from,
+            key_tails,
             lock_ms,
         };
         let leases = match self.coordinators.consult_ahead(queue, take, early).await {
@@ -221,11 +223,17 @@ impl Queues {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+        let may_kill = actions
+            .iter()
+            .any(|(_, it)| matches!(it, Action::Release { .. } | Action::Reject { .. }));
         let acknowledge = Acknowledge {
             queue: queue.clone(),
             actions,
         };
-        self.coordinators.consult(queue, acknowledge).await
+        match may_kill {
+            true => Box::pin(self.acknowledge_failures(acknowledge)).await,
+            false => self.coordinators.consult(queue, acknowledge).await,
+        }
     }
 
     /// Up to where these partitions can be read.

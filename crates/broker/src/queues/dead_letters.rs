@@ -4,19 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 
-use super::{Queues, dead_letter_topic, find, keep};
-use crate::enforcement::Checked;
-use crate::{FetchError, GroupError, Once, Produce, ProduceError};
-use pilgrimage_core::queue::{Cause, DeadLetter, Token};
-use pilgrimage_core::record::{
-    Batch, Format, Record, RedrivenCopy, StoredRecord, hash_key, says_when,
-};
-use pilgrimage_core::types::{
-    Code, GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, limits,
-};
+use super::{Queues, find, keep};
+use crate::{FetchError, GroupError};
+use pilgrimage_core::queue::DeadLetter;
+use pilgrimage_core::record::{Batch, RedrivenCopy, StoredRecord, says_when};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_node::coordinator::{Coordinator, Held};
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
@@ -34,8 +28,8 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
 pub(super) const CUT: &str = "dead-letter-cut";
 /// How often it is looked for dead messages that nobody has told of.
 const LOOK: Duration = Duration::from_secs(1);
-/// Dead messages of one queue that are copied in one go.
-const AT_ONCE: usize = 100;
+/// Dead messages of one queue that are copied between two commits.
+const BATCH: usize = 1_000;
 /// Partitions whose dead messages are copied at once.
 const LANES: usize = 16;
 
@@ -95,7 +89,7 @@ impl Queues {
                     Held::Queue(queue) => {
                         let to = queue.settings().dead_letter.clone()?;
                         let goes_on = !held_up.contains(name);
-                        goes_on.then(|| (name.clone(), to, queue.dying(AT_ONCE, &except)))
+                        goes_on.then(|| (name.clone(), to, queue.dying(BATCH, &except)))
                     }
                     Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
                 });
@@ -108,7 +102,8 @@ impl Queues {
             let lanes = dying.iter().flat_map(|(queue, to, letters)| {
                 let lanes = letters.chunk_by(|one, next| source(one) == source(next));
                 lanes.map(move |lane| async move {
-                    let (copied, error) = self.copy_all(queue, to, lane).await;
+                    let mut copied = Vec::new();
+                    let error = self.copy(queue, to, lane, &mut copied).await.err();
                     (queue.clone(), lane.first().map(source), copied, error)
                 })
             });
@@ -121,13 +116,17 @@ impl Queues {
                 match &error {
                     Some(GroupError::Fetch(_)) => unreadable.extend(from),
                     Some(_) => drop(stuck.insert(queue.clone())),
+                    // The topic is deleted, and the coordinator is about to count them as dropped.
+                    None if copied.is_empty() => unreadable.extend(from),
                     None => {}
                 }
+                let reason = error.as_ref().map(ToString::to_string);
                 failed = error.or(failed);
                 let buried = coordinator.ask(move |desk| {
                     let now = desk.now;
                     if let Ok(found) = find(desk, &queue) {
                         let changes = found.buried(&copied, now);
+                        found.note_copy(reason);
                         keep(desk, queue, changes, false);
                     }
                 });
@@ -136,139 +135,6 @@ impl Queues {
                 }
             }
         }
-    }
-
-    /// Copies letters of one partition in their order, past those that are damaged. Says which are copied, and
-    /// why not all.
-    async fn copy_all(
-        &self,
-        queue: &GroupName,
-        to: &TopicName,
-        letters: &[DeadLetter],
-    ) -> (Vec<Token>, Option<GroupError>) {
-        let (mut copied, mut failed) = (Vec::with_capacity(letters.len()), None);
-        for letter in letters {
-            match self.copy(queue, to, letter).await {
-                Ok(()) => copied.push(letter.token),
-                Err(error @ GroupError::Fetch(FetchError::Corrupt { .. })) => failed = Some(error),
-                Err(error) => {
-                    failed = Some(error);
-                    break;
-                }
-            }
-        }
-        (copied, failed)
-    }
-
-    /// Copies one message, once: the copy is known by the message's last delivery.
-    pub(crate) async fn copy(
-        &self,
-        queue: &GroupName,
-        to: &TopicName,
-        letter: &DeadLetter,
-    ) -> Result<(), GroupError> {
-        let names = self.node.names(std::iter::once(letter.topic));
-        let Some(topic) = names.get(&letter.topic) else {
-            tracing::error!(%queue, offset = %letter.offset, "a dead message was deleted with its topic before it was \
-                                                              dead-lettered");
-            return Ok(());
-        };
-        let Some(stored) = self
-            .record_at(topic, letter.partition, letter.offset)
-            .await?
-        else {
-            return Ok(());
-        };
-        let reason = match &letter.cause {
-            Cause::MaxDeliveries => "it was never accepted".to_owned(),
-            Cause::Rejected(reason) => reason.clone(),
-        };
-        let told = [
-            queue.to_string(),
-            topic.to_string(),
-            letter.partition.to_string(),
-            letter.offset.to_string(),
-            stored.timestamp.0.to_string(),
-            letter.attempt.to_string(),
-            reason,
-        ];
-        let mut record = stored.record;
-        // Older programs took JSON that most readers cannot take apart.
-        if record.check_with_any_headers(u32::MAX).is_err() {
-            record.format = Format::Binary;
-        }
-        // It counts from now on: retention must not take it before anybody has looked.
-        record.timestamp = None;
-        // A message that died before tells of its last death, and nobody waits for it any more.
-        record.headers.retain(|(name, _)| !is_ours_or_due(name));
-        let headers = DEAD_LETTER_HEADERS.iter().map(|name| (*name).to_owned());
-        let headers: Vec<_> = headers.zip(told.map(Bytes::from)).collect();
-        let mut key = format!("{queue}/{}", letter.token);
-        if limits::IDEMPOTENCY_KEY_BYTES < key.len() {
-            key = format!("{:032x}", u128::from_le_bytes(hash_key(key.as_bytes())));
-        }
-        // What was taken once may be too much with what is told of it, or for another topic.
-        let mut cuts = &[None, Some("headers"), Some("headers, value")][..];
-        if !Box::pin(dead_letter_topic::prepare(self, queue, topic, to)).await? {
-            (record.key, cuts) = (None, &[Some("key, headers, value")][..]);
-        }
-        let mut is_known = false;
-        for &cut in cuts {
-            let mut letter = record.clone();
-            if let Some(cut) = cut {
-                letter.headers = vec![(CUT.to_owned(), Bytes::from(cut))];
-                letter.value = letter.value.filter(|_| cut == "headers");
-            }
-            letter.headers.extend(headers.iter().cloned());
-            // From this level on, a log may hold any headers.
-            if self.node.store().catalog().level() < 4 && letter.check(u32::MAX).is_err() {
-                continue;
-            }
-            match self.send_once(to, letter, key.clone()).await {
-                Err(GroupError::Produce(
-                    ProduceError::Record { .. } | ProduceError::TooLarge { .. },
-                )) => {}
-                // It was sent in another form before, and may not have arrived: in that form it can be repeated.
-                Err(error) if error.code() == Code::IdempotencyKeyReuse => is_known = true,
-                sent => return sent.map(drop),
-            }
-        }
-        if is_known {
-            return Ok(());
-        }
-        let place = format!("{topic}/{}", letter.partition);
-        tracing::error!(%queue, place, offset = %letter.offset, "cannot write a message to the dead-letter topic; it stays \
-                                                                 only in its source topic");
-        Ok(())
-    }
-
-    /// Whether it was not there before. The record is not checked against a schema.
-    async fn send_once(
-        &self,
-        to: &TopicName,
-        record: Record,
-        key: String,
-    ) -> Result<bool, GroupError> {
-        let exempt = Checked::exempt(vec![(None, record)]);
-        self.send_checked(to, exempt, key).await
-    }
-
-    async fn send_checked(
-        &self,
-        to: &TopicName,
-        record: Checked,
-        key: String,
-    ) -> Result<bool, GroupError> {
-        let how = Produce {
-            once: Once::Key(key),
-            ..Produce::default()
-        };
-        // The message was accepted once. With the headers of a dead letter it may exceed the topic's limit, and
-        // must keep its value all the same.
-        let sent = self
-            .writer
-            .produce_checked(to, record, &how, Some(u32::MAX));
-        Ok(!sent.await?.replayed)
     }
 
     /// The record at this position, unless it is gone.

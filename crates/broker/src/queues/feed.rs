@@ -208,6 +208,6 @@ impl Queues {
             only_make: false,
             latest_per_key: latest_per_key.then_some(true),
         };
-        self.coordinators.consult(queue, configure).await.map(drop)
+        self.apply_settings(configure).await.map(drop)
     }
 }

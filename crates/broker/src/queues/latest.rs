@@ -14,6 +14,8 @@ use pilgrimage_core::types::GroupName;
 
 /// The cluster level that has `latest_per_key` and these requests.
 pub(crate) const LEVEL: u32 = 4;
+/// The cluster level from which key hashes are salted.
+pub(super) const SALT_LEVEL: u32 = 5;
 /// After this time, no further scan begins.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 

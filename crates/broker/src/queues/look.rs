@@ -23,12 +23,13 @@ const RUN_GAP: u64 = 4_096;
 const RUN_READS: usize = 256;
 
 impl Queues {
-    /// For each read, what is there and the offset from which no record was lost; and the records of all.
+    /// For each read, what is there, the offset from which no record was lost, and the second halves of a scan's key
+    /// hashes; and the records of all.
     pub(super) async fn look(
         &self,
         queue: &GroupName,
         reads: &[Read],
-    ) -> (Vec<Option<Found>>, Vec<Offset>, Records) {
+    ) -> (Vec<Option<Found>>, Vec<Offset>, Vec<Vec<u64>>, Records) {
         let names = self.node.names(reads.iter().map(|read| read.topic));
         let (budget, held) = (&self.reader.budget, &AtomicUsize::new(0));
         let max_bytes = budget.bound(TAKE_BYTES);
@@ -42,7 +43,9 @@ impl Queues {
             let name = names.get(&run[0].topic);
             async move {
                 if run[0].is_scan() {
-                    return Box::pin(self.scan(queue, name?, run[0])).await.ok();
+                    let (found, retained_from, tails) =
+                        Box::pin(self.scan(queue, name?, run[0])).await.ok()?;
+                    return Some((found, retained_from, Vec::new(), tails));
                 }
                 // Each run returns a message, however large. The queue offers the others again in a second.
                 let most = if budget.is_counted() {
@@ -58,7 +61,7 @@ impl Queues {
                     look.2.iter().map(|it| it.record.size()).sum(),
                     Ordering::Relaxed,
                 );
-                Some(look)
+                Some((look.0, look.1, look.2, Vec::new()))
             }
         });
         let looks: Vec<_> = looks.collect();
@@ -67,13 +70,18 @@ impl Queues {
             .collect()
             .await;
         let (mut found, mut retained_from, mut records) = (Vec::new(), Vec::new(), Records::new());
+        let mut key_tails = Vec::new();
         for (look, run) in looks.into_iter().zip(runs) {
             let count = found.len() + run.len();
             retained_from.resize(count, look.as_ref().map_or(Offset::ZERO, |look| look.1));
-            let Some((all, _, stored)) = look else {
+            let Some((all, _, stored, tails)) = look else {
                 found.resize(count, None);
                 continue;
             };
+            if !tails.is_empty() {
+                key_tails.resize(found.len(), Vec::new());
+                key_tails.push(tails);
+            }
             records.extend(
                 stored
                     .into_iter()
@@ -84,7 +92,7 @@ impl Queues {
                 _ => found.extend(run.iter().map(|read| Some(part_of(&all, read)))),
             }
         }
-        (found, retained_from, records)
+        (found, retained_from, key_tails, records)
     }
 
     /// Reads the keys and due times of the next records.
@@ -93,14 +101,19 @@ impl Queues {
         queue: &GroupName,
         topic: &TopicName,
         read: Read,
-    ) -> Result<(Found, Offset, Vec<StoredRecord>), FetchError> {
+    ) -> Result<(Found, Offset, Vec<u64>), FetchError> {
         // A new leader may not know yet that the last tombstone is committed.
         let confirmed = self.reader.resolve(topic, read.partition, From::Latest);
         self.reader
             .while_led(topic, read.partition, confirmed)
             .await?;
-        let (found, retained_from, _) = self.look_at(queue, topic, &[read], READ_BYTES).await?;
-        Ok((found, retained_from, Vec::new()))
+        let (found, retained_from, records) =
+            self.look_at(queue, topic, &[read], READ_BYTES).await?;
+        let tail = |key: &[u8]| (u128::from_le_bytes(hash_key(key)) >> 64) as u64;
+        let tails = records
+            .iter()
+            .map(|it| it.record.key.as_deref().map_or(0, tail));
+        Ok((found, retained_from, tails.collect()))
     }
 
     /// Reads a run. For a single read it returns `count` messages, from beyond it if the log is compacted. Also returns the

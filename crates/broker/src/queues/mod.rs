@@ -6,11 +6,13 @@ pub(super) mod chosen_letters;
 mod dead_letter_list;
 mod dead_letter_topic;
 pub(super) mod dead_letters;
+pub(super) mod exits;
 pub(super) mod feed;
 pub(super) mod foreign_copies;
 mod full;
 pub(super) mod health;
 pub(super) mod latest;
+mod letter_copy;
 mod look;
 pub(super) mod messages;
 pub(super) mod read_cache;
@@ -92,13 +94,13 @@ question!(Configure, "/queue/configure", bool, |asked, desk| {
     }
     let queue = find(desk, &asked.queue)?;
     if asked.latest_per_key == Some(!queue.is_latest_per_key()) {
-        return Err(refuse_latest(
+        return Err(refuse(
+            "latest_per_key",
             "cannot be changed after the queue is created",
         ));
     }
     if !asked.only_make {
-        let changes = queue.configure(asked.settings, &topics, &asked.starts, now)?;
-        keep(desk, asked.queue, changes, true);
+        exits::reconfigure(desk, asked.queue, asked.settings, &asked.starts)?;
     }
     Ok(false)
 });
@@ -108,18 +110,16 @@ question!(Configure, "/queue/configure", bool, |asked, desk| {
 pub(super) struct SwapSettings(GroupName, Settings, Settings);
 
 question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
-    let (topics, now) = (desk.topics.clone(), desk.now);
     let queue = find(desk, &asked.0)?;
     if *queue.settings() != asked.1 {
         return Ok(false);
     }
-    let changes = queue.configure(asked.2, &topics, &[], now)?;
-    keep(desk, asked.0, changes, true);
+    exits::reconfigure(desk, asked.0, asked.2, &[])?;
     Ok(true)
 });
 
-fn refuse_latest(why: &str) -> Denial {
-    let (setting, why) = ("latest_per_key".into(), why.into());
+fn refuse(setting: &'static str, why: &str) -> Denial {
+    let (setting, why) = (setting.into(), why.into());
     Denial::Queue(InvalidSettings { setting, why }.into())
 }
 
@@ -175,22 +175,28 @@ pub(super) struct Take {
     /// For each read, the offset from which missing records were removed by compaction, and not lost.
     #[serde(default)]
     retained_from: Vec<Offset>,
+    /// For each scan, the second half of each message's key hash. Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    key_tails: Vec<Vec<u64>>,
     pub(super) lock_ms: Option<u32>,
 }
 
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
-    // B3: the tokens that would come next may have been issued after a restored backup was taken.
+    let (mut found, may_salt) = (asked.found, latest::SALT_LEVEL <= desk.level);
     let queue = find(desk, &asked.queue)?;
-    if queue.raise_generation(restored_at) {
+    let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
+    // B3: the tokens that would come next may have been issued after a restored backup was taken.
+    if queue.raise_generation(restored_at) || is_salted {
         let whole = Held::Queue(Box::new(queue.clone()));
         desk.put(Subject::Group(asked.queue.clone()), whole);
     }
     let queue = find(desk, &asked.queue)?;
     let had = queue.has_messages(now, wall);
+    queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
     let (mut leases, changes) = queue.acquire_over_gaps(
         &asked.reservation,
-        &asked.found,
+        &found,
         &asked.retained_from,
         asked.lock_ms,
         now,
@@ -256,34 +262,6 @@ impl Acknowledge {
     }
 }
 
-/// The queue begins anew at these places.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct ResetQueue {
-    pub(super) queue: GroupName,
-    pub(super) positions: Vec<Position>,
-}
-
-/// The logs of partitions of a queue end there now.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct CutQueue {
-    pub(super) queue: GroupName,
-    pub(super) positions: Vec<Position>,
-}
-
-question!(CutQueue, "/queue/cut", (), |asked, desk| {
-    let now = desk.now;
-    let changes = find(desk, &asked.queue)?.cut(asked.positions, now);
-    keep(desk, asked.queue, changes, true);
-    Ok(())
-});
-
-question!(ResetQueue, "/queue/reset", (), |asked, desk| {
-    let now = desk.now;
-    let changes = find(desk, &asked.queue)?.reset(asked.positions, now)?;
-    keep(desk, asked.queue, changes, true);
-    Ok(())
-});
-
 /// How the queue is.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct DescribeQueue(pub(super) GroupName);
@@ -316,16 +294,6 @@ question!(
         Ok(queues.collect())
     }
 );
-
-/// The queue goes.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct DeleteQueue(pub(super) GroupName);
-
-question!(DeleteQueue, "/queue/delete", (), |asked, desk| {
-    find(desk, &asked.0)?;
-    desk.remove(Subject::Group(asked.0));
-    Ok(())
-});
 
 /// Where a queue stands in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -410,7 +378,8 @@ impl Queues {
     ) -> Result<bool, GroupError> {
         if latest_per_key == Some(true) && self.node.latest_catalog().await.level() < latest::LEVEL
         {
-            return Err(GroupError::Denied(refuse_latest(
+            return Err(GroupError::Denied(refuse(
+                "latest_per_key",
                 "needs cluster level 4: run `pilgrimage cluster finalize`",
             )));
         }
@@ -434,8 +403,7 @@ impl Queues {
         expected: Settings,
         new: Settings,
     ) -> Result<bool, GroupError> {
-        self.coordinators
-            .consult(queue, SwapSettings(queue.clone(), expected, new))
+        self.after_letters(queue, SwapSettings(queue.clone(), expected, new))
             .await
     }
 
@@ -484,7 +452,7 @@ impl Queues {
             only_make,
             latest_per_key,
         };
-        self.coordinators.consult(queue, configure).await
+        Box::pin(self.apply_settings(configure)).await
     }
 
     /// What the coordinator of a queue knows about it.
@@ -529,14 +497,5 @@ impl Queues {
             settings,
             partitions: backlog.partitions,
         })
-    }
-
-    /// Forgets a queue.
-    pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        self.note_full(queue, false);
-        Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
-        self.coordinators
-            .consult(queue, DeleteQueue(queue.clone()))
-            .await
     }
 }

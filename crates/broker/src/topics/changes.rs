@@ -234,9 +234,15 @@ impl Topics {
         }
     }
 
-    /// Deletes a topic and all its records.
+    /// Deletes a topic and all its records, once its queues have copied their dead letters.
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), TopicError> {
+        self.delete_topic_with(name, false).await
+    }
+
+    /// As [`delete_topic`](Self::delete_topic). With `force`, it does not wait for letters.
+    pub async fn delete_topic_with(&self, name: &TopicName, force: bool) -> Result<(), TopicError> {
         let topic = self.node.existing_topic(name).await?;
+        Box::pin(self.release_queues(name, topic.entry.id, force)).await?;
         let delete = Command::DeleteTopic {
             name: name.clone(),
             id: topic.entry.id,

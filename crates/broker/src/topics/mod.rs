@@ -2,6 +2,7 @@
 
 mod changes;
 mod health;
+pub(crate) mod letters;
 mod sqs;
 
 pub use sqs::{SqsEntry, SqsStore};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::coordinators::Coordinators;
+use pilgrimage_core::queue::Extent;
 use pilgrimage_core::types::{
     CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
     TopicConfig, TopicId, TopicName, TopicSettings,
@@ -368,6 +370,8 @@ impl Topics {
         before: Offset,
     ) -> Result<Offset, TopicError> {
         let found = self.node.existing_topic(topic).await?;
+        let extent = Extent::Offsets(found.entry.id, partition, 0..before.0);
+        Box::pin(self.await_letters(found.entry.id, extent)).await?;
         let trimmed = self.node.at_leader(
             &found,
             partition,

@@ -3,6 +3,7 @@
 pub(super) mod batching;
 mod client_batches;
 pub(super) mod conditional;
+mod each_once;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;

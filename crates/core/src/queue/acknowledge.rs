@@ -196,8 +196,7 @@ impl Queue {
         letters.take(max).collect()
     }
 
-    /// Takes in that the copies of these dead messages are in the dead-letter topic, or that there
-    /// is nothing left to copy.
+    /// Takes in that the copies of these dead messages are in the dead-letter topic.
     pub fn buried(&mut self, letters: &[Token], now: u64) -> Vec<Change> {
         let mut draft = Draft::default();
         for token in letters {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::agenda::{Bench, Look, Reserved};
+use super::latest::TOMBSTONE;
 use super::share::{Entry, Stage};
 use super::{Change, Queue, Ranges, Refusal, Slot, Step, Token};
 use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
@@ -126,7 +127,7 @@ impl Queue {
     }
 
     /// As [`acquire`](Self::acquire). `retained_from` has an offset for each read: what is missing from there on
-    /// was removed by compaction, and is finished without counting as expired.
+    /// was removed by compaction, and counts as skipped instead of expired.
     #[doc(hidden)]
     pub fn acquire_over_gaps(
         &mut self,
@@ -178,10 +179,22 @@ impl Queue {
             } else {
                 bench.choose_new(&mut look, found, room, pieces, wall)
             };
+            if let Some(finished) = steps.get(&Step::Accepted) {
+                // A tombstone is finished too, but was never a message.
+                let tombstones = found
+                    .messages
+                    .iter()
+                    .filter(|it| it.deliver_at == TOMBSTONE);
+                let tombstones = tombstones
+                    .filter(|it| finished.contains(it.offset.0))
+                    .count() as u64;
+                bench.agenda.exits.replaced += finished.len() - tombstones;
+                bench.agenda.exits.skipped += tombstones;
+            }
             if let (Some(from), Some(expired)) = (retained_from, steps.get_mut(&Step::Expired)) {
                 let mut compacted = expired.clone();
                 compacted.remove(0..from.0);
-                expired.remove(from.0..u64::MAX);
+                bench.agenda.exits.skipped += expired.remove(from.0..u64::MAX);
                 let accepted = steps.entry(Step::Accepted).or_default();
                 compacted
                     .iter()

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::latest::REDRIVEN;
 use super::share::{Dying, End, Entry, Live, Share, Stage};
-use super::{Cause, Reservation, Settings, Slot, Step};
+use super::{Cause, Exits, Reservation, Settings, Slot, Step};
 use crate::types::Timestamp;
 
 /// The volatile part of a queue that spans its partitions. Follows from the durable part, but for
@@ -53,6 +53,12 @@ pub(super) struct Agenda {
     pub(super) doubts_at: Option<u64>,
     /// When somebody last wanted messages.
     pub(super) wanted: u64,
+    /// The exits that are not stored yet. A replay cannot tell them from acceptances.
+    pub(super) exits: Exits,
+    /// Until when messages do not die of an expired lock.
+    pub(super) defers_until: u64,
+    /// Why dead letters could not be copied.
+    pub(super) copy_error: Option<String>,
     /// The clocks when they were last read.
     pub(super) now: u64,
     pub(super) wall: Timestamp,
@@ -141,7 +147,8 @@ impl Bench<'_> {
         for offset in offsets {
             match step {
                 Step::Released | Step::Paused(..) if self.share.replaced.contains(&offset) => {
-                    self.end(offset, End::Dead)
+                    self.agenda.exits.replaced += 1;
+                    self.end(offset, End::Dead);
                 }
                 Step::Kept(at, key) => {
                     if self.latest_per_key && *key != 0 {
@@ -214,6 +221,7 @@ impl Bench<'_> {
             return;
         };
         if self.settings.dead_letter.is_none() {
+            self.agenda.exits.dropped += 1;
             return self.share.bury(offset, attempt);
         }
         let dying = Dying {

@@ -90,6 +90,7 @@ impl Queue {
         offsets.insert(offset..offset + 1);
         let change = Change::Moved(vec![(slot, vec![(Step::Accepted, offsets)])]);
         self.apply(&change, now);
+        self.agenda.exits.cancelled += 1;
         Ok((outcome, vec![change]))
     }
 

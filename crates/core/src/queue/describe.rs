@@ -110,20 +110,22 @@ impl Queue {
         standings.collect()
     }
 
-    /// From where on it needs the messages of its partitions: those before are finished. Nothing, if they
-    /// may go all the same, or nobody has wanted any for a week: a queue that is forgotten must not fill
-    /// the disk.
+    /// The offsets from which retention must keep the records. Without `keep_unfinished`, or after a week without
+    /// a consumer, those are only the uncopied letters: a forgotten queue must not fill the disk.
     pub fn needed(&self, now: u64) -> Vec<Position> {
-        if !self.settings.keep_unfinished || self.agenda.wanted + FORGOTTEN_MS < now {
-            return Vec::new();
-        }
+        let keeps_all = self.settings.keep_unfinished && now <= self.agenda.wanted + FORGOTTEN_MS;
         let topics = self.topics.values();
         let shares = topics.flat_map(|topic| {
             let shares = (0..).zip(&topic.shares);
-            shares.map(|(partition, share)| Position {
-                topic: topic.id,
-                partition: Partition(partition),
-                offset: Offset(share.done()),
+            shares.filter_map(move |(partition, share)| {
+                Some(Position {
+                    topic: topic.id,
+                    partition: Partition(partition),
+                    offset: Offset(match keeps_all {
+                        true => share.done(),
+                        false => *share.dying.keys().next()?,
+                    }),
+                })
             })
         });
         shares.collect()

@@ -16,7 +16,7 @@ use crate::types::{Offset, Timestamp, limits};
 
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
-const TOMBSTONE: Option<Timestamp> = Some(Timestamp(-1));
+pub(super) const TOMBSTONE: Option<Timestamp> = Some(Timestamp(-1));
 pub(super) const REDRIVEN: Option<Timestamp> = Some(Timestamp(-2));
 const REPLACING: Option<Timestamp> = Some(Timestamp(-3));
 
@@ -181,7 +181,7 @@ impl Share {
     }
 
     /// The latest unfinished message of each key. Built on first use, because a replay needs it before `resume`.
-    fn latest(&mut self) -> &mut BTreeMap<u64, u64> {
+    pub(super) fn latest(&mut self) -> &mut BTreeMap<u64, u64> {
         self.live.latest.get_or_insert_with(|| {
             let open = self
                 .open
@@ -311,7 +311,10 @@ impl Bench<'_> {
                 // Sets its timer again, in case its lock has expired already.
                 self.change(older, |_| {});
             }
-            _ => self.end(older, End::Dead),
+            _ => {
+                self.agenda.exits.replaced += 1;
+                self.end(older, End::Dead);
+            }
         }
     }
 }

@@ -17,17 +17,20 @@ mod agenda;
 mod cancel;
 mod change;
 mod describe;
+mod exits;
 mod idle;
 mod latest;
 mod obstacles;
 mod prepared;
 mod reserve;
+mod salt;
 mod settings;
 mod share;
 mod state;
 #[cfg(test)]
 mod tests;
 mod token;
+mod uncopied;
 
 pub use crate::types::Ranges;
 pub use acknowledge::{Action, DeadLetter, LockLost};
@@ -35,10 +38,12 @@ pub use acquire::{Candidate, Found, Lease, Read, Reservation};
 pub use cancel::{Cancellation, Outlook};
 pub use change::{Cause, Change, Step};
 pub use describe::{Counts, Standing};
+pub use exits::Exits;
 pub use prepared::{Prepared, Undecided};
 pub use settings::Settings;
 pub use state::Queue;
 pub use token::{InvalidToken, Slot, Token};
+pub use uncopied::{Extent, Uncopied};
 
 use serde::{Deserialize, Serialize};
 

@@ -53,6 +53,14 @@ impl Prepared {
         reasons.sum()
     }
 
+    /// The offsets in a partition that die if the transaction commits.
+    pub(super) fn deaths(&self, slot: Slot) -> impl Iterator<Item = u64> {
+        let here = self.moves.iter().filter(move |(other, _)| *other == slot);
+        let steps = here.flat_map(|(_, steps)| steps);
+        let deaths = steps.filter(|(step, _)| matches!(step, Step::Died(_)));
+        deaths.flat_map(|(_, offsets)| offsets.iter().flat_map(Clone::clone))
+    }
+
     /// That partition has begun anew.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.moves.retain(|(other, _)| *other != slot);

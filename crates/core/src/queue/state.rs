@@ -9,7 +9,7 @@ use super::agenda::{Agenda, Bench};
 use super::change::Moves;
 use super::prepared::DECIDED_MS;
 use super::share::{Share, Stage};
-use super::{Cause, Change, Position, Prepared, Refusal, Settings, Slot, Step};
+use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
 use crate::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName, limits};
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
@@ -30,6 +30,12 @@ pub struct Queue {
     /// Whether a newer record replaces its key's message. Fixed when the queue is created.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) latest_per_key: bool,
+    /// From cluster level 5.
+    #[serde(default, skip_serializing_if = "Exits::is_empty")]
+    pub(super) exits: Exits,
+    /// The secret in the key hashes of `latest_per_key`. From cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) salt: Option<[u8; 16]>,
     #[serde(skip)]
     pub(super) agenda: Agenda,
 }
@@ -63,6 +69,8 @@ impl Queue {
             next_topic: 0,
             prepared: BTreeMap::new(),
             latest_per_key: false,
+            exits: Exits::default(),
+            salt: None,
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -215,7 +223,7 @@ impl Queue {
                 self.add(*id, starts);
                 return;
             }
-            Change::Unfollowed(id) => self.topics.retain(|_, topic| topic.id != *id),
+            Change::Unfollowed(id) => self.unfollow(*id),
             Change::Reset(positions) => {
                 self.generation += 1;
                 for position in positions {
@@ -227,6 +235,7 @@ impl Queue {
                         for prepared in self.prepared.values_mut() {
                             prepared.forget(slot);
                         }
+                        self.agenda.exits.purged += share.unfinished(0..position.offset.0);
                         let mut anew = Share::new(generation, position.offset.0);
                         anew.live.end = share.live.end;
                         (anew.dead, anew.expired) = (share.dead, share.expired);
@@ -294,6 +303,7 @@ impl Queue {
     /// with their full length. Only of pauses that consumers chose is it known how much is left.
     pub fn resume(&mut self, now: u64, wall: Timestamp) {
         self.agenda.wanted = now;
+        self.agenda.exits = Exits::default();
         let due = now.saturating_add(DECIDED_MS);
         self.agenda.undecided = self.prepared.keys().map(|id| (*id, due)).collect();
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
@@ -323,6 +333,9 @@ impl Queue {
     /// What time has brought about: messages whose last delivery is over die.
     pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         self.pass(now, wall);
+        if self.defers_deaths(now) {
+            return Vec::new();
+        }
         let mut draft = Draft::default();
         for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
             let step = match self
@@ -332,6 +345,7 @@ impl Queue {
                 true => Step::Accepted,
                 false => Step::Died(Cause::MaxDeliveries),
             };
+            self.agenda.exits.replaced += u64::from(step == Step::Accepted);
             draft.extend([(slot, step, offset)]);
         }
         self.take(&mut draft, now).into_iter().collect()
@@ -342,7 +356,7 @@ impl Queue {
     pub fn next_tick(&self) -> Option<u64> {
         let agenda = &self.agenda;
         if !agenda.exhausted.is_empty() {
-            return Some(agenda.now);
+            return Some(agenda.now.max(agenda.defers_until));
         }
         let timer = agenda.timers.first().map(|(due, ..)| *due);
         let scheduled = agenda.scheduled.first().map(|(due, ..)| *due);
@@ -475,10 +489,11 @@ impl Queue {
         self.forget_ends();
     }
 
-    /// There is no dead-letter topic any more for which they could wait.
+    /// Coordinators [drain](Self::drain) a queue first, so only the logs of older versions have letters to drop.
     fn drop_dying(&mut self) {
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
             for (offset, dying) in std::mem::take(&mut share.dying) {
+                self.agenda.exits.dropped += 1;
                 share.bury(offset, dying.attempt);
             }
         }
@@ -492,6 +507,7 @@ impl Queue {
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
             wanted: self.agenda.wanted,
+            exits: self.agenda.exits,
             now: self.agenda.now,
             wall: self.agenda.wall,
             ..Agenda::default()

@@ -9,7 +9,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::settings::Settings;
 use crate::error::ApiError;
-use crate::extract::{Params, PathPartition, Topic, page_limit};
+use crate::extract::{DeleteParams, Params, PathPartition, Topic, page_limit};
 use pilgrimage_api::v1::{
     self, CleanupSettings, PartitionDetailsFields, PartitionDetailsList,
     PartitionDetailsListFields, PartitionInfo, PartitionList, PartitionTiersFields, Problem,
@@ -214,7 +214,7 @@ pub(crate) async fn patch_topic(
 
 /// Deletes a topic and all its records.
 #[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "Topics",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), DeleteParams),
     responses(
         (status = 204, description = "The topic is deleted"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -222,8 +222,9 @@ pub(crate) async fn patch_topic(
 pub(crate) async fn delete_topic(
     app: AdmittedApp,
     Topic(name): Topic,
+    Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, ApiError> {
-    app.topics.delete_topic(&name).await?;
+    app.topics.delete_topic_with(&name, params.force).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -22,12 +22,15 @@ use crate::codec::decoded::{DecodeParams, decoded_list};
 use crate::codec::settings;
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
-use crate::extract::{Group, Json, OptionalJson, Params, duration, json_body, wait, within};
+use crate::extract::{
+    DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
+};
 use crate::schemas::ValuesHeader;
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
-    QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueList, QueuePartition,
-    QueuePatch, QueueSettings, QueueSummary, RedriveRequest, Redriven, ResetRequest, ResetResult,
+    QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields, QueueList,
+    QueuePartition, QueuePatch, QueueSettings, QueueSummary, RedriveRequest, Redriven,
+    ResetRequest, ResetResult,
 };
 use pilgrimage_broker::{
     Acquire, Authenticated, GroupError, ListedQueue, Message, QueueDescription, TopicError,
@@ -137,7 +140,7 @@ fn counts(at: &pilgrimage_broker::QueuePartition) -> QueueCounts {
     let counts = &at.standing.counts;
     QueueCounts {
         ready: at.unseen() + counts.waiting,
-        in_flight: counts.in_flight,
+        in_flight: counts.in_flight + counts.dying,
         delayed: counts.delayed,
         dead: counts.dead,
         expired: counts.expired,
@@ -159,12 +162,31 @@ pub(crate) fn counts_of(queue: &ListedQueue) -> QueueCounts {
 }
 
 async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, ApiError> {
-    let queue = wire(name, &app.queues.describe_queue(name).await?);
+    let described = app.queues.describe_queue(name).await?;
+    let queue = wire(name, &described);
+    let (exits, uncopied) = app.queues.exits(name).await?.unzip();
+    let exits = exits.map(|it| QueueExitsFields {
+        dead_lettered: (queue.counts.dead + it.dead).saturating_sub(it.dropped),
+        dropped: it.dropped,
+        cancelled: it.cancelled,
+        replaced: it.replaced,
+        skipped: it.skipped,
+        expired: queue.counts.expired + it.expired,
+        purged: it.purged,
+        detached: it.detached,
+    });
     let (latest_per_key, warning) = app.queues.queue_details(name).await?;
     Ok(QueueDetailsFields {
         queue,
         latest_per_key,
         warning,
+        dying: described
+            .partitions
+            .iter()
+            .map(|at| at.standing.counts.dying)
+            .sum(),
+        dead_letter_error: uncopied.and_then(|it| it.error),
+        exits: exits.map(Into::into),
     }
     .into())
 }
@@ -239,7 +261,7 @@ pub(crate) async fn list_queues(
 
 /// Deletes a queue. Its topics and their messages are kept.
 #[utoipa::path(delete, path = "/v1/queues/{group}", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue")),
+    params(("group" = String, Path, description = "Name of the queue"), DeleteParams),
     responses(
         (status = 204, description = "The queue is deleted"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -247,8 +269,9 @@ pub(crate) async fn list_queues(
 pub(crate) async fn delete_queue(
     app: AdmittedApp,
     Group(queue): Group,
+    Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, ApiError> {
-    app.queues.delete_queue(&queue).await?;
+    app.queues.delete_queue_with(&queue, params.force).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

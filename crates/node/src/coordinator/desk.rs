@@ -28,6 +28,9 @@ pub struct Desk<'a> {
     pub wall: Timestamp,
     /// When a backup was last restored, in milliseconds since 1970; 0 if never.
     pub restored_at: u64,
+    /// The cluster level.
+    #[doc(hidden)]
+    pub level: u32,
 }
 
 impl Desk<'_> {

@@ -222,6 +222,7 @@ impl Fold {
                 match logged {
                     Logged::Entry(entry) => self.apply(subject, entry, record.offset, now),
                     Logged::Details(details) => self.apply_details(subject, &details),
+                    Logged::Exits(record) => self.apply_exits(subject, &record),
                     Logged::Pending(record) => self.apply_pending(subject, &record),
                 }
             }

@@ -6,6 +6,7 @@ use super::Subject;
 use super::fold::{self, Entry, Fold, Held};
 use pilgrimage_core::group::PendingChange;
 use pilgrimage_core::group::classic::{CommitDetails, apply_details};
+use pilgrimage_core::queue::Exits;
 use pilgrimage_core::record::{Record, RecordRef};
 
 /// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
@@ -16,6 +17,13 @@ pub(super) enum Logged {
     Details(Details),
     /// From cluster level 4.
     Pending(PendingOffsets),
+    /// From cluster level 5.
+    Exits(QueueExits),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct QueueExits {
+    queue_exits: Exits,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +39,7 @@ pub(super) struct PendingOffsets {
 /// How the JSON of [`Details`] starts, and that of no [`Entry`].
 const DETAILS_PREFIX: &[u8] = b"{\"commit_details\":";
 const PENDING_PREFIX: &[u8] = b"{\"pending_offsets\":";
+const EXITS_PREFIX: &[u8] = b"{\"queue_exits\":";
 /// Roughly the bytes of one partition's details, without the metadata.
 const DETAIL_BYTES: usize = 80;
 
@@ -45,6 +54,7 @@ impl Logged {
     pub(super) fn weight(&self) -> usize {
         let commits = match self {
             Self::Entry(entry) => return entry.weight(),
+            Self::Exits(_) => return 0,
             Self::Details(details) => &details.commit_details,
             Self::Pending(record) => match &record.pending_offsets {
                 PendingChange::Added(added) => &added.offsets,
@@ -61,6 +71,7 @@ impl Logged {
         match self {
             Self::Entry(entry) => fold::record(subject, entry),
             Self::Details(details) => fold::record(subject, details),
+            Self::Exits(record) => fold::record(subject, record),
             Self::Pending(record) => fold::record(subject, record),
         }
     }
@@ -75,12 +86,48 @@ pub(super) fn parse(record: &RecordRef<'_>) -> Result<(Subject, Logged), String>
         false if value.starts_with(PENDING_PREFIX) => {
             serde_json::from_slice(value).map(Logged::Pending)
         }
+        false if value.starts_with(EXITS_PREFIX) => {
+            serde_json::from_slice(value).map(Logged::Exits)
+        }
         false => serde_json::from_slice(value).map(Logged::Entry),
     };
     Ok((subject, logged.map_err(|error| error.to_string())?))
 }
 
 impl Fold {
+    /// Adds the new totals of each queue to the last of these requests that changed it, so that both are committed
+    /// together.
+    pub(super) fn add_exits(&mut self, requests: &mut [Vec<(Subject, Logged)>], level: u32) {
+        if level < Exits::LEVEL {
+            return;
+        }
+        for entries in requests.iter_mut().rev() {
+            let mut added = Vec::new();
+            for (subject, _) in entries.iter() {
+                let Some(Held::Queue(queue)) = self.held(subject) else {
+                    continue;
+                };
+                let queue_exits = queue.exits();
+                let (before, dropped) = (queue.store_exits(queue_exits), queue_exits.dropped);
+                // Only when the number has doubled, so that a failing consumer cannot flood the log.
+                if before.dropped.checked_ilog2() != dropped.checked_ilog2() {
+                    tracing::warn!(%subject, dropped, "dead messages were dropped without a letter");
+                }
+                if before != queue_exits {
+                    added.push((subject.clone(), Logged::Exits(QueueExits { queue_exits })));
+                }
+            }
+            entries.append(&mut added);
+        }
+    }
+
+    pub(super) fn apply_exits(&mut self, subject: Subject, record: &QueueExits) {
+        if let Some(Held::Queue(queue)) = self.held(&subject) {
+            queue.store_exits(record.queue_exits);
+        }
+        self.changed.insert(subject);
+    }
+
     pub(super) fn apply_pending(&mut self, subject: Subject, record: &PendingOffsets) {
         if let Some(Held::Group(group)) = self.held(&subject) {
             group.apply_pending(&record.pending_offsets);

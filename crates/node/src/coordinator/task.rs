@@ -362,6 +362,7 @@ impl Owner {
                 self.notes.take(&mut fold, log, end, topics).await;
             }
             if flight.is_none() && !gathered.entries.is_empty() {
+                fold.add_exits(&mut gathered.entries, self.views.borrow().catalog.level());
                 let changed = gathered.entries.iter().flatten();
                 let changed = changed.map(|(subject, _)| subject.clone());
                 fold.changed.extend(changed);
@@ -508,6 +509,7 @@ impl Owner {
             now: self.now(),
             wall: self.clock.now(),
             restored_at: self.restored_at,
+            level: self.views.borrow().catalog.level(),
             unclean_epoch: self.unclean_epoch,
             view: self.views.borrow().clone(),
         }

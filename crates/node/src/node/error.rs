@@ -9,6 +9,7 @@ use super::routing::RouteError;
 use crate::partition::{self, MaintainError};
 use pilgrimage_cluster::SecretError;
 use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::queue::Uncopied;
 use pilgrimage_core::types::{
     Code, InvalidName, InvalidSettings, Offset, Partition, TopicName, TopicPartition,
 };
@@ -159,6 +160,7 @@ impl TopicError {
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Exists(_) => Code::TopicExists,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
+            Self::Settings(it) if Uncopied::is_cause_of(it) => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,
             Self::LimitReached(_) => Code::LimitReached,
             Self::BeyondEnd { .. } => Code::OffsetOutOfRange,

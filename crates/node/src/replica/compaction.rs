@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,10 @@ const KEPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 /// Attempts of a run that is interrupted or meets corrupt records.
 const ATTEMPTS: usize = 3;
+
+/// Finds the offset from which a partition has dead letters that queues have yet to copy. None if that is unknown.
+pub type FirstUncopied =
+    Box<dyn Fn(PartitionKey) -> BoxFuture<'static, Option<Offset>> + Send + Sync>;
 
 /// Requests a replica's horizon.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -87,6 +91,11 @@ async fn schedule(replicas: &Replicas) {
 }
 
 impl Replicas {
+    /// Has compaction spare the records of uncopied dead letters.
+    pub fn spare_letters(&self, lookup: FirstUncopied) {
+        self.first_uncopied.get_or_init(|| lookup);
+    }
+
     /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
     pub async fn compact_now(
         &self,
@@ -197,11 +206,20 @@ impl Replicas {
             (_, None) => Timestamp(i64::MIN),
         };
         let appended_until = aged(settings.min_compaction_lag_ms);
-        let compaction = partition
+        let mut compaction = partition
             .with_log(move |log| log.compaction(cutoff))
             .await?;
         if !is_requested && !compaction.is_due(appended_until, self.node.now()) {
             return Ok(Ok(()));
+        }
+        let lookup = self
+            .first_uncopied
+            .get()
+            .map(|it| it(PartitionKey::of(partition)));
+        match OptionFuture::from(lookup).await.flatten() {
+            Some(first) => compaction.stop_before(first),
+            None if is_requested => {}
+            None => return Ok(Ok(())),
         }
         // Only now: a copy that starts later includes all that this run looks at.
         let deadline = Instant::now() + KEPT_TIMEOUT;

@@ -18,6 +18,7 @@ mod seeding;
 pub mod testing;
 
 pub use compaction::CompactReplica;
+pub use compaction::FirstUncopied;
 pub use compaction::GetHorizon;
 pub(crate) use log_dirs::{log_options, segment_ms};
 pub use log_ends::AskExtent;
@@ -31,7 +32,7 @@ pub use scrub::Compare;
 pub use scrub::CompareRecords;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -67,6 +68,7 @@ pub struct Replicas {
     /// Whether producers wait for followers of partitions that are led here.
     live: Live,
     retention_floor: watch::Sender<Known>,
+    first_uncopied: OnceLock<FirstUncopied>,
     /// The one permit for compaction and recompression.
     compressors: Arc<Semaphore>,
 }
@@ -113,6 +115,7 @@ impl Replicas {
             copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
             live: Live::default(),
             retention_floor: watch::Sender::default(),
+            first_uncopied: OnceLock::new(),
             compressors: Arc::new(Semaphore::new(1)),
         });
         let storage = &node.options().storage;

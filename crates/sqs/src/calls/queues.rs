@@ -264,7 +264,7 @@ impl Call<'_> {
                         let counts = at.standing.counts;
                         [
                             ready + at.unseen() + counts.waiting,
-                            in_flight + counts.in_flight,
+                            in_flight + counts.in_flight + counts.dying,
                             delayed + counts.delayed,
                         ]
                     });
@@ -326,7 +326,8 @@ impl Call<'_> {
         reply(Done {})
     }
 
-    /// The topic goes first: if it remained, a new queue would deliver its messages again.
+    /// The topic goes first: if it remained, a new queue would deliver its messages again. Its deletion waits for
+    /// uncopied dead letters.
     pub(super) async fn delete(&self, Queue { name, profile, .. }: &Queue) -> Result<Reply> {
         if profile.owns_topic {
             self.require(Operation::Delete, Resource::Topic(name.topic.clone()))

@@ -137,11 +137,11 @@ impl Call<'_> {
             let expired = messages.extract_if(.., |it| {
                 it.topic == queue.name.topic && Some(it.record.timestamp) < oldest
             });
-            let expired = Vec::from_iter(expired.map(|it| (it.token, Action::Accept)));
+            let expired = Vec::from_iter(expired.map(|it| it.token));
             if expired.is_empty() {
                 return Ok((messages, memory));
             }
-            queues.acknowledge(&queue.name.queue, expired).await?;
+            queues.expire(&queue.name.queue, expired).await?;
             if !messages.is_empty() || wait.max(SKIP_TIMEOUT) <= began.elapsed() {
                 return Ok((messages, memory));
             }

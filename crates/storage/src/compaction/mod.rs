@@ -146,6 +146,13 @@ impl Compaction {
         sealed.collect()
     }
 
+    /// Leaves the segment that holds `offset`, and all later ones, as they are.
+    pub fn stop_before(&mut self, offset: Offset) {
+        if let Some(sealed) = self.segments(offset..self.stable).first() {
+            self.stable = sealed.segment.base;
+        }
+    }
+
     /// Whether a background run is worth its I/O.
     pub fn is_due(&self, appended_until: Timestamp, now: Timestamp) -> bool {
         let state = self.state();

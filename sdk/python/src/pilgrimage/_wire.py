@@ -198,6 +198,19 @@ class QueuePartition(QueueCounts):
     done: int
 
 
+class QueueExits(TypedDict):
+    """Messages that left a queue without being accepted."""
+
+    dead_lettered: int
+    dropped: int
+    cancelled: int
+    replaced: int
+    skipped: int
+    expired: int
+    purged: int
+    detached: int
+
+
 class Queue(QueueSettings):
     """The settings of a queue, and its message counts in total and by partition."""
 
@@ -206,6 +219,9 @@ class Queue(QueueSettings):
     partitions: list[QueuePartition]
     latest_per_key: NotRequired[bool]
     warning: NotRequired[str | None]
+    dying: NotRequired[int]
+    dead_letter_error: NotRequired[str | None]
+    exits: NotRequired[QueueExits]
 
 
 class SubscriptionFilter(TypedDict, total=False):

@@ -38,7 +38,12 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
     broker
         .features
         .queues
-        .copy(&queue, &letters, &letter)
+        .copy(
+            &queue,
+            &letters,
+            std::slice::from_ref(&letter),
+            &mut Vec::new(),
+        )
         .await
         .unwrap();
     let first = broker.fetch(&letters, Partition(0), Offset(0), 1).await;
@@ -65,7 +70,12 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
     broker
         .features
         .queues
-        .copy(&queue, &letters, &letter)
+        .copy(
+            &queue,
+            &letters,
+            std::slice::from_ref(&letter),
+            &mut Vec::new(),
+        )
         .await
         .unwrap();
     let again = broker.fetch(&letters, Partition(0), Offset(0), 1).await;

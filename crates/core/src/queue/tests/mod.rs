@@ -4,6 +4,7 @@ mod acknowledging;
 mod acquiring;
 mod cancelling;
 mod due;
+mod exits;
 mod gaps;
 mod idle;
 mod keeping;

@@ -1,0 +1,282 @@
+//! The changes that take messages from a queue: each waits for uncopied letters, and is counted (PROTOCOL Q13, Q14).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::{Acknowledge, Configure, Queues, find, keep};
+use crate::GroupError;
+use crate::coordinators::error::Denial;
+use crate::coordinators::{Question, question};
+use crate::topics::letters::{CopyWait, drain};
+use pilgrimage_core::queue::{
+    Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
+};
+use pilgrimage_core::types::GroupName;
+use pilgrimage_node::coordinator::{Desk, Held, Subject};
+
+/// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
+const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+fn check_copied(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Result<(), Denial> {
+    let checked = drain(desk, name, extents).check(name);
+    checked.map_err(|refusal| Denial::Queue(refusal.into()))
+}
+
+/// Changes the settings of a queue, unless that would destroy letters.
+pub(super) fn reconfigure(
+    desk: &mut Desk<'_>,
+    name: GroupName,
+    settings: Settings,
+    starts: &[Position],
+) -> Result<(), Denial> {
+    let (topics, now) = (desk.topics.clone(), desk.now);
+    let current = find(desk, &name)?.settings();
+    let extents = if current.dead_letter.is_some() && settings.dead_letter.is_none() {
+        vec![Extent::All]
+    } else {
+        let removed = current.topics.difference(&settings.topics);
+        Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
+    };
+    check_copied(desk, &name, &extents)?;
+    let changes = find(desk, &name)?.configure(settings, &topics, starts, now)?;
+    keep(desk, name, changes, true);
+    Ok(())
+}
+
+/// Restarts partitions of a queue at these positions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ResetQueue {
+    queue: GroupName,
+    positions: Vec<Position>,
+}
+
+question!(ResetQueue, "/queue/reset", (), |asked, desk| {
+    // A reset keeps the letters before its positions.
+    let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
+    let (now, extents) = (desk.now, Vec::from_iter(asked.positions.iter().map(rest)));
+    check_copied(desk, &asked.queue, &extents)?;
+    let changes = find(desk, &asked.queue)?.reset(asked.positions, now)?;
+    keep(desk, asked.queue, changes, true);
+    Ok(())
+});
+
+/// Tells a queue that logs were truncated at these positions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CutQueue {
+    pub(crate) queue: GroupName,
+    pub(crate) positions: Vec<Position>,
+}
+
+question!(CutQueue, "/queue/cut", (), |asked, desk| {
+    let now = desk.now;
+    let queue = find(desk, &asked.queue)?;
+    queue.truncate(asked.positions, now);
+    let whole = Held::Queue(Box::new(queue.clone()));
+    desk.put(Subject::Group(asked.queue), whole);
+    desk.stir();
+    Ok(())
+});
+
+/// Deletes a queue that has no uncopied letters.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DeleteQueue(GroupName);
+
+question!(DeleteQueue, "/queue/delete", (), |asked, desk| {
+    check_copied(desk, &asked.0, &[Extent::All])?;
+    ForceDelete(asked.0).answer(desk)
+});
+
+/// Deletes any queue. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ForceDelete(GroupName);
+
+question!(ForceDelete, "/queue/force-delete", (), |asked, desk| {
+    let letters = find(desk, &asked.0)?.uncopied(&[Extent::All]).count;
+    if letters != 0 {
+        tracing::warn!(queue = %asked.0, letters, "deleting a queue with its uncopied dead letters");
+    }
+    desk.remove(Subject::Group(asked.0));
+    Ok(())
+});
+
+/// Acknowledges, unless the queue defers deaths. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TryAcknowledge(Acknowledge);
+
+question!(
+    TryAcknowledge,
+    "/queue/try-acknowledge",
+    Option<Vec<Result<(), LockLost>>>,
+    |asked, desk| {
+        let now = desk.now;
+        match find(desk, &asked.0.queue)?.defers_deaths(now) {
+            true => Ok(None),
+            false => asked.0.answer(desk).map(Some),
+        }
+    },
+    confirmed
+);
+
+/// Finishes delivered messages as expired. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Expire(GroupName, Vec<Token>);
+
+question!(Expire, "/queue/expire", (), |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
+    let changes = find(desk, &asked.0)?.expire(&asked.1, now, wall);
+    keep(desk, asked.0, changes, true);
+    Ok(())
+});
+
+/// From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadExits(GroupName);
+
+question!(
+    ReadExits,
+    "/queue/exits",
+    (Exits, Uncopied),
+    |asked, desk| {
+        let queue = find(desk, &asked.0)?;
+        Ok((queue.exits(), queue.uncopied(&[Extent::All])))
+    }
+);
+
+impl Queues {
+    fn has_exits(&self) -> bool {
+        Exits::LEVEL <= self.node.store().catalog().level()
+    }
+
+    /// Repeats a request while the coordinator refuses it for uncopied letters, and they get fewer.
+    pub(super) async fn after_letters<Q: Question>(
+        &self,
+        queue: &GroupName,
+        request: Q,
+    ) -> Result<Q::Answer, GroupError> {
+        let mut wait = CopyWait::new();
+        loop {
+            let error = match self.coordinators.consult(queue, request.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            if let GroupError::Denied(Denial::Queue(Refusal::Settings(refusal))) = &error
+                && wait.retries(refusal).await
+            {
+                continue;
+            }
+            return Err(error);
+        }
+    }
+
+    /// Creates or changes a queue, and returns whether it is new.
+    pub(super) async fn apply_settings(&self, request: Configure) -> Result<bool, GroupError> {
+        let queue = [request.queue.clone()];
+        if !request.only_make
+            && let Ok(current) = self.queue_settings(&queue[0]).await
+        {
+            for removed in &current.topics - &request.settings.topics {
+                Box::pin(self.topics.report_bounds(&removed, &queue)).await;
+            }
+        }
+        self.after_letters(&queue[0], request).await
+    }
+
+    /// Restarts partitions of a queue at these positions.
+    pub(crate) async fn reset(
+        &self,
+        queue: &GroupName,
+        positions: Vec<Position>,
+    ) -> Result<(), GroupError> {
+        let topics = BTreeSet::from_iter(positions.iter().map(|at| at.topic));
+        for topic in self.node.names(topics.into_iter()).into_values() {
+            Box::pin(
+                self.topics
+                    .report_bounds(&topic, std::slice::from_ref(queue)),
+            )
+            .await;
+        }
+        let request = ResetQueue {
+            queue: queue.clone(),
+            positions,
+        };
+        self.after_letters(queue, request).await
+    }
+
+    /// Deletes a queue once its dead letters are copied.
+    pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
+        self.delete_queue_with(queue, false).await
+    }
+
+    /// As [`delete_queue`](Self::delete_queue). With `force`, uncopied letters are deleted too.
+    pub async fn delete_queue_with(
+        &self,
+        queue: &GroupName,
+        force: bool,
+    ) -> Result<(), GroupError> {
+        let deleted = match force {
+            false => self.after_letters(queue, DeleteQueue(queue.clone())).await,
+            true if self.has_exits() => {
+                self.coordinators
+                    .consult(queue, ForceDelete(queue.clone()))
+                    .await
+            }
+            true => Err(GroupError::Denied(super::refuse(
+                "force",
+                "needs cluster level 5: run `pilgrimage cluster finalize`",
+            ))),
+        };
+        // A refused deletion must leave the SQS attributes, and a retry must remove what an earlier attempt left.
+        if matches!(
+            deleted,
+            Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_)))
+        ) {
+            self.note_full(queue, false);
+            Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
+        }
+        deleted
+    }
+
+    /// Sends an acknowledgement that may kill messages. It lets a change that waits for letters go first.
+    pub(super) async fn acknowledge_failures(
+        &self,
+        request: Acknowledge,
+    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+        let (queue, began) = (request.queue.clone(), Instant::now());
+        while self.has_exits() && began.elapsed() < DEFERRAL_TIMEOUT {
+            let attempt = TryAcknowledge(request.clone());
+            if let Some(results) = self.coordinators.consult(&queue, attempt).await? {
+                return Ok(results);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.coordinators.consult(&queue, request).await
+    }
+
+    /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
+    pub async fn expire(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
+        if self.has_exits() {
+            return self
+                .coordinators
+                .consult(queue, Expire(queue.clone(), tokens))
+                .await;
+        }
+        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
+        self.acknowledge(queue, accepted).await.map(drop)
+    }
+
+    /// How messages have left the queue, and its uncopied letters. None below level 5.
+    pub async fn exits(&self, queue: &GroupName) -> Result<Option<(Exits, Uncopied)>, GroupError> {
+        match self.has_exits() {
+            true => self
+                .coordinators
+                .consult(queue, ReadExits(queue.clone()))
+                .await
+                .map(Some),
+            false => Ok(None),
+        }
+    }
+}

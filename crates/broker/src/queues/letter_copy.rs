@@ -1,0 +1,257 @@
+//! Reads dead messages of one partition, and writes their letters in one append.
+
+use bytes::Bytes;
+
+use super::dead_letters::{CUT, DEAD_LETTER_HEADERS, is_ours_or_due};
+use super::{Queues, dead_letter_topic};
+use crate::{FetchError, GroupError, ProduceError};
+use pilgrimage_core::queue::{Cause, DeadLetter, Token};
+use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
+use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition, limits};
+
+/// Bytes after which no further message joins an append.
+const APPEND_BYTES: usize = 1024 * 1024;
+/// Bytes of one read from the source.
+const READ_BYTES: usize = 64 * 1024;
+/// What a letter leaves out if its message is gone, or must not be uploaded.
+const EVERYTHING: &str = "key, headers, value";
+
+/// A dead message, with its record unless the log has lost that.
+type Original<'a> = (&'a DeadLetter, Option<StoredRecord>);
+
+/// A letter that is ready to be written.
+struct Letter {
+    token: Token,
+    /// Its idempotency key, which names the message's last delivery.
+    key: String,
+    message: Option<Record>,
+    headers: Vec<(String, Bytes)>,
+}
+
+impl Letter {
+    fn new(queue: &GroupName, topic: &TopicName, (dead, stored): Original<'_>) -> Self {
+        let values = [
+            queue.to_string(),
+            topic.to_string(),
+            dead.partition.to_string(),
+            dead.offset.to_string(),
+            stored.as_ref().map_or(0, |it| it.timestamp.0).to_string(),
+            dead.attempt.to_string(),
+            match &dead.cause {
+                Cause::MaxDeliveries => "it was never accepted".to_owned(),
+                Cause::Rejected(reason) => reason.clone(),
+            },
+        ];
+        let names = DEAD_LETTER_HEADERS.map(str::to_owned).into_iter();
+        let message = stored.map(|StoredRecord { mut record, .. }| {
+            // Older versions accepted JSON that most readers cannot parse.
+            if record.check_with_any_headers(u32::MAX).is_err() {
+                record.format = Format::Binary;
+            }
+            // Its retention starts again, and it is no longer delayed.
+            record.timestamp = None;
+            record.headers.retain(|(name, _)| !is_ours_or_due(name));
+            record
+        });
+        let mut key = format!("{queue}/{}", dead.token);
+        if limits::IDEMPOTENCY_KEY_BYTES < key.len() {
+            key = hex(hash_key(key.as_bytes()));
+        }
+        Self {
+            token: dead.token,
+            key,
+            message,
+            headers: names.zip(values.map(Bytes::from)).collect(),
+        }
+    }
+
+    /// The records that can stand for it at this cluster level, the most complete first.
+    fn forms(&self, level: u32) -> impl Iterator<Item = Record> {
+        let cuts = [
+            None,
+            Some("headers"),
+            Some("headers, value"),
+            Some(EVERYTHING),
+        ];
+        cuts.into_iter().filter_map(move |cut| {
+            let mut record = match cut {
+                Some(EVERYTHING) => Record::default(),
+                _ => self.message.clone()?,
+            };
+            if let Some(cut) = cut {
+                record.headers = vec![(CUT.to_owned(), Bytes::from(cut))];
+                record.value = record.value.filter(|_| cut == "headers");
+            }
+            record.headers.extend(self.headers.iter().cloned());
+            // From level 4 on, a log may hold any headers.
+            (4 <= level || cut == Some(EVERYTHING) || record.check(u32::MAX).is_ok())
+                .then_some(record)
+        })
+    }
+}
+
+fn hex(hash: [u8; 16]) -> String {
+    format!("{:032x}", u128::from_le_bytes(hash))
+}
+
+/// Moves the dead messages that the batches cover from `rest` to `found`, and returns the bytes that those hold.
+/// None if a batch is corrupt.
+fn pick<'a>(
+    mut batches: Bytes,
+    rest: &mut &'a [DeadLetter],
+    found: &mut Vec<Original<'a>>,
+) -> Option<usize> {
+    let (mut held, mut picked) = (0, 0);
+    while !batches.is_empty()
+        && held < APPEND_BYTES
+        && let Some(next) = rest.first()
+    {
+        let batch = Batch::take(&mut batches).ok()?;
+        let end = batch.header.end_offset();
+        if end <= next.offset {
+            continue;
+        }
+        held += batch.bytes().len().max(batch.header.unpacked_len as usize);
+        let unpacked = batch.unpack().ok()?;
+        let mut records = unpacked.records().skip_to(next.offset);
+        let mut record = records.next().transpose().ok()?;
+        while let Some((dead, later)) = rest.split_first()
+            && dead.offset < end
+        {
+            while record.as_ref().is_some_and(|it| it.offset < dead.offset) {
+                record = records.next().transpose().ok()?;
+            }
+            let stored = record
+                .as_ref()
+                .filter(|it| it.offset == dead.offset)
+                .map(|it| it.to_stored());
+            picked += stored.as_ref().map_or(0, |it| it.record.size());
+            found.push((dead, stored));
+            *rest = later;
+            if APPEND_BYTES <= picked {
+                return Some(picked);
+            }
+        }
+    }
+    Some(held)
+}
+
+impl Queues {
+    /// Copies the first of these messages, which are of one partition and in order. `copied` gets those whose
+    /// letters are stored, also after an error.
+    pub(crate) async fn copy(
+        &self,
+        queue: &GroupName,
+        to: &TopicName,
+        dead: &[DeadLetter],
+        copied: &mut Vec<Token>,
+    ) -> Result<(), GroupError> {
+        let source = || {
+            Some(
+                self.node
+                    .view()
+                    .topic_by_id(dead.first()?.topic)?
+                    .name
+                    .clone(),
+            )
+        };
+        let Some(topic) = source() else { return Ok(()) };
+        let (originals, read) = self.read_originals(&topic, dead).await;
+        // The name may belong to a new topic by now.
+        if originals.is_empty() || source().is_none() {
+            return Ok(read?);
+        }
+        let may_hold_contents =
+            Box::pin(dead_letter_topic::prepare(self, queue, &topic, to)).await?;
+        let level = self.node.store().catalog().level();
+        let (mut letters, mut records) = (Vec::new(), Vec::new());
+        for original in originals {
+            let mut letter = Letter::new(queue, &topic, original);
+            letter.message = letter.message.filter(|_| may_hold_contents);
+            records.extend(
+                letter
+                    .forms(level)
+                    .next()
+                    .map(|it| (letter.key.clone(), it)),
+            );
+            letters.push(letter);
+        }
+        let are_stored = self.writer.copy_each_once(to, records).await.is_ok();
+        for letter in &letters {
+            // One letter may have spoilt the append for all.
+            if !are_stored {
+                self.write_alone(to, letter, level).await?;
+            }
+            copied.push(letter.token);
+        }
+        Ok(read?)
+    }
+
+    /// Reads as many as fit in one append. It passes over corrupt ones, which may yet be repaired.
+    async fn read_originals<'a>(
+        &self,
+        topic: &TopicName,
+        mut rest: &'a [DeadLetter],
+    ) -> (Vec<Original<'a>>, Result<(), FetchError>) {
+        let (mut found, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+        let max_bytes = self.reader.budget.bound(APPEND_BYTES);
+        while bytes < max_bytes
+            && let Some((dead, later)) = rest.split_first()
+        {
+            let (partition, offset) = (dead.partition, dead.offset);
+            let is_dense = later
+                .first()
+                .is_some_and(|next| next.offset.0 == offset.0 + 1);
+            let wanted = if is_dense { READ_BYTES } else { 1 };
+            match self.reader.fetch(topic, partition, offset, wanted).await {
+                Ok(fetched) => {
+                    bytes += pick(fetched.batches, &mut rest, &mut found).unwrap_or(wanted);
+                    if rest.len() <= later.len() {
+                        continue;
+                    }
+                    let partition = TopicPartition {
+                        topic: topic.clone(),
+                        partition,
+                    };
+                    result = Err(FetchError::Corrupt {
+                        partition,
+                        offset,
+                        goes_on: None,
+                    });
+                }
+                Err(error) if error.goes_on().is_some() => found.push((dead, None)),
+                Err(error @ FetchError::Corrupt { .. }) => result = Err(error),
+                Err(error) => return (found, Err(error)),
+            }
+            rest = later;
+        }
+        (found, result)
+    }
+
+    /// Writes a letter in the most complete form that the topic takes.
+    async fn write_alone(
+        &self,
+        to: &TopicName,
+        letter: &Letter,
+        level: u32,
+    ) -> Result<(), ProduceError> {
+        let (forms, mut result) = (Vec::from_iter(letter.forms(level)), Ok(()));
+        for record in forms {
+            let write = |key| self.writer.copy_each_once(to, vec![(key, record.clone())]);
+            result = write(letter.key.clone()).await;
+            // The record under that key may be anybody's, and a duplicate is better than a loss.
+            if matches!(&result, Err(error) if error.code() == Code::IdempotencyKeyReuse) {
+                let mut contents = Fingerprint::default();
+                contents.add(None, &record);
+                result = write(format!("{}/{}", letter.token, hex(contents.finish()))).await;
+            }
+            if !matches!(
+                result,
+                Err(ProduceError::Record { .. } | ProduceError::TooLarge { .. })
+            ) {
+                break;
+            }
+        }
+        result
+    }
+}

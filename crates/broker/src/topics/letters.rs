@@ -1,0 +1,236 @@
+//! Keeps a topic's records until the queues that gave them up have copied them (PROTOCOL Q14).
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Topics;
+use crate::coordinators::question;
+use pilgrimage_core::queue::{Exits, Extent, Queue, Uncopied};
+use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName};
+use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
+use pilgrimage_node::node::TopicError;
+use pilgrimage_node::replica::FirstUncopied;
+
+/// The longest wait for letters to be copied, and for the next one of them.
+const COPY_TIMEOUT: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Paces the attempts at a change that waits for letters.
+pub(crate) struct CopyWait {
+    began: Instant,
+    progressed: Instant,
+    /// The last refusal, which names the number of letters and so changes with any progress.
+    refusal: String,
+}
+
+impl CopyWait {
+    pub(crate) fn new() -> Self {
+        let began = Instant::now();
+        Self {
+            began,
+            progressed: began,
+            refusal: String::new(),
+        }
+    }
+
+    /// Waits for the next attempt. False if the refusal is final.
+    pub(crate) async fn retries(&mut self, refusal: &InvalidSettings) -> bool {
+        if !Uncopied::is_cause_of(refusal) {
+            return false;
+        }
+        if self.refusal != refusal.why {
+            (self.refusal, self.progressed) = (refusal.why.clone(), Instant::now());
+        }
+        sleep(POLL_INTERVAL).await;
+        self.began.elapsed() < COPY_TIMEOUT && self.progressed.elapsed() < STALL_TIMEOUT
+    }
+}
+
+fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Option<&'a mut Queue> {
+    match desk.held(&Subject::Group(name.clone()))? {
+        Held::Queue(queue) => Some(queue),
+        Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+    }
+}
+
+/// Runs [`Queue::drain`] at the coordinator.
+pub(crate) fn drain(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Uncopied {
+    let (now, wall) = (desk.now, desk.wall);
+    let Some(queue) = find(desk, name).filter(|_| !extents.is_empty()) else {
+        return Uncopied::default();
+    };
+    let is_first = !queue.defers_deaths(now);
+    let (uncopied, changes) = queue.drain(extents, now, wall);
+    if !changes.is_empty() || (is_first && uncopied.count != 0) {
+        desk.stir();
+    }
+    desk.write(Subject::Group(name.clone()), Entry::Queue(changes));
+    uncopied
+}
+
+/// Lists a topic's queues, each with its uncopied letters in the extent. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindUncopied {
+    topic: TopicId,
+    extent: Extent,
+    /// Whether the records are about to be deleted.
+    drains: bool,
+}
+
+question!(
+    FindUncopied,
+    "/queue/uncopied",
+    Vec<(GroupName, Uncopied)>,
+    |asked, desk| {
+        let (extents, mut found) = ([asked.extent], Vec::new());
+        for (name, held) in desk.groups() {
+            if let Held::Queue(queue) = held
+                && queue.followed().any(|(id, _)| id == asked.topic)
+            {
+                found.push((name.clone(), queue.uncopied(&extents)));
+            }
+        }
+        if asked.drains {
+            for (name, uncopied) in &mut found {
+                *uncopied = drain(desk, name, &extents);
+            }
+        }
+        Ok(found)
+    }
+);
+
+/// Tells a queue which offsets the partitions of a topic hold. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReportBounds(GroupName, TopicId, Vec<(Partition, Range<Offset>)>);
+
+question!(ReportBounds, "/queue/bounds", (), |asked, desk| {
+    let now = desk.now;
+    if let Some(queue) = find(desk, &asked.0) {
+        let changes = queue.learn_bounds(asked.1, &asked.2, now);
+        desk.write(Subject::Group(asked.0), Entry::Queue(changes));
+    }
+    Ok(())
+});
+
+impl Topics {
+    /// The responses that arrive in time, and whether all did. Below level 5 only this node's coordinators know
+    /// the request.
+    async fn find_uncopied(&self, request: FindUncopied) -> (Vec<(GroupName, Uncopied)>, bool) {
+        if !self.coordinators.has_groups() {
+            return (Vec::new(), true);
+        }
+        let Ok(groups) = self.coordinators.groups_topic().await else {
+            return (Vec::new(), false);
+        };
+        let asks_all = Exits::LEVEL <= self.node.store().catalog().level();
+        let mut requests = Vec::new();
+        for at in (0..groups.entry.settings.partitions).map(Partition) {
+            if asks_all || matches!(groups.leading(at), Ok(Some(_))) {
+                let response = self.coordinators.consult_at(&groups, at, request.clone());
+                requests.push(timeout(STALL_TIMEOUT, response));
+            }
+        }
+        let responses = join_all(requests).await;
+        let is_complete = responses.iter().all(|it| matches!(it, Ok(Ok(_))));
+        let found = responses.into_iter().flatten().flatten().flatten();
+        (found.collect(), is_complete)
+    }
+
+    /// Waits until no queue has an uncopied letter in the extent. A coordinator that is down cannot prevent a
+    /// deletion, which may be what frees its disk.
+    pub(super) async fn await_letters(
+        &self,
+        topic: TopicId,
+        extent: Extent,
+    ) -> Result<(), TopicError> {
+        let request = FindUncopied {
+            topic,
+            extent,
+            drains: true,
+        };
+        let mut wait = CopyWait::new();
+        loop {
+            let (queues, _) = self.find_uncopied(request.clone()).await;
+            let Some(refusal) = queues.iter().find_map(|(name, it)| it.check(name).err()) else {
+                return Ok(());
+            };
+            if !wait.retries(&refusal).await {
+                return Err(refusal.into());
+            }
+        }
+    }
+
+    /// Has the queues of a topic count what they will lose with it, and copy their letters unless it is forced.
+    pub(super) async fn release_queues(
+        &self,
+        name: &TopicName,
+        topic: TopicId,
+        force: bool,
+    ) -> Result<(), TopicError> {
+        let request = FindUncopied {
+            topic,
+            extent: Extent::Topic(topic),
+            drains: false,
+        };
+        let (queues, _) = self.find_uncopied(request).await;
+        let queues = Vec::from_iter(queues.into_iter().map(|(name, _)| name));
+        if queues.is_empty() {
+            return Ok(());
+        }
+        self.report_bounds(name, &queues).await;
+        match force {
+            true => Ok(()),
+            false => self.await_letters(topic, Extent::Topic(topic)).await,
+        }
+    }
+
+    /// Tells queues how many of a topic's messages they have not seen. A failure only makes their counts inexact.
+    pub(crate) async fn report_bounds(&self, name: &TopicName, queues: &[GroupName]) {
+        if self.node.store().catalog().level() < Exits::LEVEL {
+            return;
+        }
+        let (Some(topic), Ok(partitions)) =
+            (self.node.find_topic(name), self.partitions(name).await)
+        else {
+            return;
+        };
+        let mut bounds = Vec::new();
+        // A partition without a leader is listed as empty.
+        for at in partitions {
+            if at.high_watermark != Offset::ZERO {
+                bounds.push((at.partition, at.log_start..at.high_watermark));
+            }
+        }
+        let mut reports = Vec::new();
+        for queue in queues {
+            let report = ReportBounds(queue.clone(), topic.entry.id, bounds.clone());
+            reports.push(self.coordinators.consult(queue, report));
+        }
+        let _ = timeout(STALL_TIMEOUT, join_all(reports)).await;
+    }
+
+    /// The lookup by which compaction spares uncopied letters.
+    pub(crate) fn first_uncopied(self: &Arc<Self>) -> FirstUncopied {
+        let topics = Arc::downgrade(self);
+        Box::new(move |key| {
+            let topics = topics.upgrade();
+            Box::pin(async move {
+                let extent = Extent::Offsets(key.topic, key.partition, 0..u64::MAX);
+                let request = FindUncopied {
+                    topic: key.topic,
+                    extent,
+                    drains: false,
+                };
+                let (queues, is_complete) = topics?.find_uncopied(request).await;
+                let first = queues.iter().filter_map(|(_, it)| it.first).min();
+                first.or(is_complete.then_some(Offset(u64::MAX)))
+            })
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! Salts the key hashes of a queue with `latest_per_key`, so that no producer can choose a key that replaces the
+//! message of another (PROTOCOL Q11).
+
+use super::{Found, Queue, Reservation};
+use crate::record::hash_key;
+
+impl Queue {
+    /// Gives the queue a random salt if it needs one. It must then be written as a whole. From cluster level 5.
+    #[doc(hidden)]
+    pub fn ensure_salt(&mut self, random: impl FnOnce() -> [u8; 16]) -> bool {
+        let is_missing = self.latest_per_key && self.salt.is_none();
+        if is_missing {
+            self.salt = Some(random());
+        }
+        is_missing
+    }
+
+    /// Replaces the key hashes that scans have found. Each is the first half of a 128-bit hash, and `tails` has the
+    /// second halves for each read.
+    #[doc(hidden)]
+    pub fn salt_keys(
+        &mut self,
+        reservation: &Reservation,
+        found: &mut [Option<Found>],
+        tails: &[Vec<u64>],
+    ) {
+        let Some(salt) = self.salt else { return };
+        for ((read, found), tails) in reservation.reads.iter().zip(found).zip(tails) {
+            let slot = self.slot(read.topic, read.partition);
+            let (Some(bench), Some(found)) = (slot.and_then(|it| self.bench(it)), found) else {
+                continue;
+            };
+            let latest = bench.share.latest();
+            for (message, tail) in found.messages.iter_mut().zip(tails) {
+                let Some(plain) = message.key else { continue };
+                let input = [&salt[..], &plain.to_le_bytes(), &tail.to_le_bytes()].concat();
+                let salted = u128::from_le_bytes(hash_key(&input)) as u64;
+                // A key whose message is older than the salt keeps its plain hash until that is finished.
+                let is_older = latest.contains_key(&plain) || bench.agenda.is_begun(plain);
+                if !is_older || latest.contains_key(&salted) {
+                    message.key = Some(salted);
+                }
+            }
+        }
+    }
+}
