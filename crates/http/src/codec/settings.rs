@@ -77,7 +77,15 @@ impl Patch for TopicConfigPatch {
 }
 
 impl Patch for QueuePatch {
-    const READ_ONLY: &[&str] = &["queue", "counts", "partitions", "warning"];
+    const READ_ONLY: &[&str] = &[
+        "queue",
+        "counts",
+        "partitions",
+        "warning",
+        "dying",
+        "dead_letter_error",
+        "exits",
+    ];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
         Ok(match (name.strip_suffix("_ms"), value) {
