@@ -13,6 +13,7 @@ mod fetch_state;
 mod input;
 mod produce;
 mod record_limits;
+mod redrive;
 pub(crate) mod security;
 mod tiering;
 pub(crate) mod transactional;

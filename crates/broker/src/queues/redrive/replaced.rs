@@ -2,11 +2,13 @@
 
 use super::Redrive;
 use super::letter::Letter;
-use crate::GroupError;
+use crate::coordinators::error::Denial;
 use crate::read::keys::{Search, partitions_of};
+use crate::{FetchError, GroupError};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::telemetry::QUEUE_DISCARDED;
 use pilgrimage_core::types::{GroupName, Offset, Partition};
+use pilgrimage_node::node::RouteError;
 
 /// How often the key is looked up if writes come between the lookup and the append.
 const ATTEMPTS: usize = 8;
@@ -73,7 +75,13 @@ impl Redrive<'_> {
                 waits: attempt != 0,
                 origin: letter.origin,
             };
-            let verdict = match reader.last_among(source, &partitions, key, how).await? {
+            let last = match reader.last_among(source, &partitions, key, how).await {
+                Err(FetchError::Route(RouteError::EndUnknown { .. })) if how.waits => {
+                    return Err(GroupError::Denied(Denial::EarlierUnfinished));
+                }
+                last => last?,
+            };
+            let verdict = match last {
                 Some((partition, last)) => compare(letter, self.queue, partition, &last),
                 None => self.explain_absence(letter, home).await?,
             };
