@@ -25,6 +25,7 @@ mod cli_subscriptions;
 mod clocks;
 mod cluster;
 mod compaction;
+mod conservation;
 mod console;
 mod console_accessibility;
 mod console_auth;

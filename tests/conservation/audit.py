@@ -1,0 +1,94 @@
+"""The end of every run: finishes all work, and accounts for every record and message."""
+
+from drivers.waiting import eventually, expect
+from model.consumer import Consumer
+from model.queue import Queue
+from model.rules import require
+from operations.draining import drain_queue
+from operations.groups import poll
+from operations.letters import discard_letters, read_letters, redrive
+from operations.reads import READERS, look_up, read
+from operations.subscription import alter_subscription
+from operations.transactions import end_transaction
+from world import PERCENTS, SUBSCRIPTION, World
+
+
+def audit(world: World) -> None:
+    world.join_writer()
+    world.cluster.heal()
+    for producer in list(world.transactions):
+        end_transaction(world, producer, "commit")
+    world.update_model()
+    check_logs(world)
+    if SUBSCRIPTION in world.queues:
+        alter_subscription(world, {"give_up_after": "never"})
+    for queue in world.queues.values():
+        eventually(lambda queue=queue: drain_queue(world, queue))
+        redrive(world, queue.name)
+        world.update_model()
+    eventually(lambda: finish_work(world))
+    check_logs(world)
+    for log in world.logs.values():
+        require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
+
+
+def check_logs(world: World) -> None:
+    for topic, log in world.logs.items():
+        for reader in READERS:
+            read(world, topic, reader)
+        log.check_all_located()
+        if log.compacts and any(it.key and it.position for it in log):
+            for which in PERCENTS:
+                look_up(world, topic, which)
+
+
+def finish_work(world: World) -> None:
+    """A redrive can give other consumers new work, so all of this repeats until health is green."""
+    for queue in world.queues.values():
+        redrive(world, queue.name)
+        world.update_model()
+        drain_queue(world, queue)
+    for queue in world.queues.values():
+        read_letters(world, queue.name)
+        expect(not (due := world.letters[queue.name].due), "dead messages left no letter", queue.name, due)
+        expect(not (owed := queue.owed()), "messages are lost", queue.name, owed)
+        discard_orphans(world, queue)
+        check_exits(world, queue)
+    for group in world.groups.values():
+        drain_group(world, group)
+    check_health(world)
+
+
+def discard_orphans(world: World, queue: Queue) -> None:
+    """Letters that cannot be redriven stay, and keep health from turning green."""
+    letters = world.letters[queue.name].listed(queue)
+    if orphans := [it for it in letters if any(record.removable or record.topic not in queue.topics for record in it.records)]:
+        discard_letters(world, queue.name, orphans[:1000])
+
+
+def check_exits(world: World, queue: Queue) -> None:
+    """The counts also include offsets that held no message, so the model knows only a lower bound."""
+    if queue.name != SUBSCRIPTION and world.http.get("/v1/cluster/level")["level"] >= 5:
+        exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted
+        expect(sum(exits.values()) >= len(left), "messages left a queue uncounted", queue.name, exits, len(left), left)
+
+
+def drain_group(world: World, group: Consumer) -> None:
+    while poll(world, group.name):
+        pass
+    world.update_model()
+    expect(not (lag := world.http.get(f"/v1/groups/{group.name}/lag")["lag"]), "a group's lag does not reach 0", group.name, lag)
+    require(not (owed := group.owed()), "a group skipped records", group.name, owed)
+
+
+def check_health(world: World) -> None:
+    reports = {it["name"]: it for it in world.http.get("/v1/consumer-health")["consumers"]}
+    for consumer in world.consumers():
+        report = reports.get(consumer.name)
+        expect(report and report["state"] != "unknown", "a consumer's health stays unknown", consumer.name)
+        problems = [it for it in report["problems"] if not (it["state"] == "records_lost" and consumer.may_report_loss)]
+        expect(not problems, "a consumer's health does not turn green", consumer.name, problems)
+    # The problems of consumers are findings too.
+    details = [problem["detail"] for report in reports.values() for problem in report["problems"]]
+    findings = [it for it in world.http.get("/v1/cluster")["findings"] if it["severity"] != "notice" and not any(text in it["text"] for text in details)]
+    expect(not findings, "the cluster's health does not turn green", findings)

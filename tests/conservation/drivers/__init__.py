@@ -1,0 +1,1 @@
+"""The nodes and the real clients. Nothing here knows what the model expects."""

@@ -1,0 +1,97 @@
+"""One or three nodes in the current directory."""
+
+import shutil
+from pathlib import Path
+
+from harness import BINARY, TIMEOUT, Process, free_address, run
+from model.rules import require
+
+from drivers.http import Http
+from drivers.relay import Relay
+from drivers.waiting import eventually, expect
+
+
+class Node:
+    def __init__(self, name: str, relay: Relay) -> None:
+        self.name, self.listen, self.peers, self.kafka = name, free_address(), free_address(), free_address()
+        self.url, self.advertised_kafka = f"http://{self.listen}", relay.listen(self.kafka)
+        self.http = Http(lambda: [self.url])
+        self.running: Process | None = None
+
+
+class Cluster:
+    def __init__(self, size: int, has_store: bool, is_encrypted: bool) -> None:
+        self.relay = Relay()
+        self.nodes = [Node(name, self.relay) for name in ("one", "two", "three")[:size]]
+        self.has_store, self.master_keys = has_store, int(is_encrypted)
+        self.key_flags = ["--master-key-file", "master.key"] if is_encrypted else []
+        if is_encrypted:
+            run([BINARY, "keys", "generate", "master.key"])
+        self.found()
+
+    def urls(self) -> list[str]:
+        return [node.url for node in self.nodes if node.running] or [self.nodes[0].url]
+
+    def start(self, node: Node, *extra: str) -> None:
+        flags = ["--listen", node.listen, "--peer-listen", node.peers, *self.key_flags, *extra]
+        flags += ["--kafka-listen", node.kafka, "--kafka-advertise", node.advertised_kafka]
+        if self.has_store:
+            Path("bucket").mkdir(0o700, exist_ok=True)
+            flags += ["--object-store", Path("bucket").resolve().as_uri(), "--upload-interval", "2s"]
+        if len(self.nodes) > 1:
+            # The long round trip keeps a busy machine from causing elections of its own.
+            flags += ["--round-trip-ms", "800ms"]
+        if node is not self.nodes[0]:
+            flags += ["--join", self.nodes[0].peers, "--cluster-secret-file", "one/cluster.key"]
+        node.running = Process(node.name, [BINARY, "start", "--id", node.name, "--storage", node.name, *flags])
+
+    def found(self, *flags: str) -> None:
+        """Starts the first node, and lets the others join it."""
+        first = self.nodes[0]
+        self.start(first, *flags)
+        eventually(lambda: self.check_alive() or expect(first.running.lines(), "a node does not start"))
+        self.heal()
+
+    def heal(self) -> None:
+        """Starts the nodes that are down, and waits until all replicas are in sync."""
+        for node in self.nodes:
+            if not node.running:
+                self.start(node)
+        eventually(self.expect_whole)
+
+    def expect_whole(self) -> None:
+        self.check_alive()
+        for node in self.nodes:
+            node.http.once("GET", "/readyz")
+            view = node.http.once("GET", "/v1/cluster")
+            active = [it["name"] for it in view["nodes"] if it["status"] == "active" and it["voter"] and it.get("kafka_address")]
+            is_degraded = view["moves"] or view["partitions"]["under_replicated"] or view["partitions"]["without_leader"]
+            expect(len(active) == len(self.nodes) and not is_degraded, "the cluster does not recover", active, view["moves"], view["findings"])
+
+    def await_metadata(self) -> None:
+        """Waits until every running node knows the changes that one of them knows now."""
+
+        def applied() -> list[int]:
+            return [node.http.get("/v1/cluster")["applied"] for node in self.nodes if node.running]
+
+        if len(self.nodes) > 1:
+            newest = max(applied())
+            eventually(lambda: expect(min(applied()) >= newest, "a node's metadata stays behind"))
+
+    def stop(self, nodes: list[Node], gracefully: bool) -> bool:
+        """Returns whether all exited with 0."""
+        self.check_alive()
+        processes = [node.running.process for node in nodes]
+        for node, process in zip(nodes, processes, strict=True):
+            node.running = None
+            (process.terminate if gracefully else process.kill)()
+        return not any([process.wait(TIMEOUT) for process in processes])
+
+    def erase_disks(self) -> None:
+        for node in self.nodes:
+            shutil.rmtree(node.name)
+
+    def check_alive(self) -> None:
+        for node in self.nodes:
+            if node.running and node.running.process.poll() is not None:
+                require(False, "a node stopped by itself", node.name, node.running.log()[-1000:])

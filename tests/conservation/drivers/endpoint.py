@@ -1,0 +1,58 @@
+"""The HTTP endpoint to which the subscription pushes."""
+
+import json
+from collections import deque
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from typing import NamedTuple
+
+from model.records import Position, Seen
+
+from drivers.http import from_json
+
+
+class Push(NamedTuple):
+    url: str
+    seen: Seen
+    is_accepted: bool
+    sent_at: int
+
+
+class Endpoint(ThreadingHTTPServer):
+    request_queue_size = 256
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.status = 204
+        self.pushes: deque[Push] = deque()
+        Thread(target=self.serve_forever, daemon=True).start()
+
+    def close(self) -> None:
+        self.shutdown()
+        self.server_close()
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Endpoint
+
+    def handle(self) -> None:
+        # Nodes are killed in the middle of requests.
+        with suppress(ConnectionError):
+            super().handle()
+
+    def do_POST(self) -> None:
+        length, status = int(self.headers.get("content-length", 0)), self.server.status
+        if len(body := self.rfile.read(length)) == length:
+            for seen in self.records(body.decode()):
+                self.server.pushes.append(Push(self.server.url + self.path, seen, status == 204, int(self.headers["webhook-timestamp"])))
+            self.send_response_only(status)
+            self.end_headers()
+
+    def records(self, body: str) -> list[Seen]:
+        if body.startswith("{"):
+            return [from_json(it["topic"], it) for it in json.loads(body)["records"]]
+        fields = {name.removeprefix("pilgrimage-"): value for name, value in self.headers.items()}
+        position = Position(int(fields["partition"]), int(fields["offset"]))
+        return [Seen(fields["topic"], fields.get("key"), None if "tombstone" in fields else body, {"id": fields.get("header-id", "0")}, position)]

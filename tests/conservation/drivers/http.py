@@ -1,0 +1,96 @@
+"""The HTTP API, through the running nodes in turn."""
+
+import json
+from collections.abc import Callable
+from itertools import count
+from typing import Any
+
+import urllib3
+from harness import TIMEOUT
+from model.records import Position, Record, Seen
+from model.rules import Violation
+
+from drivers.waiting import NotYet, eventually
+
+
+class Refused(Violation):
+    """A final error. It fails the run unless the operation expects its code."""
+
+    def __init__(self, code: str, detail: object) -> None:
+        super().__init__(f"a request was refused with {code}", detail)
+        self.code = code
+
+
+def to_json(record: Record) -> dict[str, Any]:
+    return {"value": record.value, "headers": record.headers} | ({"key": record.key} if record.key else {})
+
+
+def from_json(topic: str, it: dict[str, Any]) -> Seen:
+    return Seen(topic, it.get("key"), it.get("value"), dict(it.get("headers", [])), Position(it["partition"], it["offset"]), it["timestamp"])
+
+
+class Http:
+    def __init__(self, urls: Callable[[], list[str]]) -> None:
+        self.urls, self.turns = urls, count()
+        self.pool = urllib3.PoolManager(retries=False, timeout=TIMEOUT)
+        # Counts the attempts that failed, but may have had their effect.
+        self.unknown_outcomes = 0
+
+    def url(self) -> str:
+        urls = self.urls()
+        return urls[next(self.turns) % len(urls)]
+
+    def once(self, method: str, path: str, body: object = None, key: str | None = None) -> Any:
+        try:
+            response = self.pool.request(method, self.url() + path, json=body, headers={"idempotency-key": key} if key else {})
+        except urllib3.exceptions.HTTPError as error:
+            self.unknown_outcomes += 1
+            raise NotYet("a node does not respond", f"{method} {path}: {error}") from None
+        text = response.data.decode()
+        result = json.loads(text) if text and "json" in response.headers.get("content-type", "") else text
+        if response.status < 300:
+            return result
+        self.unknown_outcomes += result.get("outcome") != "refused"
+        if result.get("retryable", True):
+            raise NotYet(f"a request keeps failing with {result.get('code')}", f"{method} {path}: {text}")
+        raise Refused(result["code"], f"{method} {path}: {result['detail']}")
+
+    def call(self, method: str, path: str, body: object = None, key: str | None = None) -> Any:
+        """Retries until the request succeeds or is refused."""
+        return eventually(lambda: self.once(method, path, body, key))
+
+    def get(self, path: str) -> Any:
+        return self.call("GET", path)
+
+    def find(self, method: str, path: str) -> Any:
+        """Returns None if the resource does not exist."""
+        try:
+            return self.call(method, path)
+        except Refused as error:
+            if not error.code.endswith("not_found"):
+                raise
+            return None
+
+    def partitions(self, topic: str) -> list[Any]:
+        def attempt() -> list[Any]:
+            partitions = self.once("GET", f"/v1/topics/{topic}/partitions")["partitions"]
+            if any(it["state"] != "online" for it in partitions):
+                raise NotYet("a partition stays offline", partitions)
+            return partitions
+
+        return eventually(attempt)
+
+    def read(self, topic: str, partition: int, limit: int = 1000) -> list[Seen]:
+        """Reads a whole partition, and starts again if retention overtakes it."""
+        read, position = [], "earliest"
+        while True:
+            try:
+                page = self.get(f"/v1/topics/{topic}/partitions/{partition}/records?from={position}&limit={limit}")
+            except Refused as error:
+                if error.code != "offset_trimmed" or position == "earliest":
+                    raise
+                return self.read(topic, partition, limit)
+            if not page or page["next"] == position:
+                return read
+            read += [from_json(topic, it) for it in page["records"]]
+            position = page["next"]

@@ -1,0 +1,133 @@
+"""Kafka's protocol, through librdkafka."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any, TypeVar
+
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    OFFSET_STORED,
+    Consumer,
+    IsolationLevel,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, OffsetSpec
+from harness import TIMEOUT
+from model.records import Position, Record, Seen
+from model.rules import require
+
+from drivers.waiting import NotYet, eventually, expect
+
+T = TypeVar("T")
+CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+
+
+def retry(call: Callable[[], T]) -> T:
+    def attempt() -> T:
+        try:
+            return call()
+        except KafkaException as error:
+            raise NotYet("a Kafka request keeps failing", error) from None
+
+    return eventually(attempt)
+
+
+def from_message(message: Any) -> Seen:
+    key, value = (None if it is None else it.decode() for it in (message.key(), message.value()))
+    headers = {name: text.decode() for name, text in message.headers() or []}
+    return Seen(message.topic(), key, value, headers, Position(message.partition(), message.offset()), message.timestamp()[1])
+
+
+class Kafka:
+    def __init__(self, addresses: list[str]) -> None:
+        self.settings = {"bootstrap.servers": ",".join(addresses), "log_level": 0, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200}
+        # An idle producer would otherwise bring a deleted topic back.
+        self.settings["allow.auto.create.topics"] = False
+        # By transactional id, or else by codec.
+        self.producers: dict[str, Producer] = {}
+
+    def producer(self, codec: str, transactional_id: str | None = None) -> Producer:
+        """A transactional producer keeps its first codec."""
+
+        def create() -> Producer:
+            settings = {"enable.idempotence": True, "compression.type": codec, "partitioner": "murmur2_random", "linger.ms": 100}
+            if transactional_id:
+                settings |= {"transactional.id": transactional_id, "transaction.timeout.ms": 3_600_000}
+            producer = Producer(self.settings | settings)
+            producer.list_topics(timeout=10)
+            if transactional_id:
+                producer.init_transactions(TIMEOUT)
+            return producer
+
+        name = transactional_id or codec
+        if name not in self.producers:
+            self.producers[name] = retry(create)
+        return self.producers[name]
+
+    @staticmethod
+    def send(producer: Producer, records: list[Record]) -> dict[Record, Seen | KafkaError]:
+        results: dict[Record, Seen | KafkaError] = {}
+        # The partitioner must know of partitions that were just added.
+        retry(lambda: producer.list_topics(records[0].topic, timeout=10))
+        for record in records:
+
+            def report(error: KafkaError | None, message: Any, record: Record = record) -> None:
+                results[record] = error or from_message(message)
+
+            try:
+                producer.produce(record.topic, record.value, record.key, headers=record.headers, on_delivery=report)
+            except KafkaException as error:
+                results[record] = error.args[0]
+        require(producer.flush(TIMEOUT) == 0, "a Kafka write does not end", records)
+        return results
+
+    @contextmanager
+    def consumer(self, group: str, isolation: str = "read_committed") -> Iterator[Consumer]:
+        settings = {"group.id": group, "isolation.level": isolation, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        with closing(Consumer(self.settings | settings | {"enable.partition.eof": True, "fetch.wait.max.ms": 20, "check.crcs": True})) as consumer:
+            yield consumer
+
+    @staticmethod
+    def read(consumer: Consumer, topic: str, partitions: int, resume: bool = False) -> tuple[list[Seen], dict[int, int]]:
+        """Returns the records from the start or from the group's offsets, and the offset at which each partition ended."""
+        retry(lambda: consumer.list_topics(topic, timeout=10))
+        consumer.assign([TopicPartition(topic, it, OFFSET_STORED if resume else OFFSET_BEGINNING) for it in range(partitions)])
+        read, ends, errors = [], {}, set()
+
+        def poll() -> None:
+            while len(ends) < partitions:
+                message = consumer.poll(1)
+                expect(message is not None, "a Kafka consumer does not reach the end", topic, ends, errors, read[-1:])
+                if not message.error():
+                    read.append(from_message(message))
+                    ends.pop(message.partition(), None)
+                elif message.error().code() == KafkaError._PARTITION_EOF:
+                    ends[message.partition()] = message.offset()
+                else:
+                    errors.add(str(message.error()))
+                    raise NotYet("a Kafka consumer keeps failing", errors)
+
+        eventually(poll)
+        return read, ends
+
+    @staticmethod
+    def commit(consumer: Consumer, topic: str, offsets: dict[int, int]) -> None:
+        def attempt() -> None:
+            results = consumer.commit(offsets=[TopicPartition(topic, *it) for it in offsets.items()], asynchronous=False)
+            expect(not any(it.error for it in results), "a Kafka commit keeps failing", results)
+
+        retry(attempt)
+
+    def seek(self, topic: str, partition: int, timestamp: int, isolation: str) -> int:
+        """Falls back to the end if no record is that new, as Flink and Kafka's tools do."""
+        admin, wanted = AdminClient(self.settings), TopicPartition(topic, partition)
+
+        def offset(spec: OffsetSpec) -> int:
+            level = IsolationLevel[isolation.upper()]
+            return retry(lambda: admin.list_offsets({wanted: spec}, isolation_level=level, request_timeout=10)[wanted].result().offset)
+
+        found = offset(OffsetSpec.for_timestamp(timestamp))
+        return found if found >= 0 else offset(OffsetSpec.latest())

@@ -1,0 +1,67 @@
+"""Plays random sequences of operations against real nodes, and checks what guarantees.md promises."""
+
+import argparse
+import random
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from harness import BINARY, ROOT
+from model.rules import Gap, Rule
+from player import play, shrink
+from sequence import Step, generate, parse
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/conservation/run", description=__doc__)
+    source = parser.add_mutually_exclusive_group(required=True)
+    source.add_argument("--seeds", type=int, nargs="+", help="play these seeds; multiples of 4 run on three nodes")
+    source.add_argument("--minutes", type=float, help="play fresh seeds for this long")
+    source.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="play the steps that a failure printed")
+    parser.add_argument("--shrink", type=float, default=300, metavar="SECONDS", help="time for shortening each failure (default: 300)")
+    parser.add_argument("--check", action="append", default=[], choices=[it.value for it in Gap], help="turn on a check that is known to fail")
+    parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
+    return parser.parse_args()
+
+
+def fresh_seeds(minutes: float) -> Iterator[int]:
+    deadline = time.monotonic() + 60 * minutes
+    while time.monotonic() < deadline:
+        yield random.SystemRandom().randrange(10**9)
+
+
+def chosen_sequences(options: argparse.Namespace) -> Iterator[tuple[str, list[Step]]]:
+    if options.replay:
+        return ((str(file), parse(file.read_text())) for file in options.replay)
+    seeds = options.seeds or fresh_seeds(options.minutes)
+    return ((f"seed {seed}", generate(seed, nodes=1, length=200) if seed % 4 else generate(seed, nodes=3, length=100)) for seed in seeds)
+
+
+def main() -> None:
+    options = parse_options()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    guarantees = " ".join((ROOT / "src/docs/guarantees.md").read_text().split())
+    if missing := [rule.value for rule in Rule if rule.value not in guarantees]:
+        sys.exit(f"the model makes exceptions that guarantees.md does not state: {missing}")
+
+    checked, has_failed = set(map(Gap, options.check)), False
+    for name, steps in chosen_sequences(options):
+        began = time.monotonic()
+        if not (failure := play(steps, checked)):
+            print(f"{name}: passed {len(steps) - 1} steps in {time.monotonic() - began:.0f} s")
+            continue
+        has_failed = True
+        print(f"{name}: FAILED after {len(failure.steps) - 1} steps and {time.monotonic() - began:.0f} s: {failure.message}")
+        if options.shrink:
+            failure = shrink(failure, checked, options.shrink)
+            print(f"Shortened to {len(failure.steps) - 1} steps: {failure.message}", *failure.steps, sep="\n    ")
+        print(f"Replay: PILGRIMAGE_BIN={BINARY} tests/conservation/run --replay {failure.directory}/steps", *(f"--check {it}" for it in options.check))
+        if not options.keep_going:
+            break
+    sys.exit(has_failed)
+
+
+if __name__ == "__main__":
+    main()

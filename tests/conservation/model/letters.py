@@ -1,0 +1,77 @@
+"""The dead letters of one queue name. They outlive the queue."""
+
+from dataclasses import dataclass
+
+from model.log import Log
+from model.queue import Queue
+from model.records import Position, Record, Seen
+from model.rules import Rule, require
+
+
+@dataclass
+class Letter:
+    topic: str
+    position: Position
+    # A letter without contents names only a position, which several topics of one name may have used.
+    records: list[Record]
+    has_contents: bool
+    is_pending: bool = True
+    is_discarded: bool = False
+
+
+class Letters:
+    def __init__(self, logs: dict[str, Log], owner: str | None) -> None:
+        # `owner` is their header `dead-letter-queue`. For a subscription it is an id, which the first letter reveals.
+        self.logs, self.owner = logs, owner
+        self.topics: set[str] = set()
+        self.stored: dict[tuple[str, Position], Letter] = {}
+        # The messages whose death was acknowledged, and whose letter has not been seen yet.
+        self.due: set[Record] = set()
+        # Where each record or its copies were delivered from. None stands for an unknown position.
+        self.origins: dict[Record, set[Position | None]] = {}
+
+    def observe(self, topic: str, read: list[Seen], queue: Queue) -> None:
+        """Takes in all letters of this queue in a dead-letter topic."""
+        positions = {seen.position for seen in read}
+        lost = [it for it in self.stored.values() if it.topic == topic and it.position not in positions]
+        require(not lost, "dead letters disappeared", queue.name, lost)
+        for seen in read:
+            if (topic, seen.position) not in self.stored:
+                letter = Letter(topic, seen.position, self.identify(seen), "id" in seen.headers, "dead-letter-first" not in seen.headers)
+                self.stored[topic, seen.position] = letter
+                self.due -= set(letter.records)
+                queue.handled.update(letter.records)
+
+    def identify(self, seen: Seen) -> list[Record]:
+        log = self.logs[seen.headers["dead-letter-topic"]]
+        if "id" in seen.headers:
+            return [log.identify(seen)]
+        origin = Position(int(seen.headers["dead-letter-partition"]), int(seen.headers["dead-letter-offset"]))
+        records = [it for it in log if it.position == origin or self.origins.get(it, set()) & {origin, None}]
+        records = records or [it for it in log if it.redriven or not it.position]
+        require(log.was_untiered or any(it.removable or it.may_have_moved for it in records), "a dead letter lacks its contents", seen, records)
+        return records
+
+    def listed(self, queue: Queue) -> list[Letter]:
+        return [it for it in self.stored.values() if it.topic == queue.settings["dead_letter"] and not it.is_discarded]
+
+    def expect_back(self, letters: list[Letter], queue: Queue) -> None:
+        """The queue owes these letters' messages again. If this redrive passes over one, the last redrive of the run must not."""
+        for letter in letters:
+            if letter.is_pending and len(letter.records) == 1:
+                record = letter.records[0]
+                queue.handled.discard(record)
+                queue.excused.pop(record, None)
+                if not letter.has_contents and (record.removable or self.logs[record.topic].was_untiered):
+                    queue.excuse([record], Rule.ORPHANED)
+
+    @staticmethod
+    def allow_copies(letters: list[Letter], queue: Queue, since: float) -> None:
+        for letter in letters:
+            letter.is_pending = False
+            for record in letter.records:
+                record.redriven.setdefault(queue.name, since)
+
+    def leave_behind(self, queue: Queue) -> None:
+        """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one."""
+        queue.handled.update(record for letter in self.listed(queue) for record in letter.records)

@@ -1,0 +1,135 @@
+"""What queues and subscriptions add to a consumer: locks, delays, replacement by key and deaths."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from model.consumer import Consumer
+from model.log import Log
+from model.records import Position, Record, Seen
+from model.rules import Gap, Rule, require
+
+# Seconds by which cluster time may differ from the machine's clock.
+CLOCK_TOLERANCE = 5
+
+
+@dataclass
+class Lease:
+    record: Record
+    position: Position | None
+    attempt: int
+    # The lock lasts at least until then.
+    until: float
+    token: str
+    protocol: str
+
+
+class Queue(Consumer):
+    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], checked: set[Gap]) -> None:
+        super().__init__(name, logs)
+        self.settings, self.checked = dict(settings), checked
+        self.leases: list[Lease] = []
+        self.attempts: dict[Record, int] = {}
+        # Each acquire whose response was lost may have used a delivery of any message.
+        self.lost_acquires = 0
+        # The records that certainly became messages, and those that a consumer may have accepted.
+        self.entered: set[Record] = set()
+        self.accepted: set[Record] = set()
+
+    @property
+    def keeps_unfinished(self) -> bool:
+        return self.settings.get("keep_unfinished", True)
+
+    def forget_positions(self, topic: str) -> None:
+        super().forget_positions(topic)
+        self.leases = [it for it in self.leases if it.record.topic != topic]
+
+    def apply_rules(self) -> None:
+        self.entered.update(it for it in self.records() if it.is_committed and it not in self.excused and not it.is_removed)
+        super().apply_rules()
+        if not self.settings["dead_letter"]:
+            limit = self.settings["max_deliveries"] - self.lost_acquires
+            self.excuse((it for it in self.records() if self.attempts.get(it, 0) >= limit), Rule.DROPPED)
+
+    def exception_for(self, record: Record) -> Rule | None:
+        log, is_latest = self.logs[record.topic], self.settings.get("latest_per_key")
+        if is_latest and record.key and (record.size is None or any(log.newer(record))):
+            return Rule.REPLACED
+        if self.name in record.redriven and record.removable and (is_latest or log.was_compacted):
+            return Rule.ORPHANED
+        return super().exception_for(record)
+
+    def lease(self, seen: Seen, attempt: int, token: str, protocol: str, lock: float, asked_at: float, now: float) -> Lease:
+        record = self.receive(seen, asked_at, now)
+        position = seen.position or (None if record.redriven else record.position)
+        self.check_delivery(record, position, asked_at)
+        self.check_due(record, asked_at, now)
+        self.check_key_order(record)
+        for earlier in [it for it in self.leases if it.record is record and (not record.redriven or (position and it.position == position))]:
+            require(earlier.until - CLOCK_TOLERANCE < now, "a locked message was delivered again", self.name, record)
+            self.leases.remove(earlier)
+        self.attempts[record] = max(attempt, self.attempts.get(record, 0))
+        self.leases.append(Lease(record, position, attempt, asked_at + lock, token, protocol))
+        return self.leases[-1]
+
+    def check_due(self, record: Record, asked_at: float, now: float) -> None:
+        require(record.sent_at + record.delay - CLOCK_TOLERANCE < now, "a delayed message came early", self.name, record)
+        if self.settings.get("latest_per_key") and record.key:
+            require(record.size is not None, "a cancellation was delivered", self.name, record)
+            newer = [it for it in self.logs[record.topic].newer(record) if it.committed_at < asked_at and self.must_replace(it, record)]
+            require(not newer, "a replaced or cancelled message was delivered", self.name, record, newer)
+
+    def must_replace(self, newer: Record, record: Record) -> bool:
+        log = self.logs[record.topic]
+        if log.may_be_hidden(newer) and Gap.REMINDERS_BEHIND_TRANSACTIONS not in self.checked:
+            return False
+        if log.has_grown and (record.redriven or not newer.shares_partition(record)):
+            return Gap.REMINDERS_ON_GROWN_TOPICS in self.checked
+        return newer.id >= log.first_id
+
+    def check_key_order(self, record: Record) -> None:
+        if self.settings.get("key_ordered") and record.key and not record.redriven and not self.lost_acquires:
+            older = [it for it in self.logs[record.topic].by_key[record.key] if it.id < record.id and it.shares_partition(record)]
+            passed = [it for it in older if it not in self.attempts and not it.redriven and self.owes(it)]
+            require(not passed, "a message overtook another of its key", self.name, record, passed)
+
+    def acknowledge(self, lease: Lease, action: str, is_certain: bool, now: float) -> bool:
+        """Takes in an accept, release or reject that may have been applied. Returns whether it must leave a dead letter."""
+        record = lease.record
+        if action == "accept":
+            self.accepted.add(record)
+            self.finish(record, lease.position if is_certain else None, now)
+        elif action == "reject" and not self.settings["dead_letter"]:
+            self.excuse([record], Rule.DROPPED)
+        elif is_certain and (action == "reject" or (lease.protocol == "http" and lease.attempt >= self.settings["max_deliveries"])):
+            if lease.position:
+                self.finished[record, lease.position] = now
+            return bool(self.settings["dead_letter"]) and self.owes(record)
+        return False
+
+
+class Subscription(Queue):
+    """Delivers at least once, so an accepted record may come again."""
+
+    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], checked: set[Gap], now: float) -> None:
+        super().__init__(name, logs, settings | {"dead_letter": f"{name}.push-dead-letters"}, checked)
+        self.created_at = now
+        self.ever_hidden: set[Record] = set()
+
+    def apply_rules(self) -> None:
+        super().apply_rules()
+        if key := self.settings.get("filter", {}).get("key"):
+            self.excuse((it for it in self.records() if it.key != key), Rule.FILTER)
+        self.ever_hidden.update(it for log in self.logs.values() if log.open for it in log if log.may_be_hidden(it))
+
+    def must_replace(self, newer: Record, record: Record) -> bool:
+        # The request may have been prepared before the transaction ended.
+        return super().must_replace(newer, record) and (newer not in self.ever_hidden or Gap.REMINDERS_BEHIND_TRANSACTIONS in self.checked)
+
+    def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, now: float) -> None:
+        record = self.logs[seen.topic].identify(seen)
+        self.check_delivery(record, seen.position, sent_at - CLOCK_TOLERANCE)
+        # A message in flight is not recalled, and the endpoint cannot tell when it was acquired.
+        is_copy = record.position and record.position != seen.position
+        self.check_due(record, max(self.created_at, min(record.redriven.values()) if is_copy else 0), now)
+        if is_accepted:
+            self.handled.add(record)

@@ -1,0 +1,37 @@
+"""The exceptions that the model makes, and how it reports a broken promise."""
+
+from enum import Enum
+
+
+class Rule(Enum):
+    """Why a record or a message may be missing. Each value is a sentence of guarantees.md, which `main` verifies."""
+
+    TRIM = "A trim removes the records below its offset, and deleting a topic removes all of them."
+    RETENTION = "Retention removes the oldest records of a topic that exceeds its limit of age or size."
+    COMPACTION = "Compaction removes a record once its key has a newer committed record in that partition."
+    TOMBSTONE = "Compaction removes a tombstone after `tombstone_retention_ms`, and never before the older records of its key."
+    START = "A start position, a reset or a purge skips the records before it."
+    REPLACED = "With `latest_per_key`, a newer record replaces the message of its key, and a tombstone cancels it."
+    FILTER = "A subscription skips the records that its filter excludes."
+    DROPPED = "A queue without a dead-letter topic drops a message that is rejected or has used up its deliveries."
+    ORPHANED = "Once its original is removed, a letter is not redriven if it lacks its contents or a newer record may have replaced it."
+
+
+class Gap(Enum):
+    """A check that the product does not pass yet. It is off unless `--check` names it, and guarantees.md lists it as a limit."""
+
+    REMINDERS_BEHIND_TRANSACTIONS = "reminders-behind-transactions"
+    REMINDERS_ON_GROWN_TOPICS = "reminders-on-grown-topics"
+
+
+class Violation(Exception):
+    """A broken promise. Shrinking keeps a sequence that fails with the same `kind`."""
+
+    def __init__(self, kind: str, detail: object = "") -> None:
+        super().__init__(f"{kind}: {detail!s:.1500}")
+        self.kind = kind
+
+
+def require(condition: object, kind: str, *details: object) -> None:
+    if not condition:
+        raise Violation(kind, "; ".join(map(str, details)))

@@ -1,0 +1,15 @@
+"""What users and operators do. Importing a module registers its operations."""
+
+from operations import (  # noqa: F401
+    draining,
+    groups,
+    letters,
+    nodes,
+    queues,
+    reads,
+    subscription,
+    topics,
+    transactions,
+    workers,
+    writes,
+)

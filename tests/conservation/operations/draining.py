@@ -1,0 +1,47 @@
+"""Finishing all messages of a queue or a subscription."""
+
+from drivers.waiting import eventually, expect
+from model.queue import Queue
+from world import LONG_DELAY, SUBSCRIPTION, Skip, World
+
+from operations.letters import OWNERS, read_letters
+from operations.registry import operation
+from operations.subscription import control_subscription
+from operations.workers import cancel_record, finish_held, work
+
+
+@operation(2, queue=OWNERS)
+def catch_up(world: World, queue: str) -> None:
+    """Finds a loss before a later reset or deletion excuses it."""
+    model = world.queue(queue)
+    if world.transactions:
+        raise Skip
+    world.join_writer()
+
+    def attempt() -> None:
+        drain_queue(world, model)
+        read_letters(world, queue)
+        # A redrive may have left letters for a later one.
+        owed = [it for it in model.owed() if queue not in it.redriven]
+        expect(not owed, "messages are lost", queue, owed)
+
+    eventually(attempt)
+
+
+def drain_queue(world: World, queue: Queue) -> None:
+    path = world.path(queue.name)
+    if queue.name == SUBSCRIPTION:
+        world.endpoint.status = 204
+        if world.http.get(path)["state"] == "paused":
+            control_subscription(world, "resume")
+    else:
+        finish_held(world, queue.name, "accept")
+        while work(world, queue.name, 1000, "accept"):
+            pass
+    for record in queue.records():
+        if record.delay == LONG_DELAY and record.is_committed and record.position and (record, record.position) not in queue.finished:
+            cancel_record(world, queue, record)
+    described = world.http.get(path) | {"recent_attempts": None}
+    counts = described.get("counts")
+    world.update_model()
+    expect(counts and not any(counts[it] for it in ("ready", "in_flight", "delayed")), "a queue's counts do not reach 0", queue.name, counts, described)

@@ -1,0 +1,62 @@
+"""Reading, redriving and discarding dead letters."""
+
+import time
+
+from drivers.http import Refused
+from drivers.waiting import NotYet
+from model.letters import Letter
+from world import PERCENTS, QUEUES, SUBSCRIPTION, World, pick
+
+from operations.registry import operation
+
+OWNERS = [*QUEUES, SUBSCRIPTION, SUBSCRIPTION]
+
+
+@operation(1, queue=OWNERS)
+def read_letters(world: World, queue: str) -> object:
+    model, letters = world.queue(queue), world.letters[queue]
+    if not letters.owner:
+        for first in world.http.get(f"{world.path(queue)}/dead-letters?limit=1")["records"]:
+            letters.owner = dict(first["headers"])["dead-letter-queue"]
+    for topic in sorted(letters.topics - {""}):
+        found = world.http.read(topic, 0) if world.http.find("GET", f"/v1/topics/{topic}") else []
+        letters.observe(topic, [it for it in found if it.headers["dead-letter-queue"] == letters.owner], model)
+    return len(letters.stored)
+
+
+@operation(6, queue=OWNERS, which=[None, None, None, None, 0, 99])
+def redrive(world: World, queue: str, which: int | None = None) -> object:
+    """Redrives one letter, or all."""
+    model, letters = world.queue(queue), world.letters[queue]
+    world.await_markers()
+    read_letters(world, queue)
+    chosen, route, body = letters.listed(model), "redrive", {"max": 10000}
+    if which is not None:
+        chosen = [pick([it for it in chosen if it.is_pending], which)]
+        route, body = "dead-letters/redrive", {"letters": [chosen[0].position._asdict()]}
+    letters.expect_back(chosen, model)
+    began = time.time()
+    try:
+        # It may have to wait for an open transaction, so it is not retried.
+        result = world.http.once("POST", f"{world.path(queue)}/{route}", body)
+    except (NotYet, Refused) as error:
+        result = error
+    letters.allow_copies(chosen, model, began)
+    if which is None:
+        # It may have taken letters that arrived meanwhile.
+        read_letters(world, queue)
+        letters.allow_copies(letters.listed(model), model, began)
+    return result
+
+
+@operation(1, queue=OWNERS, which=PERCENTS)
+def discard(world: World, queue: str, which: int) -> None:
+    read_letters(world, queue)
+    letter = pick([it for it in world.letters[queue].listed(world.queue(queue)) if it.is_pending], which)
+    discard_letters(world, queue, [letter])
+
+
+def discard_letters(world: World, queue: str, letters: list[Letter]) -> None:
+    world.http.call("POST", f"{world.path(queue)}/dead-letters/discard", {"letters": [it.position._asdict() for it in letters]})
+    for letter in letters:
+        letter.is_pending, letter.is_discarded = False, True

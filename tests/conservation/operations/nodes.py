@@ -1,0 +1,124 @@
+"""Restarts, crashes, restores, moves and key rotation."""
+
+import shutil
+import subprocess
+from contextlib import suppress
+
+from drivers.waiting import NotYet, eventually, expect
+from harness import BINARY, ENVIRONMENT, TIMEOUT, run
+from model.records import Outcome
+from world import PERCENTS, TOPICS, World, pick
+
+from operations.registry import operation
+
+NODES = [0, 1, 2]
+
+
+@operation(2, gracefully=[False, False, True])
+def restart_all(world: World, gracefully: bool) -> None:
+    world.cluster.heal()
+    world.cluster.stop(world.cluster.nodes, gracefully)
+    world.cluster.heal()
+
+
+@operation(3, needs={"nodes": 3}, node=NODES, gracefully=[False, False, True])
+def stop_node(world: World, node: int, gracefully: bool) -> None:
+    """The node stays down until a step needs the whole cluster."""
+    world.cluster.heal()
+    world.cluster.stop([world.cluster.nodes[node]], gracefully)
+
+
+@operation(4, refusals=["conflict"], needs={"nodes": 3}, topic=TOPICS, partition=PERCENTS)
+def move_leader(world: World, topic: str, partition: int) -> None:
+    world.log(topic)
+    world.cluster.heal()
+    elect_follower(world, topic, pick(world.http.partitions(topic), partition))
+
+
+@operation(2, refusals=["conflict"], needs={"nodes": 3})
+def move_coordinators(world: World) -> None:
+    world.cluster.heal()
+    if world.http.find("GET", "/v1/topics/__groups"):
+        for partition in world.http.partitions("__groups"):
+            if partition["log_end"]:
+                elect_follower(world, "__groups", partition)
+
+
+def elect_follower(world: World, topic: str, partition: dict) -> None:
+    follower = pick([it for it in partition["isr"] if it != partition["leader"]], 0)
+    with suppress(NotYet):
+        world.http.once("PUT", f"/v1/topics/{topic}/partitions/{partition['partition']}/leader", {"node": follower})
+
+
+@operation(3, refusals=["conflict"], needs={"nodes": 3}, topic=TOPICS, partition=PERCENTS, first=NODES)
+def move_replicas(world: World, topic: str, partition: int, first: int) -> None:
+    """The next steps run while the records are copied."""
+    world.log(topic)
+    world.cluster.heal()
+    chosen = pick(world.http.partitions(topic), partition)
+    names = [it.name for it in world.cluster.nodes * 2][first : first + len(chosen["replicas"])]
+    world.http.call("PUT", f"/v1/topics/{topic}/partitions/{chosen['partition']}/replicas", {"nodes": names})
+
+
+@operation(2, refusals=["conflict"], needs={"encrypted": True}, master=[False, False, True])
+def rotate_keys(world: World, master: bool) -> None:
+    world.cluster.heal()
+    if master and world.cluster.master_keys < 8:
+        world.cluster.master_keys += 1
+        run([BINARY, "keys", "generate", "--append", "master.key"])
+    world.http.call("POST", f"/v1/encryption/{'rewrap' if master else 'rotate'}")
+
+
+@operation(1)
+def restore_backup(world: World) -> None:
+    """Takes a backup, and replaces the disks and the bucket with it."""
+    cluster = world.cluster
+
+    def back_up() -> None:
+        shutil.rmtree("backup", ignore_errors=True)
+        done = subprocess.run([BINARY, "--url", world.http.url(), "backup", "backup"], capture_output=True, env=ENVIRONMENT, timeout=TIMEOUT)
+        expect(done.returncode == 0, "backups keep failing", done.stderr)
+
+    cluster.heal()
+    eventually(back_up)
+    # The backup may lack what was written while it ran.
+    world.join_writer(counts=False)
+    cluster.stop(cluster.nodes, gracefully=False)
+    cluster.erase_disks()
+    shutil.rmtree("bucket", ignore_errors=True)
+    run([BINARY, "restore", "backup", "--storage", cluster.nodes[0].name, *cluster.key_flags])
+    start_restored(world)
+
+
+@operation(1, needs={"store": True})
+def restore_bucket(world: World) -> object:
+    """Scales to zero, which loses nothing if all topics are tiered and all nodes exit with 0."""
+    cluster = world.cluster
+    world.join_writer()
+    cluster.heal()
+    if any(log.was_untiered for log in world.logs.values()):
+        for topic in [*world.logs, *{it for letters in world.letters.values() for it in letters.topics if it}]:
+            if world.http.find("GET", f"/v1/topics/{topic}"):
+                world.http.call("PATCH", f"/v1/topics/{topic}", {"tiered": True})
+                cluster.await_metadata()
+        for log in world.logs.values():
+            log.configure({"tiered": True})
+    if not cluster.stop(cluster.nodes, gracefully=True):
+        cluster.heal()
+        return "a node did not exit with 0, so the disks were kept"
+    cluster.erase_disks()
+    start_restored(world, "--restore")
+    return None
+
+
+def start_restored(world: World, *flags: str) -> None:
+    """A restore aborts open transactions, and voids producers and tokens."""
+    world.kafka.producers.clear()
+    while world.transactions:
+        for record in world.transactions.popitem()[1]:
+            record.outcome = Outcome.ABORTED
+    world.awaits_markers = world.was_restored = True
+    for queue in world.queues.values():
+        queue.leases.clear()
+    world.cluster.found(*flags)
+    world.http.call("POST", "/v1/cluster/resume-retention")

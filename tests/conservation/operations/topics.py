@@ -1,0 +1,126 @@
+"""Creating and changing topics, and everything that rewrites or moves their logs."""
+
+import time
+from contextlib import suppress
+from typing import Any
+
+from drivers.waiting import NotYet
+from model.log import Log
+from model.records import Record
+from model.rules import Rule
+from world import PERCENTS, TOPICS, Skip, World, pick
+
+from operations.registry import each, operation
+
+SMALL_SEGMENTS = {"segment_bytes": 4096}
+INVALID = ["invalid_settings", "conflict"]
+CLEANUPS = each(cleanup=["delete", "delete", "compact", "compact", "compact,delete"], tombstone_retention_ms=[0, 0, 86_400_000], min_compaction_lag_ms=[0, 2000])
+RETENTIONS = [*each(retention_ms=[1000], retention_bytes=[8192]), *[{"retention_ms": None, "retention_bytes": None}] * 2]
+TIERS = each(tiered=[False, True, True], local_retention_bytes=[4096, 20000, None], local_retention_ms=[1000, None])
+FORMATS = each(
+    compression=["zstd", "zstd", "producer"],
+    segment_bytes=[4096, 16384],
+    segment_ms=[200, 86_400_000],
+    timestamp_type=["append", "create"],
+    durability=["replicated", "fsync"],
+    max_record_bytes=[2048, 1 << 20],
+)
+
+
+def allow_removal(world: World, topic: str, records: list[Record]) -> None:
+    for consumer in world.consumers():
+        # The positions of redriven copies are unknown.
+        consumer.excuse(records + [it for it in world.log(topic) if consumer.name in it.redriven], Rule.TRIM)
+
+
+def topic_created(world: World, topic: str, partitions: int) -> None:
+    world.cluster.await_metadata()
+    world.update_model()
+    log = world.logs.setdefault(topic, Log())
+    log.recreate(partitions)
+    if log.records:
+        allow_removal(world, topic, list(log))
+    for consumer in world.consumers():
+        consumer.forget_positions(topic)
+    world.retries = [it for it in world.retries if it[0] != topic]
+
+
+@operation(1, partitions=[1, 1, 2], replicas=[2, 3], cleanup=["delete", "delete", "compact"], compression=["producer", "zstd"])
+def create_topic(world: World, partitions: int = 1, replicas: int = 3, **settings: Any) -> None:
+    """Creates `orders`, after deleting it if it exists."""
+    world.join_writer()
+    world.cluster.heal()
+    world.http.find("DELETE", "/v1/topics/orders")
+    world.cluster.await_metadata()
+    settings |= SMALL_SEGMENTS | {"partitions": partitions, "replication_factor": min(replicas, len(world.cluster.nodes))}
+    world.http.call("PUT", "/v1/topics/orders", settings)
+    topic_created(world, "orders", partitions)
+    world.log("orders").configure(settings)
+
+
+@operation(3, topic=TOPICS, changes=FORMATS)
+def alter_topic(world: World, topic: str, changes: dict[str, Any]) -> None:
+    log = world.log(topic)
+    world.http.call("PATCH", f"/v1/topics/{topic}", changes)
+    world.cluster.await_metadata()
+    log.configure(changes)
+
+
+# These are operations of their own, so that a seed can leave out each kind of setting.
+@operation(3, refusals=INVALID, topic=TOPICS, changes=CLEANUPS)
+def alter_cleanup(world: World, topic: str, changes: dict[str, Any]) -> None:
+    alter_topic(world, topic, changes)
+
+
+@operation(2, refusals=INVALID, topic=TOPICS, changes=RETENTIONS)
+def alter_retention(world: World, topic: str, changes: dict[str, Any]) -> None:
+    alter_topic(world, topic, changes)
+
+
+@operation(3, refusals=INVALID, needs={"store": True}, topic=TOPICS, changes=TIERS)
+def alter_tiering(world: World, topic: str, changes: dict[str, Any]) -> None:
+    alter_topic(world, topic, changes)
+
+
+@operation(1, refusals=INVALID, needs={"nodes": 3}, topic=TOPICS, factor=[2, 3])
+def alter_replication(world: World, topic: str, factor: int) -> None:
+    world.cluster.heal()
+    alter_topic(world, topic, {"replication_factor": factor, "min_insync_replicas": factor - 1})
+
+
+@operation(1, refusals=INVALID, topic=TOPICS)
+def grow(world: World, topic: str) -> None:
+    world.cluster.heal()
+    alter_topic(world, topic, {"partitions": min(world.log(topic).settings["partitions"] + 1, 4)})
+
+
+@operation(2, refusals=["conflict", "offset_out_of_range"], topic=TOPICS, through=PERCENTS)
+def trim(world: World, topic: str, through: int) -> object:
+    log = world.log(topic)
+    last = pick([it for it in log if it.position and not it.is_removed], through)
+    partition, offset = last.position
+    allow_removal(world, topic, log.allow_trim(last))
+    with suppress(NotYet):
+        log.trimmed(partition, world.http.once("DELETE", f"/v1/topics/{topic}/partitions/{partition}/records?before={offset + 1}")["log_start"])
+    return last
+
+
+@operation(3, topic=TOPICS)
+def compact(world: World, topic: str) -> object:
+    if not world.log(topic).compacts:
+        raise Skip
+    world.cluster.heal()
+    return world.http.call("POST", f"/v1/topics/{topic}/compact")
+
+
+@operation(3, needs={"store": True}, topic=TOPICS)
+def offload(world: World, topic: str) -> None:
+    if not world.log(topic).settings.get("tiered", True):
+        raise Skip
+    world.http.call("POST", f"/v1/topics/{topic}/offload")
+
+
+@operation(1, seconds=[1, 6])
+def idle(world: World, seconds: int) -> None:
+    """Gives retention, compaction and recompression a turn, which come every five seconds. No check relies on that."""
+    time.sleep(seconds)

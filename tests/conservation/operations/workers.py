@@ -1,0 +1,103 @@
+"""What the consumers of a queue do, over HTTP and SQS."""
+
+import time
+
+from drivers import sqs
+from drivers.http import Refused, from_json
+from model.queue import Lease, Queue
+from model.records import Record
+from world import PERCENTS, QUEUES, SUBSCRIPTION, Skip, World, pick
+
+from operations.registry import operation
+
+ACTIONS = ["accept", "release", "reject", "reject"]
+# In seconds. The end of a run may have to wait for a lock whose token was lost.
+LOCK, SHORT_LOCK = 15, 1
+
+
+@operation(14, queue=QUEUES, protocol=["http", "http", "http", "sqs"], count=[1, 5, 40, 200], action=[*ACTIONS, "hold", "abandon"])
+def work(world: World, queue: str, count: int, action: str, protocol: str = "http") -> object:
+    """Acquires messages. Those that it holds stay in flight until `finish_held`, and those that it abandons until their lock expires."""
+    model = world.queue(queue)
+    leases = acquire(world, model, protocol if queue in world.logs else "http", count, SHORT_LOCK if action == "abandon" else LOCK)
+    if action in ACTIONS:
+        acknowledge(world, model, leases, action)
+    return [it.record.id for it in leases]
+
+
+@operation(4, queue=QUEUES, action=ACTIONS)
+def finish_held(world: World, queue: str, action: str) -> None:
+    model = world.queue(queue)
+    for protocol in ("sqs", "http"):
+        acknowledge(world, model, [it for it in model.leases if it.protocol == protocol], action)
+
+
+def acquire(world: World, queue: Queue, protocol: str, count: int, lock: int) -> list[Lease]:
+    world.await_markers()
+    asked_at, unknown = time.time(), world.http.unknown_outcomes
+    if protocol == "http":
+        response = world.http.call("POST", f"{world.path(queue.name)}/acquire", {"max": count, "lock": f"{lock}s"})
+        found = [(from_json(it["topic"], it), it["attempt"], it["token"]) for it in response["messages"]]
+    else:
+        everything = {"MessageAttributeNames": ["All"], "MessageSystemAttributeNames": ["All"]}
+        response = world.sqs.call("receive_message", queue.name, MaxNumberOfMessages=min(count, sqs.BATCH), VisibilityTimeout=lock, **everything)
+        messages = response.get("Messages", [])
+        found = [(sqs.from_message(queue.name, it), int(it["Attributes"]["ApproximateReceiveCount"]), it["ReceiptHandle"]) for it in messages]
+    queue.lost_acquires += world.http.unknown_outcomes - unknown
+    leases = [queue.lease(*it, protocol, lock, asked_at, time.time()) for it in found]
+    for lease in leases:
+        world.letters[queue.name].origins.setdefault(lease.record, set()).add(lease.position)
+    return leases
+
+
+def acknowledge(world: World, queue: Queue, leases: list[Lease], action: str) -> None:
+    """All leases are of one protocol."""
+    if not leases:
+        return
+    tokens, unknown = [it.token for it in leases], world.http.unknown_outcomes
+    if leases[0].protocol == "http":
+        lost = world.http.call("POST", f"{world.path(queue.name)}/acknowledge", {action: tokens})["lost"]
+    else:
+        action = "accept" if action == "accept" else "release"
+        lost = [token for at in range(0, len(tokens), sqs.BATCH) for token in acknowledge_sqs(world, queue, tokens[at : at + sqs.BATCH], action)]
+    now = time.time()
+    for lease in leases:
+        queue.leases.remove(lease)
+        is_applied = lease.token not in lost
+        if is_applied or world.http.unknown_outcomes > unknown:
+            # After its lock, a message may have died, and SQS reports success for an outdated receipt handle.
+            if queue.acknowledge(lease, action, is_applied and now < lease.until, now):
+                world.letters[queue.name].due.add(lease.record)
+
+
+def acknowledge_sqs(world: World, queue: Queue, handles: list[str], action: str) -> list[str]:
+    """Returns the receipt handles that failed."""
+    call, more = ("delete_message_batch", {}) if action == "accept" else ("change_message_visibility_batch", {"VisibilityTimeout": 0})
+    entries = [{"Id": str(index), "ReceiptHandle": it} | more for index, it in enumerate(handles)]
+    failed = world.sqs.call(call, queue.name, Entries=entries).get("Failed", [])
+    world.http.unknown_outcomes += any(not it["SenderFault"] for it in failed)
+    return [handles[int(it["Id"])] for it in failed]
+
+
+@operation(3, queue=[*QUEUES, SUBSCRIPTION, SUBSCRIPTION], which=PERCENTS)
+def cancel(world: World, queue: str, which: int) -> object:
+    model = world.queue(queue)
+    record = pick([it for it in model.owed() if it.position], which)
+    if not cancel_record(world, model, record):
+        raise Skip
+    return record
+
+
+def cancel_record(world: World, queue: Queue, record: Record) -> bool:
+    """Returns False if the message is in flight or finished."""
+    unknown, (partition, offset) = world.http.unknown_outcomes, record.position
+    try:
+        world.http.call("DELETE", f"{world.path(queue.name)}/messages/{record.topic}/{partition}/{offset}")
+    except Refused as error:
+        if error.code not in ("conflict", "record_not_found"):
+            raise
+        if world.http.unknown_outcomes > unknown:
+            queue.handled.add(record)
+        return False
+    queue.finish(record, record.position, time.time())
+    return True

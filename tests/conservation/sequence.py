@@ -1,0 +1,82 @@
+"""Sequences of steps: how a seed generates one, and their text form.
+
+A sequence does not depend on any response, so a seed gives the same steps on every machine and for every binary.
+"""
+
+import ast
+from typing import Any, NamedTuple
+
+import hypothesis
+from hypothesis import strategies as st
+from operations.registry import OPERATIONS
+
+# Every seed has these operations, and about half of the others.
+ESSENTIAL = ["write_http", "work", "catch_up"]
+# These leave work in flight. Half of the time, the next step interferes with it, on the same queue or topic.
+INTERFERENCE = {
+    "work": ["alter_queue", "change_topics", "create_queue", "create_topic", "compact", "reset_queue", "set_redrive_policy", "trim"],
+    "write_during_next_step": ["alter_cleanup", "compact", "grow", "move_leader", "offload", "redrive", "restart_all", "restore_backup", "stop_node"],
+}
+# The first steps, with the arguments that are not drawn.
+OPENING = [
+    ("create_topic", {}),
+    ("create_queue", {"queue": "orders"}),
+    ("create_queue", {"queue": "audit"}),
+    ("create_sqs_queue", {"queue": "jobs"}),
+    ("create_sqs_queue", {"queue": "jobs.fifo"}),
+    ("create_subscription", {}),
+]
+
+
+class Step(NamedTuple):
+    name: str
+    arguments: dict[str, Any]
+
+    def __str__(self) -> str:
+        return f"{self.name}({', '.join(f'{name}={value!r}' for name, value in self.arguments.items())})"
+
+
+def parse(text: str) -> list[Step]:
+    calls = [statement.value for statement in ast.parse(text).body]
+    return [Step(call.func.id, {it.arg: ast.literal_eval(it.value) for it in call.keywords}) for call in calls]
+
+
+@st.composite
+def sequences(draw: st.DrawFn, nodes: int, length: int) -> list[Step]:
+    """The first step is the set-up. Leaving out operations and values lets the others reach deeper states."""
+    setup = {"nodes": nodes, "store": draw(st.booleans()), "encrypted": draw(st.booleans())}
+    possible = [name for name, it in sorted(OPERATIONS.items()) if it.needs.items() <= setup.items()]
+    weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw(st.sampled_from([1] if name in ESSENTIAL else [0, 0, 1, 1, 2])))]
+    choices = {
+        name: {argument: [it for it in values if draw(st.integers(0, 3))] or values for argument, values in OPERATIONS[name].choices.items()}
+        for name in possible
+    }
+
+    def step(name: str, fixed: dict[str, Any]) -> Step:
+        return Step(name, {argument: draw(st.sampled_from(values)) for argument, values in choices[name].items()} | fixed)
+
+    steps = [Step("set_up", setup), *(step(*it) for it in OPENING)]
+    while len(steps) <= length:
+        last = steps[-1]
+        interfering = [it for it in weighted if it in INTERFERENCE.get(last.name, []) and last.arguments.get("action") != "accept"]
+        if interfering and draw(st.booleans()):
+            name = draw(st.sampled_from(interfering))
+            same = {it: last.arguments[it] for it in ("queue", "topic") if last.arguments.get(it) in OPERATIONS[name].choices.get(it, [])}
+            steps.append(step(name, same))
+        else:
+            steps.append(step(draw(st.sampled_from(weighted)), {}))
+    return steps
+
+
+def generate(seed: int, nodes: int, length: int) -> list[Step]:
+    drawn = []
+
+    # The first example is always the simplest one.
+    @hypothesis.seed(seed)
+    @hypothesis.settings(max_examples=2, database=None, deadline=None, phases=["generate"], suppress_health_check=list(hypothesis.HealthCheck))
+    @hypothesis.given(sequences(nodes, length))
+    def collect(steps: list[Step]) -> None:
+        drawn.append(steps)
+
+    collect()
+    return drawn[1]

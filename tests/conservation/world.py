@@ -1,0 +1,128 @@
+"""The state of one run: the nodes, their clients and the model."""
+
+import time
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import TypeVar
+
+from drivers.cluster import Cluster
+from drivers.endpoint import Endpoint
+from drivers.http import Http
+from drivers.kafka import Kafka
+from drivers.sqs import Sqs
+from drivers.waiting import eventually, expect
+from harness import cleanup
+from model.consumer import Consumer, Start
+from model.letters import Letters
+from model.log import Log
+from model.queue import Queue
+from model.records import Record
+from model.rules import Gap
+
+T = TypeVar("T")
+
+# SQS creates these queues with their topics. The queue `orders` has its topic's name, so SQS reaches it too.
+SQS_QUEUES = ["jobs", "jobs.fifo"]
+SUBSCRIPTION = "hook"
+# Repetitions are weights. Most steps use one topic, so that features meet.
+TOPICS = ["orders"] * 10 + SQS_QUEUES
+QUEUES = ["orders", "audit"] * 4 + SQS_QUEUES
+# How far into a list a step picks an item, in percent.
+PERCENTS = [0, 15, 30, 50, 70, 85, 95, 99]
+STARTS = ["earliest", "earliest", "earliest", "latest", 30, 70, 99]
+# In seconds. No run waits for the long delay.
+LONG_DELAY = 900
+
+
+class Skip(Exception):
+    """The step does not apply to the current state."""
+
+
+def pick(items: Sequence[T], percent: int) -> T:
+    if not items:
+        raise Skip
+    return items[len(items) * percent // 100]
+
+
+def start_text(start: Start) -> str:
+    return start if isinstance(start, str) else f"timestamp:{start}"
+
+
+class World:
+    def __init__(self, checked: set[Gap], nodes: int = 1, store: bool = False, encrypted: bool = False) -> None:
+        self.checked = checked
+        self.endpoint = Endpoint()
+        cleanup.callback(self.endpoint.close)
+        self.cluster = Cluster(nodes, store, encrypted)
+        self.http = Http(self.cluster.urls)
+        self.sqs = Sqs(self.http)
+        self.kafka = Kafka([node.advertised_kafka for node in self.cluster.nodes])
+        cleanup.callback(self.kafka.producers.clear)
+
+        self.ids = count(1)
+        self.logs: dict[str, Log] = {}
+        self.groups: dict[str, Consumer] = {}
+        self.queues: dict[str, Queue] = {}
+        self.letters = {name: Letters(self.logs, name) for name in QUEUES}
+        # The records of each open Kafka transaction, and whether the markers of an ended one may be outstanding.
+        self.transactions: dict[str, list[Record]] = {}
+        self.awaits_markers = False
+        # The request of each producer whose latest action was a commit.
+        self.commits: dict[str, bytes] = {}
+        self.was_restored = False
+        # The acknowledged writes that a client may retry, each with the topic's name.
+        self.retries: list[tuple[str, Callable[[], None]]] = []
+        # Waits for the writer that runs beside the current step. With False, its acknowledgements do not count.
+        self.writer: Callable[[bool], None] | None = None
+
+    def log(self, topic: str) -> Log:
+        if topic not in self.logs:
+            raise Skip
+        return self.logs[topic]
+
+    def queue(self, name: str) -> Queue:
+        if name not in self.queues:
+            raise Skip
+        return self.queues[name]
+
+    def consumers(self) -> list[Consumer]:
+        return [*self.groups.values(), *self.queues.values()]
+
+    @staticmethod
+    def path(queue: str) -> str:
+        return f"/v1/{'subscriptions' if queue == SUBSCRIPTION else 'queues'}/{queue}"
+
+    def start(self, topic: str, choice: str | int) -> Start:
+        """Turns one of `STARTS` into a start position. A number picks a record's timestamp."""
+        self.await_markers()
+        if isinstance(choice, str):
+            return choice
+        return pick([it.timestamp for it in self.log(topic) if it.timestamp] or ["earliest"], choice)
+
+    def join_writer(self, counts: bool = True) -> None:
+        if writer := self.writer:
+            self.writer = None
+            writer(counts)
+
+    def await_markers(self) -> None:
+        """As in Kafka, a commit returns before readers see it. Only the steps that depend on it wait."""
+
+        def attempt() -> None:
+            listed = self.http.once("GET", "/v1/kafka/transactions")
+            ending = [it for it in listed["transactions"] if it["state"] != "open" or it["id"] not in self.transactions]
+            expect(not ending and not listed["incomplete"], "a transaction does not end", listed)
+
+        if self.awaits_markers:
+            eventually(attempt)
+            self.awaits_markers = False
+
+    def update_model(self) -> None:
+        """Runs after every step."""
+        for part in [*self.logs.values(), *self.consumers()]:
+            part.apply_rules()
+        for _ in range(len(self.endpoint.pushes)):
+            push, subscription = self.endpoint.pushes.popleft(), self.queues[SUBSCRIPTION]
+            self.letters[SUBSCRIPTION].origins.setdefault(self.logs[push.seen.topic].identify(push.seen), set()).add(push.seen.position)
+            # A deleted subscription had another URL.
+            if push.url == subscription.settings["url"]:
+                subscription.pushed(push.seen, push.is_accepted, push.sent_at, time.time())
