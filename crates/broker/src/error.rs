@@ -283,6 +283,13 @@ impl FetchError {
         if let Some(cold) = ColdError::of(&error) {
             return Self::from_cold(partition, cold);
         }
+        if let Some(offsets) = error.unknown_outcome() {
+            return Self::Corrupt {
+                partition,
+                offset: offsets.start,
+                goes_on: Some(offsets.end),
+            };
+        }
         match error {
             ReadError::OutOfRange { end } => Self::OutOfRange {
                 partition,

@@ -12,7 +12,7 @@ use super::index::Entry;
 use super::log::{Active, Durable, LONG_AGO, PartitionLog, remove_if_there};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::Expect;
-use pilgrimage_core::record::{Assignment, BatchError, Header, Mark, TransactionTag, assign};
+use pilgrimage_core::record::{Assignment, BatchError, Header, Mark, assign};
 use pilgrimage_core::types::{LeaderEpoch, Timestamp};
 
 /// Disk space is reserved in steps that double from the smaller to the larger of these: writing
@@ -87,7 +87,7 @@ impl PartitionLog {
         self.note_parts(&headers, &marks);
         for (index, _) in &marks {
             self.shared
-                .note_tag(TransactionTag::of(&batches[*index]), &headers[*index], true);
+                .note_batch(&batches[*index], &headers[*index], true);
         }
         self.show_end();
         self.note_marks(&headers, &marks);
@@ -407,7 +407,7 @@ impl PartitionLog {
         {
             place.files.forget(segment.id);
             remove_if_there(disk, &segment.index_path())?;
-            place.remove_producers(segment.base);
+            place.remove_derived(segment.base);
             remove_if_there(disk, &segment.path)?;
             self.sync_dir()?;
         }

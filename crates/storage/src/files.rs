@@ -13,7 +13,7 @@ use rustix::process::{Resource, getrlimit};
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::error::StorageError;
 use super::index::Entry;
-use super::transactions::Searched;
+use super::transactions::{MarkerCache, MarkerWeight, Searched};
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::memory::MemoryPlan;
 
@@ -24,6 +24,8 @@ const INDEX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Transactions for which the search for a marker is cached.
 const SEARCHES: usize = 32 * 1024;
+/// Memory for the markers that searches have read, in bytes.
+const MARKER_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Names one file for as long as the process lives. A rewritten segment gets a new id, so an open
 /// descriptor is never taken for that of its successor.
@@ -45,6 +47,7 @@ pub struct FileCache {
     open: Cache<FileId, Arc<dyn DiskFile>>,
     indexes: Cache<FileId, Arc<[Entry]>, IndexWeight>,
     pub(super) searches: Cache<(FileId, TransactionKey), Searched>,
+    pub(super) markers: MarkerCache,
     next: AtomicU64,
     /// Nobody else may take the files' directory before the last log and reader are gone.
     _claim: Option<File>,
@@ -75,6 +78,7 @@ impl FileCache {
             // segment has to fit into one part of it.
             indexes: Cache::with_weighter(32, INDEX_BYTES, IndexWeight),
             searches: Cache::new(SEARCHES),
+            markers: Cache::with_weighter(32, MARKER_BYTES, MarkerWeight),
             next: AtomicU64::new(0),
             _claim: None,
         }
@@ -86,6 +90,8 @@ impl FileCache {
     pub fn within(self, plan: MemoryPlan) -> Self {
         self.indexes
             .set_capacity(plan.cache(INDEX_BYTES as usize) as u64);
+        self.markers
+            .set_capacity(plan.cache(MARKER_BYTES as usize) as u64);
         self
     }
 

@@ -8,6 +8,7 @@ use super::journal::marker_token;
 use super::segment::{
     PRODUCERS, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, base_of, parse_file_name,
 };
+use super::transactions::MARKERS;
 use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 
 /// The base offsets of the log's segments, in order. Removes what earlier runs left behind:
@@ -28,7 +29,8 @@ pub(super) fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offs
         .collect();
     bases.sort_unstable();
     for name in &names {
-        if base_of(name, PRODUCERS).is_some_and(|base| bases.binary_search(&base).is_err()) {
+        let base = base_of(name, PRODUCERS).or_else(|| base_of(name, MARKERS));
+        if base.is_some_and(|base| bases.binary_search(&base).is_err()) {
             place.remove_quietly(&place.dir.join(name));
         }
     }
@@ -40,7 +42,7 @@ pub(super) fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offs
         let path = place.segment_path(base);
         place.remove_quietly(&path);
         place.remove_quietly(&path.with_extension("index"));
-        place.remove_producers(base);
+        place.remove_derived(base);
     }
     Ok(bases)
 }

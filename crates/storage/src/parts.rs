@@ -9,7 +9,6 @@
 //! [last stable offset]: LogReader::last_stable_offset
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -142,10 +141,12 @@ impl Shared {
                             .part_of
                             .map(|part| (header.base_offset, part)),
                     ),
-                    tag => self.note_tag(tag, header, false),
+                    Some(tag) => {
+                        self.note_tag(tag, header, false);
+                    }
                 }
             }
-            Ok(ControlFlow::Continue(()))
+            Ok(())
         })?;
         if !found.is_empty() {
             self.parts.change(|parts| parts.append(&mut found));
@@ -154,10 +155,10 @@ impl Shared {
     }
 
     /// Visits the position and header of each batch that ends after `from`, and steps over corrupt headers.
-    pub(super) fn walk_from(
+    fn walk_from(
         &self,
         from: Offset,
-        mut visit: impl FnMut(&mut Walk<'_>, u64, &Header) -> std::io::Result<ControlFlow<()>>,
+        mut visit: impl FnMut(&mut Walk<'_>, u64, &Header) -> std::io::Result<()>,
     ) -> Result<(), StorageError> {
         let (place, segments) = (&self.place, self.segments.load_full());
         let first = segments.partition_point(|segment| segment.base <= from);
@@ -172,12 +173,8 @@ impl Shared {
             while let Some((at, header)) =
                 epochs::next(&mut walk, position, &expect).attempt("read", path)?
             {
-                if from < header.end_offset()
-                    && visit(&mut walk, at, &header)
-                        .attempt("read", path)?
-                        .is_break()
-                {
-                    return Ok(());
+                if from < header.end_offset() {
+                    visit(&mut walk, at, &header).attempt("read", path)?;
                 }
                 expect.advance(&header);
                 position = at + u64::from(header.batch_len);

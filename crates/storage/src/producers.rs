@@ -434,7 +434,9 @@ impl Place {
         self.sync_dir()
     }
 
-    pub(super) fn remove_producers(&self, base: Offset) {
+    /// Removes a segment's producer snapshot and marker index.
+    pub(super) fn remove_derived(&self, base: Offset) {
+        self.remove_quietly(&self.marker_index_path(base));
         self.remove_quietly(&self.segment_path(base).with_extension(PRODUCERS));
     }
 }

@@ -564,6 +564,9 @@ impl PartitionLog {
         // What they say of the damaged records was a guess.
         self.epochs = None;
         self.marks.cut(self.log_end());
+        self.shared
+            .transactions
+            .truncate(self.log_end(), &self.shared.place.files);
         self.touched = true;
         durable
     }

@@ -11,7 +11,7 @@ use super::error::{AppendError, ReadError, ReplicateError, StorageError};
 use super::log::{PartitionLog, remove_if_there};
 use super::reader::LogReader;
 use super::segment::{FIRST, Segment};
-use pilgrimage_core::record::{Batch, Header, Mark, TransactionTag};
+use pilgrimage_core::record::{Batch, Header, Mark};
 use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 
 /// Whole batches as they stand in a log, on their way to another.
@@ -248,8 +248,7 @@ impl PartitionLog {
         }
         self.all_or_none(now, |log| log.append_assigned(&batches))?;
         for batch in &batches {
-            self.shared
-                .note_tag(TransactionTag::of(batch.bytes()), &batch.header, false);
+            self.shared.note_batch(batch.bytes(), &batch.header, false);
         }
         let headers: Vec<Header> = batches.into_iter().map(|batch| batch.header).collect();
         self.note_epochs(&headers);
@@ -337,7 +336,7 @@ impl PartitionLog {
                 let segment = &active.segment;
                 let disk = self.place().disk.as_ref();
                 remove_if_there(disk, &segment.index_path()).map_err(Failure::Refused)?;
-                self.place().remove_producers(segment.base);
+                self.place().remove_derived(segment.base);
                 remove_if_there(disk, &segment.path).map_err(Failure::Fatal)?;
                 self.sync_dir().map_err(Failure::Fatal)?;
                 self.place().files.forget(segment.id);

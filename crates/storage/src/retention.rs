@@ -219,7 +219,7 @@ impl PartitionLog {
         for segment in &segments[..gone] {
             remove_if_there(place.disk.as_ref(), &segment.path)?;
             place.remove_quietly(&segment.index_path());
-            place.remove_producers(segment.base);
+            place.remove_derived(segment.base);
             place.files.forget(segment.id);
             deleted.segments += 1;
             deleted.bytes += segment.len();

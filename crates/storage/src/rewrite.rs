@@ -421,7 +421,8 @@ impl LogReader {
             let unpacked = plain.unpack().map_err(corrupt(&plain))?;
             let mut records = records(&plain, &unpacked)?;
             records.retain(|record| inside.contains(&record.offset));
-            let mut span = Span::new(header, inside.start);
+            let tag = TransactionTag::of(stored.bytes());
+            let mut span = Span::new(header, inside.start).with_tag(tag);
             span.add(header, &records);
             if inside.end < end {
                 span.end_at(inside.end);
@@ -561,7 +562,7 @@ fn write_index(place: &Place, segment: &Segment, new: &Recompressed) {
 fn remove_segment(place: &Place, base: Offset) -> Result<(), StorageError> {
     let path = place.segment_path(base);
     place.remove_quietly(&path.with_extension("index"));
-    place.remove_producers(base);
+    place.remove_derived(base);
     remove_if_there(place.disk.as_ref(), &path)
 }
 

@@ -293,7 +293,7 @@ impl PartitionLog {
         for segment in gone.iter().rev() {
             place.files.forget(segment.id);
             remove_if_there(disk, &segment.index_path())?;
-            place.remove_producers(segment.base);
+            place.remove_derived(segment.base);
             remove_if_there(disk, &segment.path)?;
             self.sync_dir()?;
         }
@@ -334,7 +334,7 @@ pub(super) fn remove_segments(place: &Place) -> Result<(), StorageError> {
     };
     for name in names {
         if let Some(base) = parse_file_name(&name) {
-            place.remove_producers(base);
+            place.remove_derived(base);
             let path = place.dir.join(name);
             remove_if_there(disk, &path.with_extension("index"))?;
             remove_if_there(disk, &path)?;

@@ -131,6 +131,17 @@ impl RemoteLog<'_> {
         self.find_block(from, |_| true, may_have).await
     }
 
+    /// Whether some offsets from `from` on were lost before their upload.
+    pub async fn has_gap(&self, mut from: Offset) -> Result<bool, StoreError> {
+        while from < self.upload.end {
+            match self.list_at(from).await?.objects_from(from).first() {
+                Some(object) if object.base <= from => from = object.end(),
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
     async fn find_block(
         &self,
         from: Offset,

@@ -105,8 +105,11 @@ impl Server {
 
 /// The advertised address of the node that `http` calls.
 pub(crate) async fn kafka_address(http: &Caller) -> String {
-    let cluster = http.get("/v1/cluster").await.success().json();
-    let mut nodes = cluster["nodes"].as_array().unwrap().iter();
-    let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
-    own["kafka_address"].as_str().unwrap().to_owned()
+    crate::support::wait_for("the Kafka listener to register", || async {
+        let cluster = http.get("/v1/cluster").await.success().json();
+        let mut nodes = cluster["nodes"].as_array().unwrap().iter();
+        let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
+        own["kafka_address"].as_str().map(str::to_owned)
+    })
+    .await
 }

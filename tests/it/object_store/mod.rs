@@ -8,6 +8,7 @@ mod deletion;
 mod encryption;
 mod faults;
 mod kill;
+mod markers;
 mod minio;
 mod proxy;
 mod readers;

@@ -135,22 +135,36 @@ impl KafkaTransactions {
             open_range(&self.replicas.damaged(), partition, offset)
                 .is_some_and(|it| it.state == DamageState::Lost)
         };
-        match tokio::task::spawn_blocking(move || log.close_if_marked(open.key, open.first))
-            .await
-            .ok()?
-        {
+        let look = move || {
+            (
+                log.close_if_marked(open.key, open.first),
+                log.indexed_decision(open),
+            )
+        };
+        let (closed, indexed) = tokio::task::spawn_blocking(look).await.ok()?;
+        let may_be_lost = match closed {
             Ok(true) => {
                 replica.wake_readers();
                 return Some(());
             }
-            Ok(false) => {}
-            Err(ReadError::Corrupt { offset }) if is_lost(offset) => {}
+            Ok(false) => replica.may_lack_marker(open.first).await.ok()?,
+            Err(ReadError::Corrupt { offset }) if is_lost(offset) => true,
             // A repair may bring the marker back.
             Err(error) => {
                 self.replicas.read_failed(replica, open.first, &error);
                 return None;
             }
-        }
+        };
+        let decision = match indexed {
+            // The coordinator also says abort for a commit that it has forgotten.
+            None if may_be_lost && decision == Decision::Abort => {
+                tracing::error!(%partition, offset = %open.first, "the marker of a Kafka transaction is lost; its records are reported as corrupt");
+                replica.reader().close_as_unknown(open.key);
+                replica.wake_readers();
+                return Some(());
+            }
+            indexed => indexed.unwrap_or(decision),
+        };
         tracing::warn!(%partition, offset = %open.first, ?decision, "ending a Kafka transaction that has no marker");
         self.append_marker(
             (replica.reader().topic_id(), partition.partition),

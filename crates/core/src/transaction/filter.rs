@@ -1,6 +1,7 @@
 //! Turns markers and aborted batches into gaps, as compaction leaves them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -63,6 +64,27 @@ impl Filter {
     /// The transactions whose markers are still needed, each with the offset from which to look.
     pub fn pending(&self) -> impl Iterator<Item = (OpenTransaction, Offset)> {
         self.pending.values().copied()
+    }
+
+    /// The transaction with this key, if its marker is still needed.
+    pub fn pending_of(&self, key: TransactionKey) -> Option<OpenTransaction> {
+        self.pending.get(&key).map(|(open, _)| *open)
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Stops looking for the markers of these transactions. Returns the offsets of the leading batches that need one.
+    pub fn give_up(&mut self, keys: &BTreeSet<TransactionKey>) -> Option<Range<Offset>> {
+        self.pending.retain(|key, _| !keys.contains(key));
+        each(&self.batches)
+            .map_while(tagged)
+            .take_while(|(tag, header)| {
+                keys.contains(&tag.key) && self.is_hidden(*tag, header).is_none()
+            })
+            .map(|(_, header)| header.base_offset..header.end_offset())
+            .reduce(|first, last| first.start..last.end)
     }
 
     /// Where the search continues; none if it is over.

@@ -171,7 +171,39 @@ impl PartitionHandle {
         }
     }
 
-    /// Stored batches from below the local start.
+    /// Whether `offset` must be read from the store even if the disk has it. The evicted records of a topic that was once
+    /// compacted may need markers and tombstones that only the store has kept.
+    pub(super) fn prefers_store(&self, offset: Offset) -> bool {
+        let log = self.reader();
+        offset < log.horizon().purged
+            && self.start() < log.log_start()
+            && offset < self.purged_end()
+    }
+
+    /// The end of the uploaded offsets among which compaction has removed markers from the disk.
+    fn purged_end(&self) -> Offset {
+        let pointer = self.shared.cold.get().and_then(|it| it.pointer(self.dir()));
+        let uploaded = pointer.map_or(Offset::ZERO, |it| it.upload.end);
+        uploaded.min(self.reader().horizon().purged)
+    }
+
+    /// Whether a marker after `from` may be gone without any corruption on this disk.
+    #[doc(hidden)]
+    pub async fn may_lack_marker(&self, from: Offset) -> Result<bool, ReadError> {
+        let (from, dir) = (from.max(self.start()), self.dir());
+        if from < self.reader().horizon().purged {
+            return Ok(true);
+        }
+        let is_cold = from < self.reader().replica_start();
+        let Some(store) = self.shared.cold.get().filter(|_| is_cold) else {
+            return Ok(false);
+        };
+        let has_gap =
+            move |upload: Upload| async move { store.log(dir, &upload).has_gap(from).await };
+        in_time(from, store.look(dir, from, has_gap)).await
+    }
+
+    /// Stored batches from the object store.
     async fn read_cold_stored(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
         let (start, dir) = (self.start(), self.dir());
         let Some(store) = self.shared.cold.get().filter(|_| start <= from) else {
@@ -194,7 +226,7 @@ impl PartitionHandle {
     ) -> Result<Bytes, ReadError> {
         let read = async {
             let stored = self.read_cold_stored(from, max_bytes).await?;
-            match self.reader().search_markers(&stored) {
+            match self.reader().search_markers(&stored)? {
                 Some(search) => self.find_markers(search).await,
                 None => Ok(stored),
             }
@@ -214,7 +246,7 @@ impl PartitionHandle {
     async fn find_markers(&self, mut search: MarkerSearch) -> Result<Bytes, ReadError> {
         let (store, dir) = (self.shared.cold.get().ok_or(ReadError::Closed)?, self.dir());
         while let Some((from, bits)) = search.wanted() {
-            let (local, bits) = (self.reader().replica_start(), &bits);
+            let (local, bits) = (self.reader().replica_start().max(self.purged_end()), &bits);
             if local <= from {
                 let scan = tokio::task::spawn_blocking(move || (search.scan_log(), search));
                 match scan.await.or(Err(ReadError::Closed))? {
@@ -223,24 +255,23 @@ impl PartitionHandle {
                 }
                 continue;
             }
-            let read = move |upload: Upload| async move {
+            let seek = move |upload: Upload| async move {
                 if upload.end < local {
                     return Err(StoreError::interrupted("this node's metadata is behind"));
                 }
-                let log = store.log(dir, &upload);
-                match log.seek_marker(bits, from).await?.filter(|at| *at < local) {
-                    Some(at) => split_batches(log.read(at..at, usize::MAX).await?)
-                        .map_err(StoreError::interrupted),
-                    None => Ok(Vec::new()),
-                }
+                store.log(dir, &upload).seek_marker(bits, from).await
             };
-            let batches = store.look(dir, from, read).await?;
-            search.advance(
-                &batches,
-                batches
-                    .last()
-                    .map_or(local, |last| last.header.end_offset()),
-            );
+            let Some(at) = store.look(dir, from, seek).await?.filter(|at| *at < local) else {
+                search.skip_to(local);
+                continue;
+            };
+            let read = move |upload: Upload| async move {
+                let block = store.log(dir, &upload).read(at..at, usize::MAX).await?;
+                split_batches(block).map_err(StoreError::interrupted)
+            };
+            if !search.pass_cached_block(at) {
+                search.pass_block(at, &store.look(dir, at, read).await?);
+            }
         }
         Ok(search.finish())
     }
@@ -282,15 +313,21 @@ impl PartitionHandle {
     }
 
     /// Batches as they are stored, from the disk or the store: from the one that holds the start of `offsets`, and
-    /// none beyond its end.
+    /// none beyond its end. What `is_for_store` comes from the disk if possible, since it may replace a lost object.
     pub(crate) async fn read_stored(
         &self,
         offsets: Range<Offset>,
         max_bytes: usize,
+        is_for_store: bool,
     ) -> Result<Bytes, ReadError> {
         let (reader, from, until) = (self.reader().clone(), offsets.start, offsets.end);
-        let local = tokio::task::spawn_blocking(move || reader.read_replica(from, max_bytes));
-        let batches = match local.await.unwrap_or(Err(ReadError::Closed)) {
+        let local = match !is_for_store && self.prefers_store(from) {
+            true => Err(ReadError::Trimmed { start: from }),
+            false => tokio::task::spawn_blocking(move || reader.read_replica(from, max_bytes))
+                .await
+                .unwrap_or(Err(ReadError::Closed)),
+        };
+        let batches = match local {
             Err(ReadError::Trimmed { .. }) => self.read_cold_stored(from, max_bytes).await?,
             read => read?.batches,
         };

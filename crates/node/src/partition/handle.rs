@@ -385,6 +385,9 @@ impl PartitionHandle {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        if self.prefers_store(from) {
+            return Box::pin(self.read_cold(from, max_bytes)).await;
+        }
         match self.read_local(from, max_bytes).await {
             Err(ReadError::Trimmed { .. }) => Box::pin(self.read_cold(from, max_bytes)).await,
             read => read,

@@ -3,17 +3,31 @@
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
 
 use super::PartitionHandle;
 use pilgrimage_core::record::{Batch, split_batches, without_redriven};
 use pilgrimage_core::types::{LeaderEpoch, Offset};
+use pilgrimage_storage::ReadError;
 
 const READ_BYTES: usize = 64 * 1024;
+/// How long a search waits for the object store. The next one continues where it stopped.
+const COLD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Offsets at the end of the log that groups skip, as of the last search. Valid for one leader epoch, in which the log
 /// is never truncated.
 #[derive(Default)]
-struct Tail(Mutex<(LeaderEpoch, Range<Offset>)>);
+struct Tail(Mutex<Known>);
+
+#[derive(Default, Clone)]
+struct Known {
+    epoch: LeaderEpoch,
+    offsets: Range<Offset>,
+    /// Whether the search stopped at a failed read, so that earlier offsets may belong to them.
+    is_partial: bool,
+}
 
 #[derive(Default)]
 pub(super) struct Tails {
@@ -24,7 +38,7 @@ pub(super) struct Tails {
 }
 
 impl Tail {
-    fn lock(&self) -> MutexGuard<'_, (LeaderEpoch, Range<Offset>)> {
+    fn lock(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -33,9 +47,9 @@ impl Tail {
 impl PartitionHandle {
     /// Offsets that are known to hold only redriven copies, which groups skip.
     pub fn known_copies(&self) -> Range<Offset> {
-        let (epoch, copies) = self.shared.tail.copies.lock().clone();
-        match epoch == self.role().epoch {
-            true => copies,
+        let known = self.shared.tail.copies.lock().clone();
+        match known.epoch == self.role().epoch {
+            true => known.offsets,
             false => Range::default(),
         }
     }
@@ -45,11 +59,17 @@ impl PartitionHandle {
         let (epoch, known) = (self.role().epoch, self.known_copies());
         let stable = self.reader().last_stable_offset();
         let end_of = |batch: &Batch| Some(batch.header.end_offset());
-        let end = match self.search_back(known.end..stable, end_of).await {
+        let local = known.end.max(self.reader().log_start())..stable;
+        let (Ok(found) | Err(found)) = self.search_back(local, end_of).await;
+        let end = match found {
             end if end == known.end => known.start,
             end => end,
         };
-        *self.shared.tail.copies.lock() = (epoch, end..stable);
+        *self.shared.tail.copies.lock() = Known {
+            epoch,
+            offsets: end..stable,
+            is_partial: false,
+        };
         end.max(self.start())
     }
 
@@ -64,39 +84,57 @@ impl PartitionHandle {
                 _ => Some(last().map_or(header.end_offset(), |last| Offset(last.0 + 1))),
             }
         };
-        let (epoch, (known_in, mut known)) =
-            (self.role().epoch, self.shared.tail.gap.lock().clone());
-        if known_in != epoch || end < known.end {
-            known = Range::default();
+        let (epoch, mut known) = (self.role().epoch, self.shared.tail.gap.lock().clone());
+        if known.epoch != epoch || end < known.offsets.end {
+            known = Known::default();
         }
-        let found = match self.search_back(known.end..end, end_of).await {
-            found if found != known.end => found,
+        let (start, gap) = (self.start(), known.offsets);
+        let searched = match self.search_back(gap.end.max(start)..end, end_of).await {
+            searched if searched != Ok(gap.end) => searched,
             // Compaction may have removed more since.
-            _ if is_compacted => self.search_back(Offset::ZERO..known.start, end_of).await,
-            _ => known.start.max(self.start()).min(end),
+            _ if is_compacted || known.is_partial => {
+                self.search_back(start..gap.start, end_of).await
+            }
+            _ => Ok(gap.start),
         };
-        *self.shared.tail.gap.lock() = (epoch, found..end);
+        let (Ok(found) | Err(found)) = searched;
+        let found = found.max(start).min(end);
+        *self.shared.tail.gap.lock() = Known {
+            epoch,
+            offsets: found..end,
+            is_partial: searched.is_err(),
+        };
         found
     }
 
-    /// The last `end_of` a batch in `range` that is no redriven copy, or else the start of the range. Offsets that
-    /// cannot be read from the local disk count as records.
+    /// The last `end_of` a batch in `range` that is no redriven copy, or else the start of the range. If a read fails,
+    /// the error is the offset that the search had reached.
     async fn search_back(
         &self,
         range: Range<Offset>,
         end_of: fn(&Batch) -> Option<Offset>,
-    ) -> Offset {
-        let floor = range.start.max(self.reader().log_start());
+    ) -> Result<Offset, Offset> {
+        let (floor, deadline) = (range.start, Instant::now() + COLD_TIMEOUT);
         // Logs are read forwards, so the search goes back in windows that double.
         let (mut until, mut window) = (range.end, 1_u64);
         while floor < until {
             let from = Offset(until.0.saturating_sub(window)).max(floor);
             let (mut next, mut found) = (from, None);
             while next < until {
-                let bytes = self.read(next, READ_BYTES).await.unwrap_or_default();
+                let read = self.read(next, READ_BYTES);
+                let bytes = match next < self.reader().log_start() || self.prefers_store(next) {
+                    true => timeout_at(deadline, read).await.or(Err(until))?,
+                    false => read.await,
+                };
+                let bytes = match bytes {
+                    Ok(bytes) => bytes,
+                    // Corrupt offsets count as records.
+                    Err(ReadError::Corrupt { .. }) => return Ok(until),
+                    Err(_) => return Err(until),
+                };
                 let batches = split_batches(bytes).unwrap_or_default();
                 let Some(last) = batches.last() else {
-                    return until;
+                    return Err(until);
                 };
                 next = last.header.end_offset();
                 let mut shown = batches.iter().rev().filter(|it| {
@@ -105,10 +143,10 @@ impl PartitionHandle {
                 found = shown.find_map(end_of).or(found);
             }
             if let Some(end) = found {
-                return end.clamp(floor, until);
+                return Ok(end.clamp(floor, until));
             }
             (until, window) = (from, window.saturating_mul(2));
         }
-        until
+        Ok(until)
     }
 }

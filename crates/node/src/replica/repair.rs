@@ -154,6 +154,7 @@ impl Replicas {
     pub fn read_failed(&self, partition: &PartitionHandle, at: Offset, error: &ReadError) {
         let at = match error {
             ReadError::Corrupt { offset } => *offset,
+            _ if error.unknown_outcome().is_some() => return,
             ReadError::Io(_) if !error.lacks_key() && ColdError::of(error).is_none() => at,
             _ => return,
         };
@@ -535,7 +536,7 @@ async fn blocking<T: Send + 'static>(
 
 /// Whether all of them were away when they were replaced, or are gone. Their word is not waited for: they go when their
 /// successors have everything.
-fn are_given_up(local: &Node, nodes: &BTreeSet<NodeId>) -> bool {
+pub(super) fn are_given_up(local: &Node, nodes: &BTreeSet<NodeId>) -> bool {
     let view = local.view();
     let mut known = nodes.iter().filter_map(|node| view.node(*node));
     known.all(|node| node.written_off)

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Replicas;
+use super::repair::are_given_up;
 use crate::node::Node;
 use crate::node::rpc::{FETCH_BYTES, PartitionKey, ask, bare};
 use crate::partition::PartitionHandle;
@@ -49,6 +50,9 @@ pub(super) async fn gather(
     sources: &mut Vec<(Offset, Horizon)>,
 ) -> BTreeSet<NodeId> {
     let mut unheard = BTreeSet::new();
+    let (log, offsets) = (partition.reader().clone(), damage.offsets());
+    let markers = tokio::task::spawn_blocking(move || log.marker_copies(offsets));
+    let markers = markers.await.unwrap_or_default();
     'missing: while !damage.wanted().is_empty() && damage.found() < room {
         let wanted = damage.wanted();
         let lacking = Lacking {
@@ -86,6 +90,17 @@ pub(super) async fn gather(
                 && wanted.start < first.base_offset
             {
                 later = later.min(first.base_offset);
+            }
+        }
+        // A copy in the marker index may be stale, so it replaces only what no replica has.
+        if are_given_up(local, &unheard) {
+            for marker in markers.iter().rev() {
+                let at = marker.header.base_offset;
+                if wanted.start < at {
+                    later = later.min(at);
+                } else if wanted.start == at && damage.offer(marker.bytes().clone()) {
+                    continue 'missing;
+                }
             }
         }
         damage.pass(later);

@@ -175,7 +175,7 @@ impl Tiering {
             handle: &handle,
         };
         let chunk = source
-            .chunk(request.offsets, request.max_bytes.min(FETCH_BYTES))
+            .chunk(request.offsets, request.max_bytes.min(FETCH_BYTES), false)
             .await;
         let view = self.node.view();
         let record = view.partition(request.key.topic, request.key.partition);

@@ -145,8 +145,11 @@ impl Tiering {
                 return uploaded;
             }
             repaired_from = repaired_from.min(pointer.upload.sequence);
-            // The parts of a compacted log must all be from one moment.
-            let compacts = led.topic.cleanup.compacts();
+            // The parts of a compacted log must all be from one moment, also after its topic has stopped compacting.
+            let log = led.handle.reader();
+            let was_compacted =
+                log.log_start() <= pointer.start && pointer.start < log.horizon().purged;
+            let compacts = led.topic.cleanup.compacts() || was_compacted;
             let _keep = compacts.then(|| led.handle.keep());
             let plan = Plan {
                 previous: &pointer.upload,

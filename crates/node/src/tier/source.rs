@@ -23,10 +23,11 @@ impl LocalSource<'_> {
         &self,
         offsets: Range<Offset>,
         max_bytes: usize,
+        is_for_store: bool,
     ) -> Result<Chunk, ReadError> {
         let (handle, from) = (self.handle, offsets.start);
         let horizon = handle.reader().horizon();
-        let error = match handle.read_stored(offsets, max_bytes).await {
+        let error = match handle.read_stored(offsets, max_bytes, is_for_store).await {
             Ok(batches) => {
                 return Ok(Chunk::Batches(
                     batches,
@@ -56,7 +57,7 @@ impl LocalSource<'_> {
 #[async_trait]
 impl Source for LocalSource<'_> {
     async fn read(&self, offsets: Range<Offset>, max_bytes: usize) -> Result<Chunk, StoreError> {
-        let chunk = self.chunk(offsets, max_bytes).await;
+        let chunk = self.chunk(offsets, max_bytes, true).await;
         chunk.map_err(|error| self.failure(&error))
     }
 

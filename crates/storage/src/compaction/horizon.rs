@@ -10,7 +10,7 @@ pub struct Horizon {
     /// No record below is superseded by another one below.
     pub compacted: Offset,
     /// Tombstones below may have been removed, although they were the last records of their keys.
-    pub(crate) purged: Offset,
+    pub purged: Offset,
     /// Only records below have been removed, or have superseded others.
     pub reach: Offset,
 }

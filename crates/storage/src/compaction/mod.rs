@@ -352,6 +352,11 @@ impl Compaction {
             state.first_tombstone = survivors.first_tombstone;
             self.add_milestone(state, rules, owner.now());
         })?;
+        // No batch of this replica needs these markers any more.
+        let place = &self.reader.shared.place;
+        for sealed in self.segments(from..end).iter().filter(|it| it.end <= end) {
+            place.remove_quietly(&place.marker_index_path(sealed.segment.base));
+        }
         Ok(true)
     }
 

@@ -81,6 +81,7 @@ struct State {
     durable: Names,
     pending: Vec<(u64, NameOp)>,
     changes: u64,
+    bytes_read: u64,
     faults: Faults,
 }
 
@@ -260,6 +261,11 @@ impl SimDisk {
     /// Changes so far: the moments at which a crash can come.
     pub fn changes(&self) -> u64 {
         self.state.lock().unwrap().changes
+    }
+
+    /// Bytes that were read from all files.
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().unwrap().bytes_read
     }
 
     /// The disk as it is found after a crash now.
@@ -515,6 +521,7 @@ impl DiskFile for SimFile {
         let rest = bytes.get(position as usize..).unwrap_or_default();
         let len = rest.len().min(buffer.len());
         buffer[..len].copy_from_slice(&rest[..len]);
+        state.bytes_read += len as u64;
         Ok(len)
     }
 

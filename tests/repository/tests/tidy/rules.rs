@@ -147,7 +147,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The open parts of transactions: the writer adds them, whoever asks the coordinators takes them out.
     ("crates/storage/src/parts.rs", 2),
     // The open Kafka transactions: the writer changes them while readers and producers look.
-    ("crates/storage/src/transactions.rs", 1),
+    ("crates/storage/src/transactions/mod.rs", 1),
     // The transactions that are being completed: requests and the background task start each only once.
     ("crates/broker/src/kafka_transactions/completion.rs", 1),
     // The list of running tasks.

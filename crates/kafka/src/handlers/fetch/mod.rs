@@ -289,6 +289,9 @@ impl Cursor {
         if !total.reserve(fetched.batches.len()) {
             return Ok(());
         }
+        // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
+        let lacks_marker =
+            self.end == next && self.partition.replica().reader().may_have_purged_markers();
         let excerpt = Excerpt {
             batches: fetched.batches,
             from,
@@ -297,8 +300,9 @@ impl Cursor {
             needs_one,
             last_epoch: fetched.next.epoch.filter(|_| self.has_epochs),
             last_producer: last
-                .filter(|_| self.takes_empty_batch)
-                .map(|it| it.producer),
+                .map(|it| it.producer)
+                .or(lacks_marker.then_some(0))
+                .filter(|_| self.takes_empty_batch),
             timestamp_type: self.partition.topic().entry.settings.timestamp_type,
         };
         let before = self.batches.len();

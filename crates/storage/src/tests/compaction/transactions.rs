@@ -193,3 +193,100 @@ fn retention_stops_at_an_open_transaction_and_a_long_abort_is_crossed_once() {
         "{gap:?}"
     );
 }
+
+#[test]
+fn a_replica_that_starts_inside_a_rewritten_batch_gets_its_outcome() {
+    for (decision, expected) in [(Decision::Abort, &[][..]), (Decision::Commit, &[8, 9])] {
+        let options = LogOptions {
+            compression: Compression::Zstd,
+            ..replicated(1 << 20)
+        };
+        let mut log = reopen(&SimDisk::default(), options.clone());
+        let mut builder = BatchBuilder::tagged(0, Some(key(1, 1).tag()), Extension::default());
+        for _ in 0..10 {
+            builder.push(&put("a", &"x".repeat(100)), Timestamp(1_000));
+        }
+        let producer = Producer {
+            id: 1,
+            ..Producer::default()
+        };
+        write_batch(
+            &mut log,
+            builder.build(Codec::None, producer).unwrap().bytes()[..].into(),
+        );
+        write_batch(&mut log, marker(key(1, 1), decision));
+        log.seal_now().unwrap();
+        let done = log.recompression_candidate().unwrap().run().unwrap();
+        log.install(done.unwrap()).unwrap();
+
+        let mut follower = reopen(&SimDisk::default(), options);
+        follower.reset_to(Offset(8), &[]).unwrap();
+        for from in [8, 10] {
+            assert!(
+                !follower
+                    .reader()
+                    .close_if_marked(key(1, 1), Offset(8))
+                    .unwrap()
+            );
+            let batches = log.reader().read_replica(Offset(from), 1).unwrap();
+            follower.append_replicated(batches, Timestamp(0)).unwrap();
+        }
+        follower.sync().unwrap();
+        follower.publish(follower.log_end());
+        assert_eq!(offsets(&follower), expected);
+    }
+}
+
+fn marker_indexes(disk: &SimDisk) -> Vec<std::path::PathBuf> {
+    let mut files = disk.files();
+    files.retain(|path| path.extension().is_some_and(|it| it == "markers"));
+    files
+}
+
+#[test]
+fn the_log_overrules_a_stale_marker_index_and_retention_deletes_it() {
+    let disk = SimDisk::default();
+    let mut log = reopen(&disk, replicated(1 << 20));
+    write_batch(&mut log, tagged(key(1, 1), &put("a", &"x".repeat(1_000))));
+    write_batch(&mut log, marker(key(1, 1), Decision::Commit));
+    log.truncate(Offset(1)).unwrap();
+    write_batch(&mut log, marker(key(1, 1), Decision::Abort));
+    assert_eq!((offsets(&log), marker_indexes(&disk).len()), (vec![], 1));
+    log.trim(Offset(2)).unwrap();
+    assert!(marker_indexes(&disk).is_empty());
+}
+
+#[test]
+fn a_read_after_a_restart_costs_what_it_serves() {
+    const TRANSACTIONS: u64 = 200;
+    const OVERLAP: u64 = 100;
+    const VALUE_BYTES: u64 = 20_000;
+    let (disk, options) = (SimDisk::default(), small_segments(1 << 20));
+    let mut log = reopen(&disk, options.clone());
+    let record = put("a", &"x".repeat(VALUE_BYTES as usize));
+    for n in 1..=TRANSACTIONS + OVERLAP {
+        if n <= TRANSACTIONS {
+            write_batch(&mut log, tagged(key(n, 1), &record));
+        }
+        if OVERLAP < n {
+            write_batch(&mut log, marker(key(n - OVERLAP, 1), Decision::Commit));
+        }
+    }
+    log.close().unwrap();
+    let cost = |read: &dyn Fn(&PartitionLog)| {
+        let log = reopen(&disk, options.clone());
+        let before = disk.bytes_read();
+        read(&log);
+        disk.bytes_read() - before
+    };
+    let all = |log: &PartitionLog| assert_eq!(offsets(log).len() as u64, TRANSACTIONS);
+    let first =
+        |log: &PartitionLog| assert!(!log.reader().read(Offset::ZERO, 1).unwrap().is_empty());
+    assert!(cost(&first) < 10 * VALUE_BYTES);
+    assert!(cost(&all) < 3 * TRANSACTIONS * VALUE_BYTES);
+    // A log of version 0.3.0 has no index.
+    for path in marker_indexes(&disk) {
+        crate::Disk::remove(&disk, &path).unwrap();
+    }
+    assert!(cost(&all) < 3 * TRANSACTIONS * VALUE_BYTES);
+}
