@@ -18,7 +18,7 @@ use pilgrimage_broker::budget::{Exhausted, Share, UNAWAITED_BYTES};
 use pilgrimage_broker::{Acks, LedPartition, Once, OrderedAppend};
 use pilgrimage_core::auth::{Operation, Scope};
 use pilgrimage_core::record::{Batch, Fingerprint, Producer, TransactionKey};
-use pilgrimage_core::types::{TimestampType, limits};
+use pilgrimage_core::types::{Code, TimestampType, limits};
 use pilgrimage_kafka_wire::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
     ProduceResponsePartition, ProduceResponseRecordError, ProduceResponseTopic,
@@ -51,9 +51,10 @@ pub(crate) async fn produce(
         call.header.version,
         if is_awaited { 1 } else { request.acks },
     );
+    let is_transactional = request.transactional_id.is_some();
     // A commit relies on these records, so they must be replicated.
     let acks = acks.map(|acks| match acks {
-        Acks::Leader if request.transactional_id.is_some() => Acks::All,
+        Acks::Leader if is_transactional => Acks::All,
         acks => acks,
     });
     let mut refusals = 0;
@@ -110,7 +111,8 @@ pub(crate) async fn produce(
         for (name, parts) in topics {
             let mut partition_responses = Vec::with_capacity(parts.len());
             for part in parts {
-                partition_responses.push(acknowledge(&call, part, deadline).await);
+                partition_responses
+                    .push(acknowledge(&call, part, deadline, is_transactional).await);
             }
             response.responses.push(ProduceResponseTopic {
                 name,
@@ -156,6 +158,7 @@ async fn acknowledge(
     call: &Call<'_>,
     part: Part,
     deadline: Option<Instant>,
+    is_transactional: bool,
 ) -> ProduceResponsePartition {
     let mut response = ProduceResponsePartition {
         index: part.index,
@@ -171,9 +174,16 @@ async fn acknowledge(
             Some(deadline) => timeout_at(deadline, append.wait()).await.map_err(|_| {
                 let why = "the in-sync replicas did not acknowledge the batch within the request's timeout";
                 Failure::new(ErrorCode::REQUEST_TIMED_OUT, why)
-            })??,
-            None => append.wait().await?,
+            })?,
+            None => append.wait().await,
         };
+        let appended = appended.map_err(|error| match error.code() {
+            // librdkafka then aborts and starts a new epoch. The usual code would be fatal.
+            Code::SequenceReuse if is_transactional => {
+                Failure::new(ErrorCode::UNKNOWN_PRODUCER_ID, error)
+            }
+            _ => Failure::from(error),
+        })?;
         response.base_offset = appended.base_offset.0.cast_signed();
         if partition.topic().entry.settings.timestamp_type == TimestampType::Append {
             response.log_append_time_ms = appended.append_time.0;
