@@ -103,6 +103,6 @@ fn random_transactions_show_no_anomaly_through_kills_and_pauses() {
 }
 
 #[test]
-fn no_open_record_is_committed_after_an_unclean_election_of_its_coordinator() {
+fn no_open_record_is_committed_after_an_unclean_election() {
     run(&["lost_coordinators"]);
 }

@@ -91,11 +91,21 @@ impl Connection {
 
     /// Looks up an offset in partition 0.
     pub async fn offset(&mut self, topic: &str, timestamp: i64) -> ListOffsetsResponsePartition {
+        self.offset_at_level(topic, timestamp, 0).await
+    }
+
+    pub async fn offset_at_level(
+        &mut self,
+        topic: &str,
+        timestamp: i64,
+        isolation_level: i8,
+    ) -> ListOffsetsResponsePartition {
         let partitions = vec![ListOffsetsRequestPartition {
             timestamp,
             ..Default::default()
         }];
         let request = ListOffsetsRequest {
+            isolation_level,
             topics: vec![ListOffsetsRequestTopic {
                 name: topic.into(),
                 partitions,

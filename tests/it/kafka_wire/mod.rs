@@ -14,7 +14,9 @@ mod input;
 mod produce;
 mod record_limits;
 mod redrive;
+mod resends;
 pub(crate) mod security;
+mod starts;
 mod tiering;
 pub(crate) mod transactional;
 mod transactions;
@@ -28,7 +30,7 @@ use tempfile::TempDir;
 
 use self::client::Connection;
 use crate::auth::caller::Caller;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, wait_for, wait_until};
 
 /// A node with a Kafka listener, whose log is kept.
 struct Server {
@@ -105,7 +107,7 @@ impl Server {
 
 /// The advertised address of the node that `http` calls.
 pub(crate) async fn kafka_address(http: &Caller) -> String {
-    crate::support::wait_for("the Kafka listener to register", || async {
+    wait_for("the Kafka listener", || async {
         let cluster = http.get("/v1/cluster").await.success().json();
         let mut nodes = cluster["nodes"].as_array().unwrap().iter();
         let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();

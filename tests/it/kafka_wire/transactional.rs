@@ -18,7 +18,7 @@ pub struct Transactional {
     sequences: BTreeMap<String, i32>,
 }
 
-/// Repeats a request while its coordinator is starting or busy, and returns the response with its code.
+/// Repeats a request while its leader or coordinator is starting or busy, and returns the response with its code.
 async fn retried<R: RequestBody>(
     kafka: &mut Connection,
     request: &R,
@@ -28,7 +28,7 @@ async fn retried<R: RequestBody>(
     wait_for(R::API.name(), || async {
         let response = kafka.lock().await.call(request).await;
         let code = code(&response).0;
-        (![14, 15, 16, 19, 51].contains(&code)).then_some((response, code))
+        (![6, 14, 15, 16, 19, 51].contains(&code)).then_some((response, code))
     })
     .await
 }
@@ -92,24 +92,41 @@ impl Transactional {
 
     /// Produces without adding the partition.
     pub async fn produce(&mut self, topic: &str, key: &str, value: &str) -> i16 {
-        let (sequence, mut bytes) = (self.sequences.entry(topic.into()).or_default(), Vec::new());
+        let sequence = self.sequences.get(topic).copied().unwrap_or(0);
+        let code = self.produce_at(topic, sequence, key, &[value]).await;
+        self.sequences
+            .insert(topic.into(), sequence + i32::from(code == 0));
+        code
+    }
+
+    /// The same for one batch with any sequence number.
+    pub async fn produce_at(
+        &mut self,
+        topic: &str,
+        base_sequence: i32,
+        key: &str,
+        values: &[&str],
+    ) -> i16 {
         let producer = Producer {
             id: self.producer_id,
             epoch: self.producer_epoch,
-            base_sequence: *sequence,
+            base_sequence,
         };
-        let record = Record {
-            offset: 0,
-            timestamp: None,
-            key: Some(key.as_bytes()),
-            value: Some(value.as_bytes()),
-            headers: std::iter::empty(),
-        };
-        BatchWriter::new(&mut bytes, TimestampType::CreateTime)
+        let mut bytes = Vec::new();
+        let mut batch = BatchWriter::new(&mut bytes, TimestampType::CreateTime)
             .with_producer(producer)
-            .transactional()
-            .push(record)
-            .unwrap();
+            .transactional();
+        for (offset, value) in (0..).zip(values) {
+            let record = Record {
+                offset,
+                timestamp: None,
+                key: Some(key.as_bytes()),
+                value: Some(value.as_bytes()),
+                headers: std::iter::empty(),
+            };
+            batch.push(record).unwrap();
+        }
+        drop(batch);
         let request = ProduceRequest {
             transactional_id: Some(self.id.clone()),
             ..produce(topic, -1, bytes.into())
@@ -118,7 +135,6 @@ impl Transactional {
             produced(it.clone()).error_code
         })
         .await;
-        *sequence += i32::from(code == 0);
         code
     }
 

@@ -3,6 +3,7 @@
 mod api;
 mod backup;
 mod cluster;
+mod commits;
 mod contents;
 mod deletion;
 mod encryption;

@@ -10,11 +10,12 @@ import org.apache.flink.connector.kafka.sink.KafkaRecordSerializationSchema;
 import org.apache.flink.connector.kafka.sink.KafkaSink;
 import org.apache.flink.connector.kafka.sink.TransactionNamingStrategy;
 import org.apache.flink.connector.kafka.source.KafkaSource;
+import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsInitializer;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 
 /**
  * Copies `inputs` to `results` in upper case with Flink's exactly-once sink, in a local cluster, from the newest checkpoint.
- * The first argument is the strategy for transactional ids, and the settings go to Flink.
+ * The first argument is the strategy for transactional ids, and the settings go to Flink. With `since`, it starts at that time.
  */
 final class Job {
   public static void main(String[] arguments) throws Exception {
@@ -31,6 +32,9 @@ final class Job {
     var servers = config.getString("bootstrap.servers", null);
     var text = new SimpleStringSchema();
     var source = KafkaSource.<String>builder().setBootstrapServers(servers).setTopics("inputs").setGroupId("workers").setValueOnlyDeserializer(text);
+    if (config.containsKey("since")) {
+      source.setStartingOffsets(OffsetsInitializer.timestamp(Long.parseLong(config.getString("since", null))));
+    }
     var sink = KafkaSink.<String>builder()
         .setBootstrapServers(servers)
         .setRecordSerializer(KafkaRecordSerializationSchema.builder().setTopic("results").setKeySerializationSchema(text).setValueSerializationSchema(text).build())

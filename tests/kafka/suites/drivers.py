@@ -67,11 +67,11 @@ def consumer(client: str, address: str, topics: str, settings: Settings | None =
 
 
 class Transactor(Process):
-    """A transactional producer for the topic `orders`."""
+    """A transactional producer for one topic."""
 
-    def __init__(self, client: str, address: str, settings: Settings | None = None) -> None:
+    def __init__(self, client: str, address: str, settings: Settings | None = None, topic: str = "orders") -> None:
         settings = {"transactional.id": "shop:eu", "transaction.timeout.ms": 600_000} | (settings or {})
-        super().__init__(f"transactor-{next(numbers)}", command(client, "transact", address, "orders", settings))
+        super().__init__(f"transactor-{next(numbers)}", command(client, "transact", address, topic, settings))
 
     def attempt(self, *commands: str) -> list[str]:
         before = len(self.lines())

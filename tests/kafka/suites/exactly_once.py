@@ -1,5 +1,6 @@
 """Applications that copy inputs to the topic `results`. Each input must have one result, while nodes and workers are killed and paused."""
 
+import shutil
 import signal
 import threading
 from collections import Counter
@@ -9,6 +10,7 @@ from pathlib import Path
 
 from drivers import (
     Settings,
+    Transactor,
     catches_up,
     connect_workers,
     coordinator,
@@ -17,7 +19,9 @@ from drivers import (
     words,
 )
 from harness import (
+    BINARY,
     Cluster,
+    Node,
     Process,
     cleanup,
     equal,
@@ -26,6 +30,7 @@ from harness import (
     java,
     main,
     numbered,
+    run,
     wait_for,
 )
 
@@ -178,8 +183,8 @@ def connect() -> None:
     trial.finish()
 
 
-def flink(naming: str) -> None:
-    trial = Trial()
+def flink_job(naming: str, address: str, more: Settings | None = None) -> tuple[Process, str]:
+    """Also returns the URL of Flink's REST API."""
     settings: Settings = {
         "execution.checkpointing.interval": "1s",
         "execution.checkpointing.externalized-checkpoint-retention": "RETAIN_ON_CANCELLATION",
@@ -189,7 +194,14 @@ def flink(naming: str) -> None:
     }
     hosts = ("rest.address", "rest.bind-address", "jobmanager.rpc.address", "jobmanager.bind-host", "taskmanager.host", "taskmanager.bind-host")
     settings |= dict.fromkeys(hosts, "127.0.0.1") | {name: free_address().split(":")[1] for name in ("rest.bind-port", "blob.server.port")}
-    trial.workers = [job := Process("job", java("Job", naming, *words(trial.cluster.address, settings), jars="flink", log="info"))]
+    job = Process("job", java("Job", naming, *words(address, settings | (more or {})), jars="flink", log="info"))
+    return job, f"http://127.0.0.1:{settings['rest.bind-port']}"
+
+
+def flink(naming: str) -> None:
+    trial = Trial()
+    job, _ = flink_job(naming, trial.cluster.address)
+    trial.workers = [job]
     trial.disturb_nodes()
     for _ in range(2):
         trial.restart(job)
@@ -202,4 +214,61 @@ def flink(naming: str) -> None:
     trial.finish()
 
 
-main(pipeline, streams, spring, connect, **{f"flink.{naming}": partial(flink, naming.upper()) for naming in ("incrementing", "pooling")})
+def flink_restores(naming: str) -> None:
+    """Stops with a savepoint, and resumes after a restore: first from the bucket, then from a backup."""
+    Path("bucket").mkdir(0o700)
+    store = f"--object-store={Path('bucket').resolve().as_uri()}"
+    node, sent = Node("one", store), []
+    for topic in ("inputs", "results"):
+        node.create(topic)
+
+    def copy(value: str) -> None:
+        sent.append(value)
+        node.produce("inputs", [value])
+        end = node.partitions("results")[0]["log_end"]
+        # Without checkpoints, the savepoint has a commit to repeat.
+        settings = {"execution.checkpointing.interval": "1h", "execution.checkpointing.min-pause": "1h", "heartbeat.timeout": "3min"}
+        job, url = flink_job(naming, node.address, settings | {"restart-strategy.type": "none"})
+        job.wait_for("the result", lambda: node.partitions("results")[0]["log_end"] > end)
+        url += "/jobs/" + http("GET", f"{url}/jobs")["jobs"][0]["id"]
+        job.wait_for("all tasks", lambda: all(it["tasks"]["RUNNING"] == it["parallelism"] for it in http("GET", url)["vertices"]))
+        http("POST", f"{url}/stop", {"targetDirectory": Path("checkpoints").resolve().as_uri()})
+        job.wait_for("the commit", lambda: value in node.values("results"))
+        job.kill()
+        equal(node.values("results"), sent)
+
+    copy("FIRST")
+    node.process.terminate()
+    equal(node.process.wait(), 0)
+    shutil.rmtree(node.name)
+    node.command = [*node.command, "--restore"]
+    node.start()
+    copy("SECOND")
+    node.cli("backup", "backup")
+    node.kill()
+    run([BINARY, "restore", "backup", "--storage", "two"])
+    node = Node("two")
+    copy("THIRD")
+    assert "from before a restore" in node.log()
+
+
+def flink_starts_behind_an_open_transaction() -> None:
+    node = Node()
+    node.create("results")
+    node.produce("inputs", ["old"])
+    writer = Transactor("confluent-kafka", node.address, topic="inputs")
+    writer.do("init", "begin", "send 0 open")
+    since = node.records("inputs")[0]["timestamp"] + 600_000
+    node.append("inputs", [{"value": "behind", "timestamp": since}])
+    job, _ = flink_job("INCREMENTING", node.address, {"since": since})
+    job.wait_for("the start offset", lambda: "Seeking to offset" in job.log())
+    writer.do("commit", "begin", "send 0 last", "commit")
+    job.wait_for("the results", lambda: "LAST" in node.values("results"))
+    equal(node.values("results"), ["BEHIND", "LAST"])
+
+
+flink_cases = {"flink.since": flink_starts_behind_an_open_transaction}
+for strategy in ("incrementing", "pooling"):
+    flink_cases[f"flink.{strategy}"] = partial(flink, strategy.upper())
+    flink_cases[f"flink.restores.{strategy}"] = partial(flink_restores, strategy.upper())
+main(pipeline, streams, spring, connect, **flink_cases)

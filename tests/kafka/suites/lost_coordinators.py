@@ -1,4 +1,4 @@
-"""Transactions after an unclean election has set their coordinator back."""
+"""Transactions after an unclean election has set their coordinator or one of their partitions back."""
 
 import shutil
 
@@ -40,4 +40,26 @@ def a_successor_commits_only_its_own_records() -> None:
     equal(stale.values("orders"), ["first", "second", "third", "fourth"])
 
 
-main(a_successor_commits_only_its_own_records)
+def a_transaction_that_lost_records_does_not_commit() -> None:
+    cluster = Cluster()
+    cluster.node.create("orders", replication_factor=2, min_insync_replicas=1, unclean_election="aggressive")
+    producer = Transactor("confluent-kafka", cluster.address, {"reconnect.backoff.max.ms": 500})
+    producer.do("init", "begin", "send 0 half")
+    cluster.wait_until_in_sync()
+    leader = cluster.leader("orders")
+    (stale,) = {cluster.named(name) for name in leader.partitions("orders")[0]["isr"]} - {leader}
+    stale.kill()
+    producer.do("send 0 lost")
+    leader.kill()
+    stale.start()
+    wait_for("the unclean election", lambda: stale.partitions("orders")[0].get("leader") == stale.name)
+    leader.start()
+    cluster.wait_until_in_sync()
+
+    (answer,) = producer.attempt("commit")
+    assert "INVALID_PRODUCER_ID_MAPPING" in answer, answer
+    Transactor("confluent-kafka", cluster.address).do("init", "begin", "send 0 whole", "commit")
+    equal(wait_for("the commit", lambda: stale.values("orders")), ["whole"])
+
+
+main(a_successor_commits_only_its_own_records, a_transaction_that_lost_records_does_not_commit)
