@@ -9,6 +9,7 @@
 //! [last stable offset]: LogReader::last_stable_offset
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -146,7 +147,7 @@ impl Shared {
                     }
                 }
             }
-            Ok(())
+            Ok(ControlFlow::Continue(()))
         })?;
         if !found.is_empty() {
             self.parts.change(|parts| parts.append(&mut found));
@@ -155,10 +156,10 @@ impl Shared {
     }
 
     /// Visits the position and header of each batch that ends after `from`, and steps over corrupt headers.
-    fn walk_from(
+    pub(super) fn walk_from(
         &self,
         from: Offset,
-        mut visit: impl FnMut(&mut Walk<'_>, u64, &Header) -> std::io::Result<()>,
+        mut visit: impl FnMut(&mut Walk<'_>, u64, &Header) -> std::io::Result<ControlFlow<()>>,
     ) -> Result<(), StorageError> {
         let (place, segments) = (&self.place, self.segments.load_full());
         let first = segments.partition_point(|segment| segment.base <= from);
@@ -173,8 +174,12 @@ impl Shared {
             while let Some((at, header)) =
                 epochs::next(&mut walk, position, &expect).attempt("read", path)?
             {
-                if from < header.end_offset() {
-                    visit(&mut walk, at, &header).attempt("read", path)?;
+                if from < header.end_offset()
+                    && visit(&mut walk, at, &header)
+                        .attempt("read", path)?
+                        .is_break()
+                {
+                    return Ok(());
                 }
                 expect.advance(&header);
                 position = at + u64::from(header.batch_len);
