@@ -81,7 +81,10 @@ class Kafka:
                 producer.produce(record.topic, record.value, record.key, headers=record.headers, on_delivery=report)
             except KafkaException as error:
                 results[record] = error.args[0]
-        require(producer.flush(TIMEOUT) == 0, "a Kafka write does not end", records)
+        try:
+            require(producer.flush(TIMEOUT) == 0, "a Kafka write does not end", records)
+        except KafkaException as error:
+            return dict.fromkeys(records, error.args[0]) | results
         return results
 
     @contextmanager
