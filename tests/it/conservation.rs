@@ -14,7 +14,7 @@ fn run(arguments: &[&str]) {
 
 #[test]
 fn random_operations_on_one_node_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "1", "2", "5"]);
+    run(&["--shrink", "60", "--seeds", "2", "3", "11", "33"]);
 }
 
 #[test]

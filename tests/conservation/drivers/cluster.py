@@ -67,6 +67,11 @@ class Cluster:
             active = [it["name"] for it in view["nodes"] if it["status"] == "active" and it["voter"] and it.get("kafka_address")]
             is_degraded = view["moves"] or view["partitions"]["under_replicated"] or view["partitions"]["without_leader"]
             expect(len(active) == len(self.nodes) and not is_degraded, "the cluster does not recover", active, view["moves"], view["findings"])
+        # After a restore, topics regain their replicas a few at a time.
+        http = self.nodes[0].http
+        for topic in filter(None, [http.find("GET", "/v1/topics/__groups"), *http.get("/v1/topics")["topics"]]):
+            wanted = len(self.nodes) if topic["auto_replication"] else min(topic["replication_factor"], len(self.nodes))
+            expect(wanted == 1 or all(len(it["isr"]) >= wanted for it in http.partitions(topic["name"])), "a topic lacks replicas", topic)
 
     def await_metadata(self) -> None:
         """Waits until every running node knows the changes that one of them knows now."""
