@@ -215,14 +215,14 @@ async fn a_database_of_a_newer_version_is_refused() {
     tamper(
         &place.path(),
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (7, 'later', 1, x'00', 0)",
+         VALUES (8, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 6;
+    let known = 7;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
-            "{} was written by a newer version: it is at schema 7, this version knows up to {known}",
+            "{} was written by a newer version: it is at schema 8, this version knows up to {known}",
             place.path().display()
         )
     );
@@ -501,7 +501,8 @@ fn a_migration_never_changes_once_it_is_there() {
             (3, 3_763_544_646),
             (4, 4_072_907_902),
             (5, 1_538_133_442),
-            (6, 2_120_185_575)
+            (6, 2_120_185_575),
+            (7, 1_913_939_248)
         ]
     );
 }
