@@ -106,11 +106,18 @@ fn memory_limit_below(root: &Path, cgroups: &str) -> Option<u64> {
             "memory" => (root.join("memory"), "memory.limit_in_bytes"),
             _ => return None,
         };
-        let texts = Path::new(path)
-            .ancestors()
-            .filter_map(|group| fs::read_to_string(root.join(group).join(file)).ok());
-        texts
-            .filter_map(|text| text.trim().parse::<u64>().ok())
+        let read = |group, file| fs::read_to_string(root.join(group).join(file)).ok();
+        let limits = Path::new(path).ancestors().flat_map(|group| {
+            // In version 1, only this line shows the limits of the groups above a container's own.
+            let inherited = read(group, "memory.stat").and_then(|stat| {
+                let mut lines = stat.lines();
+                let limit = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+                limit.map(str::to_owned)
+            });
+            [read(group, file), inherited]
+        });
+        limits
+            .filter_map(|text| text?.trim().parse::<u64>().ok())
             .min()
     });
     // Version 1 has a huge number where version 2 has "max".
@@ -177,6 +184,9 @@ mod tests {
         write("memory/memory.limit_in_bytes", "300\n");
         assert_eq!(limit("0::/pod/node\n"), Some(500));
         assert_eq!(limit("4:memory:/docker/1\n1:cpu:/\n0::/\n"), Some(300));
+        let stat = "cache 1\nhierarchical_memory_limit 200\nhierarchical_memsw_limit 100\n";
+        write("memory/memory.stat", stat);
+        assert_eq!(limit("4:memory:/docker/1\n"), Some(200));
     }
 
     #[test]
