@@ -1,5 +1,5 @@
 //! Admits each request of a connection. A quota delays a client, but never for so long that a heartbeat behind the
-//! request comes too late, unless the request is a write or an admin call.
+//! request comes too late, unless the request is a write, an admin call, or has more member data than its user may send.
 
 use std::time::Duration;
 
@@ -16,8 +16,10 @@ pub(crate) const BRIEF_DELAY: Duration = Duration::from_secs(1);
 /// The delay after which a connection is closed. Clients have timed out by then, and one that has left cannot be
 /// noticed behind its unread requests.
 const LONGEST_DELAY: Duration = Duration::from_secs(30);
-/// Commits, joins and syncs up to this size are never delayed.
+/// Commits, joins and syncs up to this size are not delayed, unless they exceed the allowance for members' data.
 const SMALL_REQUEST_BYTES: usize = 4096;
+/// A heartbeat up to this size holds too little data to count towards that allowance.
+const ROUTINE_REQUEST_BYTES: usize = 512;
 
 /// An admitted request.
 pub(crate) struct Entry {
@@ -60,13 +62,30 @@ fn rule(api: Option<ApiKey>, len: usize) -> (Metering, Duration) {
     }
 }
 
+/// Whether the request brings data that a coordinator keeps for a member or its group.
+fn has_member_data(api: Option<ApiKey>, len: usize) -> bool {
+    match api {
+        Some(ApiKey::JoinGroup | ApiKey::SyncGroup) => true,
+        Some(ApiKey::ConsumerGroupHeartbeat) => ROUTINE_REQUEST_BYTES < len,
+        Some(ApiKey::OffsetCommit) => SMALL_REQUEST_BYTES < len,
+        _ => false,
+    }
+}
+
 /// Checks the credentials, and waits for the quota. The handler checks the rights to what the request names.
 pub(crate) async fn admit(
     session: &Session<'_>,
     api: Option<ApiKey>,
     len: usize,
 ) -> Result<Entry, AuthError> {
-    admit_by(rule(api, len), session, api, len).await
+    let user = session.user.as_ref().filter(|_| has_member_data(api, len));
+    let rule = match user {
+        Some(user) if !user.take_member_allowance(len as u64) => {
+            (Metering::Enforced, LONGEST_DELAY)
+        }
+        _ => rule(api, len),
+    };
+    admit_by(rule, session, api, len).await
 }
 
 /// Admits a produce request with `acks=0` that has waited in vain. Its client would not notice a refusal.

@@ -1,8 +1,12 @@
 //! What credentials, rights and quotas do to consumers and to the members of groups.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::{debt, set_limits, start};
 use crate::auth::caller::Caller;
@@ -127,6 +131,46 @@ async fn throttled_members_get_no_records_but_stay_in_their_groups() {
     assert!(refused.header("retry-after").parse::<u32>().unwrap() <= 16);
     assert_eq!(admin.get("/v1/groups/h/lag").await.json()["lag"], 0);
     ada.post("/v1/groups/h/commit", me).await.success();
+}
+
+#[tokio::test]
+async fn members_data_beyond_an_allowance_waits_for_the_quota() {
+    let (server, address) = start().await;
+    let admin = &server.admin;
+    for (name, bytes) in [("large", 2_000_000), ("medium", 400_000), ("small", 4_000)] {
+        let user = admin.user(name, &["consumer"]).await;
+        let mut kafka = login(&address, name, user.token()).await.unwrap();
+        set_limits(admin, name, json!({"bytes_per_second": 10})).await;
+        let join = |group: usize| JoinGroupRequest {
+            group_id: format!("{name}{group}").into(),
+            session_timeout_ms: 60_000,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: "connect".into(),
+            protocols: vec![JoinGroupRequestProtocol {
+                name: "default".into(),
+                metadata: vec![0; bytes].into(),
+            }],
+            ..Default::default()
+        };
+        // The first may be of any size. After it, the user is far beyond its quota.
+        kafka.call(&join(0)).await;
+        let allowed = match bytes < 1 << 20 {
+            true => (1 << 20) / (bytes + 200),
+            false => 1,
+        };
+        for group in 1..allowed {
+            kafka.call(&join(group)).await;
+        }
+        let mut beyond = pin!(async {
+            for group in allowed..allowed + allowed / 3 + 1 {
+                kafka.call(&join(group)).await;
+            }
+        });
+        let passed = timeout(Duration::from_secs(3), &mut beyond).await;
+        assert!(passed.is_err(), "{name}");
+        set_limits(admin, name, json!({})).await;
+        beyond.await;
+    }
 }
 
 #[tokio::test]

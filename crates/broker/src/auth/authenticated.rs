@@ -326,6 +326,15 @@ impl Authenticated {
         self.access.quotas.count_bytes(subject, bytes)
     }
 
+    /// Whether a request with so many bytes of a group member's data may pass beyond the caller's quota. A consumer
+    /// that is paying off a large fetch must be able to rejoin its group, but not to fill the node's memory.
+    #[doc(hidden)]
+    pub fn take_member_allowance(&self, bytes: u64) -> bool {
+        let directory = self.access.directory();
+        let subject = self.subject_in(&directory).unwrap_or(&self.subject);
+        self.access.quotas.take_member_allowance(subject, bytes)
+    }
+
     /// As [`count_bytes`](Self::count_bytes), for a part of a request's body.
     pub fn count_received(&self, bytes: u64) {
         self.prepaid.fetch_add(bytes, Ordering::Relaxed);

@@ -62,6 +62,7 @@ impl<K: Eq + Hash> Limiter<K> {
 pub(super) struct Quotas {
     requests: Limiter<(String, u64)>,
     bytes: Limiter<(String, u64)>,
+    member_data: Limiter<(String, u64)>,
     logins: Limiter<String>,
 }
 
@@ -74,7 +75,31 @@ const LOGINS: Rate = Rate {
 /// How far a user may run ahead of a quota.
 pub(super) const BURST: Duration = Duration::from_secs(1);
 
+/// The bytes of group members' data that a user may send whatever its other requests have used. The allowance
+/// refills at the rate of the user's quota.
+const MEMBER_DATA_BYTES: u64 = 1024 * 1024;
+
 impl Quotas {
+    /// Takes `bytes` from the user's allowance for the data of group members. False if less is left.
+    pub(super) fn take_member_allowance(&self, subject: &Subject, bytes: u64) -> bool {
+        let Some(per_second) = subject.limits.bytes_per_second else {
+            return true;
+        };
+        let Some(spare) = MEMBER_DATA_BYTES.checked_sub(bytes) else {
+            return false;
+        };
+        let burst = Duration::from_nanos(spare * 1_000_000_000 / per_second.max(1));
+        let (key, rate) = (
+            (subject.name.clone(), per_second),
+            Rate { per_second, burst },
+        );
+        let is_left = self.member_data.wait(&key, rate).is_none();
+        if is_left {
+            self.member_data.charge(&key, rate, bytes);
+        }
+        is_left
+    }
+
     /// Fails if the user is more than `burst` ahead of a limit.
     pub(super) fn check(&self, subject: &Subject, burst: Duration) -> Result<(), AuthError> {
         let Subject { name, limits, .. } = subject;
