@@ -61,6 +61,12 @@ impl Provider {
         assert_eq!(self.output.next().unwrap().unwrap(), "ready");
     }
 
+    /// Chooses one of the userinfo responses that `provider.mjs` lists.
+    fn set_userinfo(&mut self, response: &str) {
+        writeln!(self.process.stdin.as_mut().unwrap(), "{response}").unwrap();
+        assert_eq!(self.output.next().unwrap().unwrap(), response);
+    }
+
     /// Goes from the console's login page to the provider's.
     async fn open(&self, browser: &Browser) {
         browser
@@ -256,15 +262,23 @@ async fn a_user_with_300_groups_in_userinfo_logs_in_and_escapes_no_deny_acl() {
     })
     .await;
 
-    writeln!(provider.process.stdin.as_mut().unwrap()).unwrap();
-    assert_eq!(provider.output.next().unwrap().unwrap(), "down");
     let browser = Browser::start().await;
     browser.open(&console).await;
+    for response in ["down", "refused", "html", "stranger", "broken"] {
+        provider.set_userinfo(response);
+        provider.log_in(&browser, "grace", &console).await;
+        // Ends the provider's session, so that it asks for the user again.
+        browser
+            .devtools("Network.clearBrowserCookies", json!({}))
+            .await;
+        let failure = "The OIDC provider's userinfo endpoint failed";
+        says(&browser, FAILURE, failure).await;
+    }
+    provider.set_userinfo("jwt");
     provider.log_in(&browser, "grace", &console).await;
-    says(
-        &browser,
-        FAILURE,
-        "The OIDC provider's userinfo endpoint failed",
-    )
-    .await;
+    browser
+        .find("#account > button", Some("Grace Hopper"))
+        .await;
+    let grace = admin.bearer(&session_token(&browser).await);
+    grace.read("orders").await.denied("read topic orders");
 }

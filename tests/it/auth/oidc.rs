@@ -185,6 +185,41 @@ async fn a_verified_email_names_the_user_and_acls_name_the_providers_groups() {
     assert_eq!(ada.read("orders").await.values(), ["first"]);
 }
 
+#[tokio::test]
+async fn a_token_whose_roles_are_unknown_escapes_no_deny() {
+    let (mut provider, server) = start(&["--oidc-roles-claim", "groups"]).await;
+    let admin = &server.admin;
+    admin.acl("oidc:ada allow all topic orders").await;
+    admin.acl("oidc:ada allow all group ticks").await;
+    let mut caller = |claims| admin.bearer(&provider.token("one", claims));
+    let known = [json!({}), json!({"groups": ["staff"]})].map(&mut caller);
+    let unknown = [
+        json!({"_claim_names": {"groups": "source"}}),
+        json!({"hasgroups": true}),
+        json!({"groups": [{"name": "temps"}]}),
+    ]
+    .map(&mut caller);
+    for ada in &unknown {
+        ada.read("orders").await.success();
+    }
+    let schedule = json!({"topic": "orders", "record": {"value": 1}, "every": "1s"});
+    let path = "/v1/schedules/ticks";
+    unknown[0].put(path, schedule).await.success();
+
+    admin.acl("role:temps deny all topic orders").await;
+    for ada in &known {
+        ada.read("orders").await.success();
+    }
+    for ada in &unknown {
+        let cause = ada.read("orders").await.unauthorized().field("detail");
+        assert!(cause.contains("the claim groups"), "{cause}");
+    }
+    wait_until("the schedule to stop", || async {
+        admin.get(path).await.body.contains("the ACLs of roles")
+    })
+    .await;
+}
+
 async fn claims_give_the_name_and_the_roles(provider: &mut Provider, admin: &Caller) {
     for kid in ["rsa", "ec", "ed"] {
         let ada = admin.bearer(&provider.token(kid, json!({})));

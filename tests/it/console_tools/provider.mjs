@@ -69,14 +69,27 @@ async function logIn(request, response) {
   return provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });
 }
 
-// A further line of input takes the userinfo endpoint down.
-let isDown = false;
-input.on("line", () => {
-  isDown = true;
-  console.log("down");
-});
+// Each further line of input says how the userinfo endpoint responds from then on, and is printed back.
+/** @type {Record<string, (context: any) => void>} */
+const USERINFO = {
+  down: (context) => (context.status = 503),
+  refused: (context) => (context.status = 401),
+  html: (context) => (context.body = "<p>Back soon</p>"),
+  stranger: (context) => (context.body = { sub: "ada", roles: [] }),
+  broken: (context) => {
+    context.respond = false;
+    context.res.writeHead(200, { "content-length": 40 }).write("{", () => context.res.destroy());
+  },
+  jwt: (context) => {
+    const parts = [{ alg: "none" }, { sub: "grace", name: "Grace Hopper", roles: ROLES.grace.id }];
+    context.body = parts.map((part) => `${Buffer.from(JSON.stringify(part)).toString("base64url")}.`).join("");
+    context.type = "application/jwt";
+  },
+};
+let userinfo = "";
+input.on("line", (line) => console.log((userinfo = line)));
 provider.use(async (context, next) => {
-  if (isDown && context.path === "/me") context.status = 503;
+  if (userinfo && context.path === "/me") USERINFO[userinfo](context);
   else await next();
 });
 

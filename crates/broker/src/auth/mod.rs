@@ -15,6 +15,7 @@ mod passwords;
 mod scram;
 mod setup;
 mod single_sign_on;
+mod userinfo;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -166,7 +166,7 @@ impl Provider {
         })
     }
 
-    pub(super) fn verify_with_known_keys(
+    fn verify_with_known_keys(
         &self,
         header: &Header,
         token: &str,
@@ -224,7 +224,10 @@ impl Provider {
 }
 
 /// The body of a response from `url`.
-pub(super) async fn read_json(url: &str, mut response: reqwest::Response) -> Result<Value, String> {
+pub(super) async fn read_body(
+    url: &str,
+    mut response: reqwest::Response,
+) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| causes(&error))? {
         if DOCUMENT_BYTES < body.len() + chunk.len() {
@@ -232,6 +235,11 @@ pub(super) async fn read_json(url: &str, mut response: reqwest::Response) -> Res
         }
         body.extend_from_slice(&chunk);
     }
+    Ok(body)
+}
+
+pub(super) async fn read_json(url: &str, response: reqwest::Response) -> Result<Value, String> {
+    let body = read_body(url, response).await?;
     serde_json::from_slice(&body).map_err(|error| format!("{url} is not JSON: {error}"))
 }
 

@@ -16,10 +16,10 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::oidc::{Provider, causes, read_json, trusted};
-use super::{Access, AuditEvent, random_hex};
+use super::{Access, AuditEvent, random_hex, userinfo};
 use pilgrimage_api::v1::{OidcCallback, OidcRedirect, OidcRedirectFields};
 use pilgrimage_core::auth::sign_on::Profile;
-use pilgrimage_core::auth::{AuthError, OidcOptions, Proof, Subject, token};
+use pilgrimage_core::auth::{AuthError, Directory, OidcOptions, Proof, Subject, token};
 use pilgrimage_core::text_file;
 use pilgrimage_core::types::{Code, Secret};
 
@@ -207,35 +207,9 @@ impl<'a> SingleSignOn<'a> {
         )?;
         let directory = access.directory();
         let mut subject = Subject::clone(directory.resolve(&proof, now)?);
-
-        // Some providers list roles only in the access token. It counts if the API would accept it.
         let access_token = tokens["access_token"].as_str().unwrap_or_default();
-        let verified = token::header(access_token)
-            .and_then(|header| provider.verify_with_known_keys(&header, access_token, now));
-        let mut sources = vec![token::claims_of(id_token)];
-        sources.extend(verified.ok().map(|_| token::claims_of(access_token)));
-        let userinfo = self.userinfo(access_token, &sources[0]["sub"]).await;
-        let is_down = userinfo.is_err();
-        let userinfo_error = userinfo.flatten().map(|claims| sources.push(claims)).err();
-        let (mut profile, roles) = Profile::read(&sources, &provider.options().roles_claim);
-        subject.roles = roles;
-        if is_down && !profile.allow_unknown_roles(&directory) {
-            tracing::warn!(
-                userinfo_error,
-                "the OIDC provider's userinfo endpoint failed"
-            );
-            return Err(unavailable(
-                "the OIDC provider's userinfo endpoint failed, so roles may be missing".into(),
-            ));
-        }
-        if let Some(claim) = &profile.missing_claim {
-            tracing::warn!(
-                user = subject.name,
-                claim,
-                userinfo_error,
-                "the OIDC provider's tokens and userinfo lack the roles claim; check oidc_roles_claim and oidc_scopes"
-            );
-        }
+        let mut profile;
+        (profile, subject.roles) = self.roles(id_token, access_token, &directory).await?;
 
         let (Proof::Oidc { key: signer, .. }, Some(key)) = (proof, &directory.signing_key) else {
             return Err(unavailable("this node cannot sign sessions yet".into()));
@@ -252,40 +226,74 @@ impl<'a> SingleSignOn<'a> {
                 profile.drop_unused_roles(&mut subject, &directory);
                 issue(subject, profile)?
             }
-            _ => issue(subject, Profile::default())?,
+            _ => issue(subject, profile.if_incomplete().unwrap_or_default())?,
         };
         Ok((name, session))
     }
 
-    /// The userinfo endpoint's claims about the user `sub`. Some providers refuse an access token that is for an API.
-    /// The outer error is an outage.
-    async fn userinfo(
+    /// The user's profile and roles, from both tokens and the userinfo endpoint. It fails if some roles are unknown
+    /// and an ACL could deny one of them.
+    async fn roles(
         &self,
+        id_token: &str,
         access_token: &str,
-        sub: &Value,
-    ) -> Result<Result<Value, String>, String> {
-        let discovery = self.provider.discovery().await;
-        let url = discovery.and_then(|it| endpoint(&it, "userinfo_endpoint"));
-        let request = match url {
-            Ok(url) => self.provider.http.get(url),
-            Err(error) => return Ok(Err(error.to_string())),
+        directory: &Directory,
+    ) -> Result<(Profile, Vec<String>), AuthError> {
+        let claim = &self.provider.options().roles_claim;
+        let mut sources = vec![token::claims_of(id_token)];
+        sources.extend(self.access_claims(access_token));
+        let user = sources[0]["sub"].clone();
+        let failure = match userinfo::fetch(self.provider, access_token, &user).await {
+            Ok(claims) => {
+                sources.extend(claims);
+                None
+            }
+            Err(failure) => Some(failure),
         };
-        let response = request
-            .bearer_auth(access_token)
-            .send()
-            .await
-            .map_err(|it| causes(&it))?;
-        let claims = match response.status().as_u16() {
-            status @ (429 | 500..) => return Err(format!("status {status}")),
-            status @ 300.. => Err(format!("status {status}")),
-            _ => read_json("the response", response).await,
+        let (mut profile, roles) = Profile::read(&sources, claim);
+        let userinfo_error = failure.as_ref().map(|it| it.cause.as_str());
+        if profile.missing_claim.is_some() {
+            tracing::warn!(
+                %user,
+                claim,
+                userinfo_error,
+                "the OIDC provider's tokens and userinfo lack the roles claim; check oidc_roles_claim and oidc_scopes"
+            );
+        }
+        // A provider that refuses its own access token at this endpoint lists the roles in the tokens.
+        let lacks_userinfo = failure
+            .as_ref()
+            .is_some_and(|it| !it.is_refusal || profile.missing_claim.is_some());
+        if lacks_userinfo || sources.iter().any(|it| Profile::hides_roles(it, claim)) {
+            profile.set_roles_unknown();
+        }
+        match profile.check(directory) {
+            Ok(()) => Ok((profile, roles)),
+            Err(_) if lacks_userinfo => {
+                tracing::warn!(
+                    userinfo_error,
+                    "the OIDC provider's userinfo endpoint failed"
+                );
+                Err(unavailable(
+                    "the OIDC provider's userinfo endpoint failed, so roles may be missing".into(),
+                ))
+            }
+            Err(_) => Err(AuthError::unauthenticated(format!(
+                "an ACL denies a role, and the OIDC provider did not list all of the user's roles in the claim {claim}"
+            ))),
+        }
+    }
+
+    /// Some providers list roles only in the access token. It counts if it is for this API. Like the ID token, it came
+    /// straight from the provider's token endpoint, so a signature by a key that is not known yet hides no role.
+    fn access_claims(&self, access_token: &str) -> Option<Value> {
+        let (options, claims) = (self.provider.options(), token::claims_of(access_token));
+        let is_ours = |audience: &Value| *audience == *options.audience;
+        let is_for_api = match &claims["aud"] {
+            Value::Array(audiences) => audiences.iter().any(is_ours),
+            audience => is_ours(audience),
         };
-        Ok(
-            claims.and_then(|claims| match sub.is_string() && claims["sub"] == *sub {
-                true => Ok(claims),
-                false => Err("its sub is not that of the ID token".into()),
-            }),
-        )
+        (is_for_api && options.is_issuer(claims["iss"].as_str()?)).then_some(claims)
     }
 
     /// The token endpoint's response.

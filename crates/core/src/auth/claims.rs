@@ -31,8 +31,7 @@ pub(super) fn name(claims: &Value, claim: &str) -> Result<Option<String>, AuthEr
         .into_iter()
         .chain(is_email.then_some("email_verified"))
     {
-        // Some providers leave the flag out, and some write it as a string.
-        let is_true = |value: &Value| value.as_bool().unwrap_or(value == "true");
+        // Some providers leave the flag out.
         if !find(claims, flag).is_none_or(is_true) {
             return Err(AuthError::unauthenticated(format!(
                 "the token's {claim} is not verified: its {flag} claim is not true"
@@ -53,6 +52,29 @@ pub(super) fn roles(claims: &Value, claim: &str) -> Vec<String> {
     };
     let roles = roles.into_iter().map(names::any_role);
     roles.filter_map(Result::ok).collect()
+}
+
+/// Whether the user may have roles that [`roles`] does not return. A missing claim alone means no roles, because
+/// providers omit an empty list.
+pub(super) fn hides_roles(claims: &Value, claim: &str) -> bool {
+    let is_unreadable = match find(claims, claim) {
+        Some(Value::Array(roles)) => !roles.iter().all(Value::is_string),
+        Some(Value::String(_) | Value::Null) | None => false,
+        Some(_) => true,
+    };
+    // OpenID Connect Core 5.6.2: the claim, or an object that holds it, has to be fetched from elsewhere.
+    let is_elsewhere = claims["_claim_names"].as_object().is_some_and(|names| {
+        let mut rests = names.keys().filter_map(|name| claim.strip_prefix(name));
+        rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+    });
+    // Microsoft Entra sends this in place of groups that would make a URL too long.
+    let has_more_groups = claim == "groups" && is_true(&claims["hasgroups"]);
+    is_unreadable || is_elsewhere || has_more_groups
+}
+
+/// Some providers write a flag as a string.
+fn is_true(flag: &Value) -> bool {
+    flag.as_bool().unwrap_or(flag == "true")
 }
 
 #[cfg(test)]
@@ -82,6 +104,26 @@ mod tests {
             ("resource_access.log.example.roles", &[]),
         ] {
             assert_eq!(roles(&claims, claim), expected, "{claim}");
+        }
+    }
+
+    #[test]
+    fn roles_are_unknown_if_the_claim_is_elsewhere_or_cannot_be_read() {
+        for (claim, claims, is_hidden) in [
+            ("groups", json!({}), false),
+            ("groups", json!({"groups": null}), false),
+            ("groups", json!({"groups": []}), false),
+            ("groups", json!({"groups": ["a", 7]}), true),
+            ("groups", json!({"groups": [{"name": "a"}]}), true),
+            ("groups", json!({"groups": {"a": {}}}), true),
+            ("groups", json!({"hasgroups": true}), true),
+            ("groups", json!({"hasgroups": "true"}), true),
+            ("roles", json!({"hasgroups": true}), false),
+            ("groups", json!({"_claim_names": {"groups": "s"}}), true),
+            ("groups", json!({"_claim_names": {"group": "s"}}), false),
+            ("app.roles", json!({"_claim_names": {"app": "s"}}), true),
+        ] {
+            assert_eq!(hides_roles(&claims, claim), is_hidden, "{claims}");
         }
     }
 

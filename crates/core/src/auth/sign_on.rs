@@ -50,6 +50,21 @@ impl Profile {
         (profile, Vec::from_iter(roles))
     }
 
+    /// The profile of a bearer token with these verified claims.
+    pub(super) fn of_token(claims: &Value, roles_claim: &str) -> Self {
+        let mut profile = Self::default();
+        if Self::hides_roles(claims, roles_claim) {
+            profile.missing_claim = Some(roles_claim.to_owned());
+            profile.set_roles_unknown();
+        }
+        profile
+    }
+
+    /// Whether these claims say that the user has further roles, or list some in a form that cannot be read.
+    pub fn hides_roles(claims: &Value, roles_claim: &str) -> bool {
+        claims::hides_roles(claims, roles_claim)
+    }
+
     /// Leaves out the roles that are neither built in nor named by an ACL.
     pub fn drop_unused_roles(&mut self, subject: &mut Subject, directory: &Directory) {
         let named = BTreeSet::from_iter(
@@ -64,10 +79,9 @@ impl Profile {
         self.denied_roles = Some(denied_roles(directory));
     }
 
-    /// Notes that some roles are unknown. False if a deny ACL could name one of them.
-    pub fn allow_unknown_roles(&mut self, directory: &Directory) -> bool {
+    /// Notes that some roles are unknown, so that [`check`](Self::check) fails while any ACL denies a role.
+    pub fn set_roles_unknown(&mut self) {
         self.denied_roles = Some(denied_roles(&Directory::default()));
-        self.check(directory).is_ok()
     }
 
     /// What a subscription or schedule must keep for [`check`](Self::check); none if the session has all roles.
@@ -80,12 +94,16 @@ impl Profile {
 
     /// Ends a session that could escape a deny ACL for a role that it left out.
     pub fn check(&self, directory: &Directory) -> Result<(), AuthError> {
-        match &self.denied_roles {
-            Some(then) if *then != denied_roles(directory) => Err(AuthError::unauthenticated(
-                "the ACLs of roles have changed; log in again",
-            )),
-            _ => Ok(()),
+        let then = self.denied_roles.as_ref();
+        if then.is_none_or(|then| *then == denied_roles(directory)) {
+            return Ok(());
         }
+        Err(AuthError::unauthenticated(match &self.missing_claim {
+            Some(claim) => format!(
+                "an ACL denies a role, and the OIDC provider did not list the user's roles as strings in the claim {claim}"
+            ),
+            None => "the ACLs of roles have changed; log in again".to_owned(),
+        }))
     }
 }
 

@@ -375,7 +375,7 @@ fn proof_of(
         expires_at: time("exp")?,
         key,
         session: None,
-        profile: Profile::default(),
+        profile: Profile::of_token(claims, &options.roles_claim),
     })
 }
 
