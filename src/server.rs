@@ -424,12 +424,24 @@ impl Running {
         self.brokers.own_stopped().cancelled().await;
     }
 
-    /// Returns when the node cannot go on: see [`Broker::failed`].
+    /// Returns when the node cannot go on: see [`Broker::failed`]. After a panic in a permanent task, the error is
+    /// [`ServerError::Unfinished`], which names the task.
     pub async fn failed(&self) -> ServerError {
-        ServerError::Failed {
-            cause: self.brokers.own().failed().await,
-            storage: self.storage.clone(),
-        }
+        let broker = self.brokers.own();
+        let panicked = tokio::select! {
+            biased;
+            task = broker.panicked() => task,
+            task = self.tasks.panicked() => task,
+            task = self.broker_tasks.panicked() => task,
+            cause = broker.failed() => {
+                let storage = self.storage.clone();
+                return ServerError::Failed { cause, storage };
+            }
+        };
+        ServerError::Unfinished(Unfinished {
+            panicked: vec![panicked],
+            late: Vec::new(),
+        })
     }
 
     /// Ends the node: no new connections, requests end (long ones early), then the brokers sync

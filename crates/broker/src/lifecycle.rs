@@ -176,6 +176,12 @@ impl Broker {
         self.node().failed().await
     }
 
+    /// Returns the name of the first permanent task that panics.
+    #[doc(hidden)]
+    pub async fn panicked(&self) -> &'static str {
+        self.node().tasks().panicked().await
+    }
+
     /// Ends every task, syncs every log and releases the directory once the last clone is gone.
     /// Requests that still run are answered that the broker is closing. Closing twice is harmless.
     pub async fn close(&self) {

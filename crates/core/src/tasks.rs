@@ -3,11 +3,13 @@
 //! Everything that runs beside the request that started it is spawned here: so that a panic is
 //! reported by name, and so that shutdown waits for the task instead of cutting it off.
 
+#[cfg(debug_assertions)]
+mod injection;
 mod work;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -29,6 +31,21 @@ pub struct Tasks {
     stop: CancellationToken,
     // Held only to push, prune or take the list; never across an await.
     running: Arc<Mutex<Vec<Task>>>,
+    panic: Arc<FirstPanic>,
+}
+
+/// The first task that panicked, except for those of requests.
+#[derive(Debug, Default)]
+struct FirstPanic {
+    task: OnceLock<&'static str>,
+    happened: CancellationToken,
+}
+
+impl FirstPanic {
+    fn report(&self, task: &'static str) {
+        self.task.get_or_init(|| task);
+        self.happened.cancel();
+    }
 }
 
 #[derive(Debug)]
@@ -75,17 +92,56 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.spawn_boxed(name, Box::pin(task));
+        self.spawn_boxed(name, Box::pin(task), Some(self.panic.clone()));
+    }
+
+    /// As [`spawn`](Self::spawn), for work that only one request or stream depends on. Its panic is not reported by
+    /// [`panicked`](Self::panicked), so that no client's input can stop a node this way.
+    #[doc(hidden)]
+    pub fn spawn_for_request<F>(&self, name: &'static str, task: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.spawn_boxed(name, Box::pin(task), None);
+    }
+
+    /// Returns the name of the first task that panics. Nothing does that task's work any more, so the owner must stop.
+    #[doc(hidden)]
+    pub async fn panicked(&self) -> &'static str {
+        self.panic.happened.cancelled().await;
+        self.first_panic().unwrap_or_default()
+    }
+
+    /// What [`panicked`](Self::panicked) would return now.
+    #[doc(hidden)]
+    pub fn first_panic(&self) -> Option<&'static str> {
+        self.panic.task.get().copied()
+    }
+
+    /// Reports a panic in work that the task `name` gave to another thread, and cannot continue without.
+    #[doc(hidden)]
+    pub fn report_panic(&self, name: &'static str) {
+        self.panic.report(name);
     }
 
     /// Not generic, so that tokio's task code is compiled once and not for each caller.
-    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
+    fn spawn_boxed(
+        &self,
+        name: &'static str,
+        task: BoxFuture<'static, ()>,
+        panic: Option<Arc<FirstPanic>>,
+    ) {
+        #[cfg(debug_assertions)]
+        let task = injection::with_panic_on_demand(name, task);
         let guarded = AssertUnwindSafe(task)
             .catch_unwind()
             .map(move |ended| match ended {
                 Ok(()) => Ended::Normally,
                 Err(_) => {
                     tracing::error!(task = name, "task panicked");
+                    if let Some(panic) = panic {
+                        panic.report(name);
+                    }
                     Ended::Panicked
                 }
             });
@@ -178,6 +234,16 @@ mod tests {
                 late: vec!["deaf"]
             })
         );
+    }
+
+    #[tokio::test]
+    async fn a_panic_is_reported_unless_only_a_request_depends_on_the_task() {
+        let tasks = Tasks::new();
+        tasks.spawn_for_request("request", async { panic!("on purpose") });
+        assert!(tasks.shutdown(Duration::from_secs(5)).await.is_err());
+        assert_eq!(tasks.first_panic(), None);
+        tasks.spawn("permanent", async { panic!("on purpose") });
+        assert_eq!(tasks.panicked().await, "permanent");
     }
 
     #[tokio::test]

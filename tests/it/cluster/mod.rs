@@ -21,6 +21,7 @@ mod load;
 mod members;
 mod network;
 mod nodes;
+mod panics;
 mod pause;
 mod planned;
 mod queues;

@@ -197,6 +197,10 @@ impl Cluster {
         self.dir.path().join(format!("{}.said", NAMES[node]))
     }
 
+    pub(super) fn log(&self, node: usize) -> String {
+        std::fs::read_to_string(self.said(node)).unwrap()
+    }
+
     pub(super) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -234,9 +238,14 @@ impl Cluster {
 
     /// SIGTERM, and the exit status that follows.
     pub(super) async fn terminate(&mut self, node: usize) -> ExitStatus {
+        self.nodes[node].as_ref().unwrap().signal(Signal::TERM);
+        self.wait_end(node).await
+    }
+
+    /// Waits until a node has exited.
+    pub(super) async fn wait_end(&mut self, node: usize) -> ExitStatus {
         let mut ending = self.nodes[node].take().unwrap();
-        ending.signal(Signal::TERM);
-        wait_until("the end of a node that was asked to end", || {
+        wait_until("the end of a node", || {
             let ended = ending.ended().is_some();
             async move { ended }
         })

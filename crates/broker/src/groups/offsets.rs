@@ -150,7 +150,7 @@ impl Groups {
     ) {
         let (groups, group) = (self.clone(), group.clone());
         let stop = self.node.tasks().stopping();
-        self.node.tasks().spawn("member", async move {
+        self.node.tasks().spawn_for_request("member", async move {
             loop {
                 let gone = who.wait_for(|_| false);
                 tokio::select! {
@@ -229,7 +229,7 @@ impl Groups {
     pub fn leave_in_background(self: &Arc<Self>, group: &GroupName, member: MemberId) {
         let (groups, group, tasks) = (self.clone(), group.clone(), self.node.tasks());
         let stop = tasks.stopping();
-        tasks.spawn("leave", async move {
+        tasks.spawn_for_request("leave", async move {
             stop.run_until_cancelled(groups.leave_group(&group, member))
                 .await;
         });

@@ -163,7 +163,7 @@ pub(crate) fn serve(local: &Node, bytes: Bytes) -> Result<Response<Body>, String
     let word = frame(&(), &[]).map_err(|error| error.to_string())?;
     let (words, messages) = mpsc::channel(2);
     let telling = tell(topic.led.subscribe(), words, word);
-    local.tasks().spawn("watch", telling);
+    local.tasks().spawn_for_request("watch", telling);
     Ok(Response::new(body(messages)))
 }
 

@@ -197,7 +197,7 @@ impl Writer {
             let copies: Vec<_> = topic.hosted().cloned().collect();
             let (done, read) = oneshot::channel();
             // One after another: what is in the way of records is not to take the whole disk.
-            self.node.tasks().spawn("keys", async move {
+            self.node.tasks().spawn_for_request("keys", async move {
                 for copy in copies {
                     copy.share_keys().await;
                 }

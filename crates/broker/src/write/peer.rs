@@ -30,7 +30,7 @@ pub(crate) fn serve_stream(writer: &Arc<Writer>, incoming: Incoming) -> Body {
     let (frames, outgoing) = mpsc::channel(2);
     let (tasks, writer) = (writer.node.tasks(), Arc::downgrade(writer));
     let stop = tasks.stopping().cancelled_owned();
-    tasks.spawn("forwarded-appends", async move {
+    tasks.spawn_for_request("forwarded-appends", async move {
         let append = |ask, batches| append_if_room(&writer, ask, batches);
         if let Err(error) = serve_append_stream(incoming, frames, stop, append).await {
             tracing::debug!(%error, "a stream of forwarded appends broke");

@@ -78,7 +78,7 @@ pub(crate) fn serve(writer: &Arc<Writer>, incoming: Incoming) -> Body {
     let (answers, flowing) = mpsc::channel(2);
     let (tasks, writer) = (writer.node.tasks(), writer.clone());
     let stop = tasks.stopping();
-    tasks.spawn("parts", async move {
+    tasks.spawn_for_request("parts", async move {
         let held = stop.run_until_cancelled(hold(&writer, incoming, &answers));
         if let Some(Err(reason)) = held.await {
             tracing::debug!(reason, "a forwarded record list is incomplete");

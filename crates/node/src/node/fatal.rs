@@ -6,7 +6,10 @@ use super::Node;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The disk under the metadata has failed: what the broker agreed to can no longer be kept (PROTOCOL D1).
-    #[error("the metadata cannot be written any more; what was acknowledged before is safe")]
+    /// Or one of the broker's permanent tasks has panicked. The log says which of the two.
+    #[error(
+        "the metadata cannot be written any more, or a task has panicked; what was acknowledged before is safe"
+    )]
     Metadata,
     /// The directory is not there any more, or another one is in its place.
     #[error(
@@ -41,6 +44,8 @@ impl Node {
         let failed = tokio::select! {
             fatal = reported.wait_for(Option::is_some) => fatal.ok().and_then(|fatal| *fatal),
             () = self.store.stopped() => Some(Fatal::Metadata),
+            // `Fatal` is released, and cannot gain a variant.
+            _ = self.tasks.panicked() => Some(Fatal::Metadata),
         };
         match failed {
             Some(fatal) if !self.is_closing() => fatal,

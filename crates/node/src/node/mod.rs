@@ -234,6 +234,7 @@ impl Node {
             late = error.late;
         }
         self.store.clone().close().await;
+        is_graceful &= self.tasks.first_panic().is_none();
         if is_graceful && *self.fatal.borrow() != Some(Fatal::Storage) {
             shutdown_marker::note_end(self.options.storage.clone()).await;
         }

@@ -285,7 +285,7 @@ impl Writer {
             if journaling {
                 work.log.stage(defers);
             }
-            // A panic takes only its own partition offline.
+            // The other appends of the group still get their responses. The partition reports the panic.
             if let Ok(appended) = catch_unwind(AssertUnwindSafe(move || work.append())) {
                 bytes += appended.done.bytes;
                 group.push((Box::new(appended), reply));

@@ -226,11 +226,11 @@ impl Task {
                 done = running(&mut self.running) => {
                     self.running = None;
                     self.written = None;
-                    // A panic in the storage took the log with it: nobody in the group hears an
-                    // answer, which says "unknown", and the partition stays offline.
+                    // A panic in the storage took the log with it. The appends get no response, which
+                    // means an unknown outcome, and only a restart can open the log again.
                     let Some(done) = done else {
                         self.offline("its writer stopped unexpectedly");
-                        return Box::pin(self.outlive()).await;
+                        return self.hosted.tasks.report_panic("partition");
                     };
                     log = Some(self.finished(done));
                 }
@@ -249,7 +249,7 @@ impl Task {
             }
         }
         if let (Some(log), Some(end)) = (log, self.ending.take()) {
-            // Boxed like `outlive`, so that an idle partition does not carry its state.
+            // Boxed, so that an idle partition does not carry its state.
             Box::pin(self.end(*log, end)).await;
         }
     }

@@ -66,40 +66,6 @@ impl Task {
         }
     }
 
-    /// What is left to do without a log: to ask to be replaced, until the node starts anew.
-    pub(super) async fn outlive(mut self) {
-        // What the only copy has can still be read.
-        if self.others_can_go_on() {
-            let seen = &self.seen;
-            seen.send_modify(|seen| (seen.leads, seen.caught_up) = (false, false));
-        }
-        let early = self.unpark();
-        for waiting in early.into_iter().chain(std::mem::take(&mut self.appends)) {
-            let _ = waiting.reply.send(Err(AppendError::Offline {
-                partition: self.shared.name.clone(),
-                reason: "its writer stopped unexpectedly".into(),
-            }));
-        }
-        loop {
-            let again = self.resign_at.unwrap_or_else(Instant::now);
-            tokio::select! {
-                message = self.messages.recv() => match message.map(|message| *message) {
-                    None | Some(Message::Close { .. } | Message::Destroy { .. }) => return,
-                    Some(Message::Assume(assignment)) => {
-                        let goes_on = assignment.view.record.leader == Some(assignment.node);
-                        self.assignment = Some(assignment);
-                        if !goes_on || self.others_can_go_on() {
-                            self.depose();
-                        }
-                    }
-                    // Whoever asked hears that nobody answers.
-                    Some(_) => {}
-                },
-                () = tokio::time::sleep_until(again) => self.resign(),
-            }
-        }
-    }
-
     pub(super) fn offline(&mut self, reason: &str) {
         if *self.state.borrow() != State::Online {
             return;
