@@ -6,44 +6,47 @@ mod api {
 
 mod api_v1 {
     use pilgrimage::api::v1::{
-        Ack, AcknowledgeRequest, Acknowledged, Acl, AclList, AclOperation, AclResource, AclRule,
-        AcquireRequest, Acquired, Addressed, ApiKey, ApiKeyList, AssignedTopic, AuthMethod,
-        Autoscaler, AutoscalerDecision, AutoscalerFailure, AutoscalerHistory, AutoscalerLoad,
-        AutoscalerPoint, AutoscalerPolicy, AutoscalerStep, AutoscalerTarget, BATCHES,
-        BatchPosition, BrokerRef, CLOUDEVENT, CLOUDEVENT_BATCH, ChosenLetters, CleanupPatch,
-        CleanupPolicy, CleanupSettings, Cluster, ClusterDetails, ClusterHistory, ClusterLevel,
-        ClusterNode, ClusterNodeDetails, CommitRequest, Compacted, CompactedPartition,
-        CompactionStatus, CompatibilityLevel, CompatibilityPolicy, CompatibilityReport,
-        ConsumeMessage, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC, DamagedRange,
+        AbortKafkaTransaction, Ack, AcknowledgeRequest, Acknowledged, Acl, AclList, AclOperation,
+        AclResource, AclRule, AcquireRequest, Acquired, Addressed, ApiKey, ApiKeyList,
+        AssignedTopic, AuthMethod, Autoscaler, AutoscalerDecision, AutoscalerFailure,
+        AutoscalerHistory, AutoscalerLoad, AutoscalerPoint, AutoscalerPolicy, AutoscalerStep,
+        AutoscalerTarget, BATCHES, BatchPosition, BrokerRef, CLOUDEVENT, CLOUDEVENT_BATCH,
+        ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings, Cluster, ClusterDetails,
+        ClusterHistory, ClusterLevel, ClusterNode, ClusterNodeDetails, ClusterTime, CommitRequest,
+        Compacted, CompactedPartition, CompactionStatus, CompatibilityLevel, CompatibilityPolicy,
+        CompatibilityReport, ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind,
+        ConsumerProblem, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC, DamagedRange,
         DeadLetterId, DeadLetters, DecodedPage, DecodedRecord, DelayedMessage, DelayedMessages,
-        DeliveryAttempt, Discarded, Effect, Elect, Encryption, Finding, Group, GroupHistory,
-        GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets, GroupPoint, GroupPosition,
-        GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT, HEADER_DURABILITY,
+        DeliveryAttempt, Discarded, Effect, Elect, Encryption, ExpiringTopic, Finding, Group,
+        GroupHistory, GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets, GroupPoint,
+        GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT, HEADER_DURABILITY,
         HEADER_ESTIMATED_BYTES, HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY, HEADER_KEY,
         HEADER_LEADER_EPOCH, HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET, HEADER_PARTITION,
         HEADER_PREFIX, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE,
         HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID, HEADER_SUBSCRIPTION, HEADER_TEST,
         HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HeaderValues, Headers,
-        Health, HeldPartition, HeldPartitionList, Identity, LeaveRequest, LoadPoint, Login,
-        LoginMethods, Membership, Message, MetadataReport, MissedTimes, NDJSON, NewApiKey,
-        NewProducer, NewRecord, Node, NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys,
-        NodeReport, ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved,
-        OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartitionCounts, PartitionDetails,
-        PartitionDetailsList, PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers,
-        PasswordChange, Permissions, PollRequest, Polled, Position, Problem, ProduceRequest,
-        Produced, ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueCounts,
-        QueueHistory, QueueList, QueuePartition, QueuePatch, QueuePoint, QueueSettings,
-        QueueSummary, Quota, Reassign, Record, RecordPage, Recover, Recovered, RecoveredPartition,
-        RedriveRequest, Redriven, RegistryConfig, RegistryError, RegistryMode, Reject, Release,
-        Renew, Replace, ReplicaMove, ResetRequest, ResetResult, RewrappedKeys, RotateSecretRequest,
-        RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule,
-        ScheduleList, ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition,
-        SchemaReference, SchemaType, SchemaVersion, SendMessage, Session, SkippedRecords,
-        StartBroker, StreamAck, SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList,
-        SubscriptionPatch, SubscriptionState, TAR, TierPatch, TierSettings, Topic,
-        TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth, TopicHealthList, TopicList,
-        TopicPatch, TopicSchema, TopicSummary, Transacted, TransactionGroup, TransactionQueue,
-        TransactionRequest, Trimmed, User, UserList, UserPatch, VersionId, record_of_line,
+        Health, HealthState, HeldPartition, HeldPartitionList, Identity, KafkaTransaction,
+        KafkaTransactionList, KafkaTransactionState, LeaveRequest, LoadPoint, Login, LoginMethods,
+        Membership, Message, MetadataReport, MissedTimes, NDJSON, NewApiKey, NewProducer,
+        NewRecord, Node, NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys, NodeReport,
+        ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved, OidcCallback,
+        OidcLogin, OidcRedirect, PROBLEM, PartitionCounts, PartitionDetails, PartitionDetailsList,
+        PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers, PasswordChange,
+        Permissions, PollRequest, Polled, Position, Problem, ProduceRequest, Produced,
+        ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
+        QueueCounts, QueueDetails, QueueHistory, QueueList, QueuePartition, QueuePatch, QueuePoint,
+        QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover, Recovered,
+        RecoveredPartition, RedriveRequest, Redriven, RegistryConfig, RegistryError, RegistryMode,
+        Reject, Release, ReleaseWithReason, Renew, Replace, ReplicaMove, ResetRequest, ResetResult,
+        RetentionHold, RewrappedKeys, RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL,
+        SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule, ScheduleList,
+        ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition, SchemaReference,
+        SchemaType, SchemaVersion, SendMessage, Session, SkippedRecords, StartBroker, StreamAck,
+        SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList, SubscriptionPatch,
+        SubscriptionState, TAR, TierPatch, TierSettings, Topic, TopicAutoscaling, TopicDetails,
+        TopicEncryption, TopicHealth, TopicHealthList, TopicList, TopicPatch, TopicSchema,
+        TopicSummary, Transacted, TransactionGroup, TransactionQueue, TransactionRequest, Trimmed,
+        User, UserList, UserPatch, VersionId, record_of_line,
     };
 
     same! {
@@ -172,9 +175,10 @@ mod api_v1 {
     }
 
     some_fields! {
+        AbortKafkaTransaction: id;
         Acl: id rule warning;
-        AclList: acls;
-        ApiKey: id key user name created_at expires_at;
+        AclList: acls transaction_acls;
+        ApiKey: id key user name created_at expires_at access_key;
         ApiKeyList: api_keys;
         Autoscaler: policy provider nodes desired reason load step failure decisions;
         AutoscalerDecision: at action from to reason;
@@ -189,11 +193,15 @@ mod api_v1 {
         ClusterDetails: cluster_id node controller term applied nodes partitions moves findings;
         ClusterHistory: now interval_ms nodes missing;
         ClusterLevel: level available nodes;
-        ClusterNodeDetails: node kafka_address;
+        ClusterNodeDetails: node kafka_address kafka_listeners;
+        ClusterTime: now agreed clock_offset_ms hold;
         Compacted: saved_bytes removed_records duration_ms partitions;
         CompactedPartition: partition saved_bytes removed_records bytes compacted_to;
         CompactionStatus: saved_bytes removed_records last_run last_run_ms unknown_partitions;
         CompatibilityReport: is_compatible messages;
+        ConsumerHealth: kind name state duration_ms problems;
+        ConsumerHealthList: consumers missing;
+        ConsumerProblem: state partition duration_ms detail hint;
         DeadLetterId: partition offset;
         DecodedPage: records next high_watermark;
         DecodedRecord: record schema_id key_schema_id;
@@ -203,14 +211,17 @@ mod api_v1 {
             duration_ms;
         Discarded: discarded;
         Encryption: enabled master_key previous_master_keys nodes;
+        ExpiringTopic: topic at;
         GroupHistory: now points;
         GroupLag: lag;
         GroupPoint: at lag end partitions;
-        Identity: name roles method expires_at;
+        Identity: name roles method expires_at display_name missing_claim;
+        KafkaTransaction: id state age_ms timeout_ms partitions groups;
+        KafkaTransactionList: transactions incomplete;
         LoadPoint: at records_in bytes_in records_out bytes_out copied_bytes fsyncs cpu;
         Login: username password;
         LoginMethods: oidc;
-        NewApiKey: user name expires_in;
+        NewApiKey: user name expires_in access_key;
         NodeHistory: node points;
         NodeLevels: node min max;
         NodeMasterKeys: node master_keys;
@@ -227,12 +238,16 @@ mod api_v1 {
         PartitionEncryption: partition encrypted_from has_plaintext;
         PartitionTiers: local_bytes remote_bytes uploaded_to local_start;
         PasswordChange: current_password password;
-        Permissions: rules;
+        Permissions: rules transaction_rules;
         QueueBacklog: backlog;
+        QueueConfigPatch: settings latest_per_key;
+        QueueDetails: queue latest_per_key warning;
         QueueHistory: now points;
         QueuePoint: at ready in_flight delayed;
         RegistryConfig: compatibility_level compatibility_policy normalize;
         RegistryError: error_code message;
+        ReleaseWithReason: token delay reason;
+        RetentionHold: cause since ends_at expiring;
         RewrappedKeys: master_key rewrapped;
         RotateSecretRequest: overlap;
         RotatedKeys: topics;
@@ -249,11 +264,11 @@ mod api_v1 {
         Subscription: name secret state paused_reason topics url filter concurrency rate_limit
             key_ordered timeout_ms max_deliveries backoff_ms max_backoff_ms header_count batch
             dead_letter owner created_at previous_secret_expires_at backlog counts node delivered
-            failed rate last_error recent_attempts redacted;
+            failed rate last_error recent_attempts redacted give_up_after_ms latest_per_key warning;
         SubscriptionFilter: key header json text;
         SubscriptionList: subscriptions next_page_token;
         SubscriptionPatch: topics url start filter concurrency rate_limit key_ordered timeout
-            max_deliveries backoff max_backoff headers batch;
+            max_deliveries backoff max_backoff headers batch give_up_after latest_per_key;
         TopicAutoscaling: max_partitions;
         TopicDetails: topic cleanup compaction tier local_bytes remote_bytes;
         TopicEncryption: enabled data_key partitions;
@@ -276,6 +291,10 @@ mod api_v1 {
         CompatibilityLevel: None Backward Forward Full BackwardTransitive ForwardTransitive
             FullTransitive;
         CompatibilityPolicy: Strict Lenient;
+        ConsumerKind: Group Queue Subscription Schedule;
+        HealthState: DeadLetters Failing FallingBehind Full Healthy NoConsumers Paused RecordsLost
+            Stuck Unknown;
+        KafkaTransactionState: Open Committing Aborting;
         MissedTimes: Latest All Skip;
         RegistryMode: Readwrite Readonly Import;
         ScheduleState: Active Failing Paused Unknown;
@@ -286,7 +305,9 @@ mod api_v1 {
 
     methods! {
         AutoscalerPolicy: new;
+        ConsumerKind: as_str;
         DeadLetterId: new;
+        HealthState: as_str;
         RegistryError: ID_DIFFERS INCOMPATIBLE INVALID_LEVEL INVALID_MODE INVALID_SCHEMA
             INVALID_SUBJECT INVALID_VERSION NOT_PERMITTED NO_CONFIG NO_LEADER NO_MODE REFERENCED
             SCHEMA_NOT_FOUND STORE SUBJECT_NOT_FOUND SUBJECT_NOT_SOFT_DELETED SUBJECT_SOFT_DELETED
@@ -350,6 +371,14 @@ mod api_v1 {
         Reject: From<String>;
         Release: From<String>;
         VersionId: From<u32>;
+        AbortKafkaTransaction, ClusterTime, ConsumerHealth, ConsumerProblem, ExpiringTopic,
+            KafkaTransaction, KafkaTransactionList, QueueDetails, ReleaseWithReason, RetentionHold:
+            Auto, Value, Serde, ToSchema;
+        ConsumerHealthList: Auto, Value, Default, Serde, ToSchema;
+        ConsumerKind, HealthState: Auto, Value, Copy, Ord, Serde, ToSchema;
+        KafkaTransactionState: Auto, Value, Copy, Serde, ToSchema;
+        QueueConfigPatch: Auto, Value, Default, Serialize, ToSchema;
+        ReleaseWithReason: From<String>;
     }
 
     fn generic_methods() {

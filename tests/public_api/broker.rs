@@ -14,22 +14,22 @@ mod root {
 
 mod broker {
     use pilgrimage::broker::{
-        Acks, Acquire, Asked, AuthError, AuthOptions, Backup, Broker, BrokerError, Brokers,
-        ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer, Copying,
-        DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange, DecodedRecord,
-        DelayedMessage, DelayedPage, Elsewhere, EncryptionError, ExtraOptions, Fatal, FetchError,
-        Fetched, Finding, FinishedMessages, FinishedOffsets, From, GroupDescription, GroupError,
-        GroupRecord, HeldPartition, Lags, ListedGroup, ListedQueue, Load, LookupError, MasterKeys,
-        Message, MessageError, MetadataReport, NodeDescription, NodeReport, ObjectStorage,
-        ObjectStoreError, ObjectStoreOptions, ObjectStoreStatus, ObjectStoreUrl, OffsetReset,
-        OidcOptions, Once, OpenError, Options, Page, PartitionCounts, PartitionOffset,
-        PartitionProgress, PartitionStatus, PartitionStorage, Passed, PassedAnswer, PassedRequest,
-        Place, Placed, Poll, Polled, Portion, Process, Produce, ProduceError, Produced,
-        QueueDescription, QueueMessages, QueuePartition, RecordList, Recovered, ReplicaMove,
-        ResetOffsets, RestoredBackup, RouteError, SESSION, Scrub, Severity, Skipped, Source,
-        StartOptions, Status, Subscription, TopicDescription, TopicError, TopicSchemaError,
-        TopicStorage, Transacted, TransactionRequest, UnknownPartition, UserBroker, Verdict,
-        Worker, restore_backup,
+        AbortTransactionError, Acks, Acquire, Asked, AuthError, AuthOptions, Backup, Broker,
+        BrokerError, Brokers, ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer,
+        Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange,
+        DecodedRecord, DelayedMessage, DelayedPage, Elsewhere, EncryptionError, ExtraOptions,
+        Fatal, FetchError, Fetched, Finding, FinishedMessages, FinishedOffsets, From,
+        GroupDescription, GroupError, GroupRecord, HeldPartition, Lags, ListedGroup, ListedQueue,
+        Load, LookupError, MasterKeys, Message, MessageError, MetadataReport, NodeDescription,
+        NodeReport, ObjectStorage, ObjectStoreError, ObjectStoreOptions, ObjectStoreStatus,
+        ObjectStoreUrl, OffsetReset, OidcOptions, Once, OpenError, Options, Page, PartitionCounts,
+        PartitionOffset, PartitionProgress, PartitionStatus, PartitionStorage, Passed,
+        PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion, Process, Produce,
+        ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, RecordList,
+        Recovered, ReplicaMove, ResetOffsets, RestoredBackup, RouteError, SESSION, Scrub, Severity,
+        Skipped, Source, StartOptions, Status, Subscription, Timekeeping, TopicDescription,
+        TopicError, TopicSchemaError, TopicStorage, Transacted, TransactionRequest,
+        UnknownPartition, UserBroker, Verdict, Worker, restore_backup,
     };
 
     type AccessError = pilgrimage::broker::AccessError<std::fmt::Error>;
@@ -114,12 +114,13 @@ mod broker {
         DecodedRecord: record schema_id key_schema_id;
         DelayedMessage: topic partition record due attempts;
         DelayedPage: messages next;
-        ExtraOptions: bootstrap_expect master_keys push_allow push_hosts object_store;
-        ObjectStoreOptions: url restore upload_interval cache_bytes variables;
+        ExtraOptions: bootstrap_expect master_keys push_allow push_hosts object_store memory_limit
+            shutdown_timeout;
+        ObjectStoreOptions: url restore upload_interval cache_bytes variables reclaim_generation;
         ObjectStoreStatus: url in_use taken_over restorable_at upload_interval_ms remote_bytes error
-            corrupt_objects;
+            corrupt_objects generation;
         PartitionStorage: partition remote_bytes uploaded_to local_start;
-        RestoredBackup: taken_at topics bytes;
+        RestoredBackup: taken_at topics bytes expiring;
         TopicStorage: remote_bytes partitions;
     }
 
@@ -155,34 +156,37 @@ mod broker {
     }
 
     some_variants! {
+        AbortTransactionError: NotOpen(_) Committed(_) Coordinator(_);
         AccessError: Auth(_) Broker(_);
         LookupError: NotCompacted(_) Fetch(_);
         MessageError: NotFound(_) InFlight(_) Full(_) NotFinalized Queue(_);
     }
 
     methods! {
+        AbortTransactionError: code;
         Backup: estimated_bytes next_file;
-        Broker: acknowledge acls acquire alter_topic alter_topic_with alter_topic_with_cleanup
-            any_partition api_keys authenticate autoscaler autoscaler_history bounds can_write
-            cancel_reassign check_position check_schema cleanup_settings close cluster cluster_level
-            commit compact_topic compaction_status confirmed_bounds consume consume_as consumer
-            create_acl create_api_key damaged dead_letters decode_record delete_acl delete_api_key
-            delete_group delete_queue delete_schema_version delete_subject delete_topic
-            delete_topic_schema delete_user describe_group describe_queue drain_node durability
-            elect elsewhere enable_auth encryption failed finalize_upgrade find_schema groups
-            has_majority has_node held_by id import_schema import_schema_with_guid is_ready
-            keep_alive lags latest_value leader_elsewhere leads_all leave_group login max_partitions
-            name_of new_producer node_named object_storage open open_with options partition_count
-            partitions pass_on passed_requests peer_address poll process produce produce_batches
-            produce_encoded produce_once progress put_queue put_topic put_topic_with
-            put_topic_with_cleanup put_user queue_messages queues queues_here reassign
-            receive_message record_list recover_topic redrive register_schema registry_config
-            registry_mode remove_node replace_node requires_auth reset_group reset_group_as_seen
-            reset_queue reset_registry_config reset_registry_mode resolve rewrap_data_keys
-            rotate_data_keys schema_by_id schema_version schema_versions set_autoscaler
-            set_max_partitions set_registry_config set_registry_mode set_topic_schema source stats
-            status stop_node subjects subscribe takes_records topic topic_config topic_encryption
-            topic_schema topics transact transact_encoded trim user users worker;
+        Broker: abort_kafka_transaction acknowledge acls acquire alter_topic alter_topic_with
+            alter_topic_with_cleanup any_partition api_keys authenticate autoscaler
+            autoscaler_history bounds can_write cancel_reassign check_position check_schema
+            cleanup_settings close cluster cluster_level commit compact_topic compaction_status
+            confirmed_bounds consume consume_as consumer create_acl create_api_key damaged
+            dead_letters decode_record delete_acl delete_api_key delete_group delete_queue
+            delete_schema_version delete_subject delete_topic delete_topic_schema delete_user
+            describe_group describe_queue drain_node durability elect elsewhere enable_auth
+            encryption failed finalize_upgrade find_schema groups has_majority has_node held_by id
+            import_schema import_schema_with_guid is_ready kafka_transactions keep_alive lags
+            latest_value leader_elsewhere leads_all leave_group login max_partitions name_of
+            new_producer node_named object_storage open open_with options partition_count partitions
+            pass_on passed_requests peer_address poll process produce produce_batches
+            produce_encoded produce_once progress put_queue put_queue_latest_per_key put_topic
+            put_topic_with put_topic_with_cleanup put_user queue_messages queues queues_here
+            reassign receive_message record_list recover_topic redrive register_schema
+            registry_config registry_mode release remove_node replace_node requires_auth reset_group
+            reset_group_as_seen reset_queue reset_registry_config reset_registry_mode resolve
+            rewrap_data_keys rotate_data_keys schema_by_id schema_version schema_versions
+            set_autoscaler set_max_partitions set_registry_config set_registry_mode set_topic_schema
+            source stats status stop_node subjects subscribe takes_records time topic topic_config
+            topic_encryption topic_schema topics transact transact_encoded trim user users worker;
         Brokers: MOST close get ids new own own_stopped start stop;
         ClusterError: code;
         ConsumeError: code;
@@ -207,6 +211,7 @@ mod broker {
         Source: check_position fetch high_watermark partition reach resolve;
         Status: problems_for_all;
         Subscription: next;
+        Timekeeping: describe now resume_retention;
         TopicError: code;
         TopicSchemaError: code;
         UserBroker: acknowledge acquire authorize authorize_subject change_password commit
@@ -273,6 +278,8 @@ mod broker {
             std::convert::From<pilgrimage::types::InvalidName>,
             std::convert::From<pilgrimage::types::InvalidSettings>;
         TopicSchemaError: std::convert::From<TopicError>;
+        AbortTransactionError: Auto, Error, Clone, std::convert::From<GroupError>;
+        Timekeeping: Shared, Debug, Copy;
     }
 
     fn generic_methods() {

@@ -9,6 +9,7 @@ use crate::any;
 fn is_send(_: impl Future + Send) {}
 
 fn broker(broker: &Broker) {
+    is_send(broker.abort_kafka_transaction(any()));
     is_send(broker.acknowledge(any(), any()));
     is_send(broker.acquire(any(), any()));
     is_send(broker.close());
@@ -16,13 +17,18 @@ fn broker(broker: &Broker) {
     is_send(broker.create_topic(any(), 1));
     is_send(broker.delete_topic(any()));
     is_send(broker.fetch(any(), any(), any::<FetchPosition>(), any()));
+    is_send(broker.kafka_transactions());
     is_send(Broker::new(any(), any(), any(), ""));
     is_send(Broker::open(any()));
     is_send(broker.poll(any(), any()));
     is_send(broker.produce(any(), any(), any(), any()));
     is_send(broker.publish_with_ack(any(), ""));
+    is_send(broker.put_queue_latest_per_key(any(), any(), any()));
     is_send(broker.receive_message(any()));
+    is_send(broker.release(any(), any(), any(), any()));
     is_send(broker.send_message(any(), ""));
+    is_send(broker.time().describe());
+    is_send(broker.time().resume_retention());
     is_send(broker.transact(any()));
 }
 

@@ -28,7 +28,7 @@ mod auth {
 
     some_variants! {
         AclOperation: Describe Read Write Create Alter Delete All;
-        AclResource: Topic Group Cluster Subject;
+        AclResource: Topic Group Cluster Subject Transaction;
         AuthError: Unauthenticated(_) Forbidden(_) Throttled(_, _) Failed(_, _);
         AuthMethod: Anonymous Password Session ApiKey Certificate Oidc;
         Credentials: Password{username password} Token(_);
@@ -176,29 +176,31 @@ mod client {
     methods! {
         BackupDownload: estimated_bytes next_file;
         Batches: high_watermark into_stream next position;
-        Client: acknowledge acls acquire add_acl all_topics alter_topic alter_topic_with
-            alter_topic_with_cleanup api_keys autoscaler autoscaler_history backup batches
-            broker_status check_schema cluster cluster_details cluster_level commit compact_topic
-            consume_message consumer create_api_key create_subscription create_topic
-            create_topic_with create_topic_with_cleanup dead_letters delete_acl delete_api_key
-            delete_group delete_queue delete_schedule delete_schema_version delete_subject
-            delete_subscription delete_topic delete_topic_schema delete_user describe_node
-            disable_autoscaler drain_node elect encryption finalize_upgrade find_schema follow group
-            groups healthz held_by import_schema import_schema_with_guid logout max_partitions
-            metrics new new_producer node nodes object_store offload_topic parse_urls
-            partition_details partitions pause_schedule pause_subscription poll poll_batches produce
-            produce_batches produce_json producer publish put_queue put_schedule put_subscription
-            put_user queue queue_messages queues read read_decoded read_matching readyz reassign
+        Client: abort_kafka_transaction acknowledge acls acquire add_acl all_topics alter_topic
+            alter_topic_with alter_topic_with_cleanup api_keys autoscaler autoscaler_history backup
+            batches broker_status check_schema cluster cluster_details cluster_level cluster_time
+            commit compact_topic consume_message consumer create_api_key create_subscription
+            create_topic create_topic_with create_topic_with_cleanup dead_letters delete_acl
+            delete_api_key delete_group delete_queue delete_schedule delete_schema_version
+            delete_subject delete_subscription delete_topic delete_topic_schema delete_user
+            describe_node disable_autoscaler drain_node elect encryption finalize_upgrade
+            find_schema follow group groups healthz held_by import_schema import_schema_with_guid
+            kafka_transactions logout max_partitions metrics new new_producer node nodes
+            object_store offload_topic parse_urls partition_details partitions pause_schedule
+            pause_subscription poll poll_batches produce produce_batches produce_json producer
+            publish put_queue put_queue_config put_schedule put_subscription put_user queue
+            queue_details queue_messages queues read read_decoded read_matching readyz reassign
             record recover_topic redrive redrive_subscription register_schema registry_config
-            registry_mode remove_node replace_node reset_group reset_queue reset_registry_config
-            reset_registry_mode resume_schedule resume_subscription rewrap_data_keys
-            rotate_data_keys rotate_subscription_secret run_schedule schedule schedules schema_by_id
-            schema_version schema_versions secured send_message set_autoscaler set_max_partitions
-            set_registry_config set_registry_mode set_topic_schema start_broker stop_broker subjects
-            subscription subscription_dead_letters subscription_messages subscriptions
-            test_subscription topic topic_details topic_encryption topic_schema topics transact trim
-            url urls user users whoami with_credentials with_decoding with_encoding
-            with_exact_values with_options worker;
+            registry_mode release remove_node replace_node reset_group reset_queue
+            reset_registry_config reset_registry_mode resume_retention resume_schedule
+            resume_subscription rewrap_data_keys rotate_data_keys rotate_subscription_secret
+            run_schedule schedule schedules schema_by_id schema_version schema_versions secured
+            send_message set_autoscaler set_max_partitions set_registry_config set_registry_mode
+            set_topic_schema start_broker stop_broker subjects subscription
+            subscription_dead_letters subscription_messages subscriptions test_subscription topic
+            topic_details topic_encryption topic_schema topics transact trim url urls user users
+            whoami with_credentials with_decoding with_encoding with_exact_values with_options
+            worker;
         ClientError: code is_tls outcome retryable status;
         ClientSecurity: credentials;
         Consumer: discard finished heartbeat leave poll request skipped through;
@@ -266,13 +268,14 @@ mod config {
     some_fields! {
         KafkaListener: listen advertise;
         NodeConfig: base bootstrap_expect auth tls master_keys scaler push_allow push_hosts kafka
-            object_store;
+            object_store named_kafka kafka_max_transaction_timeout memory_limit shutdown_timeout;
         NodeOptions: base bootstrap_expect auth allow_plaintext admin_password admin_password_file
             reset_admin_password session_ttl master_key_file tls_cert tls_key tls_client_ca
             oidc_issuer oidc_audience oidc_user_claim oidc_roles_claim scaler scaler_command
             scaler_service_account push_allow oidc_client_id oidc_client_secret_file oidc_scopes
             push_hosts push kafka_listen kafka_advertise object_store restore upload_interval
-            object_store_cache_bytes;
+            object_store_cache_bytes kafka_max_transaction_timeout memory_limit reclaim_generation
+            shutdown_timeout;
     }
 
     variants! {
@@ -290,7 +293,7 @@ mod config {
     methods! {
         Config: each_node load policy topic_defaults;
         KafkaListener: new;
-        NodeConfig: load scheme;
+        NodeConfig: kafka_listeners load scheme;
         Options: over;
     }
 
@@ -310,11 +313,12 @@ mod config {
 
 mod docs {
     use pilgrimage::docs::{
-        architecture, autoscaling, compaction, concepts, console, consumers, delivery, deployment,
-        embedding, encryption, guarantees, http_input, kafka, kafka_mapping, kubernetes,
-        log_format, metrics, object_storage, operations, performance, producing, protocol, push,
-        queues, reading, replication, schedules, schemas, security, settings, storage, tls,
-        topic_schemas, tour, transactions, troubleshooting, verification,
+        architecture, autoscaling, clocks, compaction, concepts, console, consumers, delivery,
+        deployment, embedding, encryption, guarantees, http_input, kafka, kafka_mapping,
+        kafka_transactions, kubernetes, log_format, metrics, object_storage, operations,
+        performance, producing, protocol, push, queues, reading, replication, schedules, schemas,
+        security, settings, sqs, storage, tls, topic_schemas, tour, transactions, troubleshooting,
+        verification,
     };
 }
 
@@ -358,8 +362,8 @@ mod server {
     }
 
     methods! {
-        Running: address admin_password_file broker failed kafka_address peer_address shutdown start
-            start_with stopped storage;
+        Running: address admin_password_file broker failed kafka_address named_kafka_addresses
+            peer_address shutdown start start_with stopped storage;
     }
 
     impls! {

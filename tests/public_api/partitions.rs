@@ -314,7 +314,7 @@ mod storage {
         Damage: found is_empty len offer offsets pass wanted;
         dyn Disk: create_dir exists list open open_dir remove remove_dir rename space sync_dir;
         dyn DiskDir: sync;
-        dyn DiskFile: allocate drop_cache is_empty len read_at set_len sync_all sync_data
+        dyn DiskFile: allocate drop_cache is_empty len read_at read_vec set_len sync_all sync_data
             write_all_at;
         FileCache: for_process holding new open_files;
         HighWatermark: raise;

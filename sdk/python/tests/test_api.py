@@ -10,7 +10,7 @@ import pilgrimage.testing
 from support import ROOT
 
 # Only the client creates these, from private parts.
-HANDLES = {f"{prefix}{name}" for prefix in ("", "Async") for name in ("Topics", "Schedules", "Producer", "Messages", "Queue", "Group")} | {"Delivery"}
+HANDLES = {f"{prefix}{name}" for prefix in ("", "Async") for name in ("Topics", "Schedules", "Producer", "Messages", "Queue", "Subscription", "Group")} | {"Delivery"}
 PROTOCOLS = {"__init__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__await__"}
 
 
