@@ -8,7 +8,7 @@ use serde_json::json;
 use super::network::others;
 use super::nodes::{Cluster, NAMES, NODES, loopback};
 use super::strict::{Producers, Sent};
-use crate::support::{BINARY, command};
+use crate::support::{BINARY, command, wait_until};
 use crate::trio::replicated;
 
 /// The level of this version.
@@ -65,6 +65,49 @@ async fn restart(
         let path = format!("/v1/topics/{topic}/offload");
         caller.post(&path, json!({})).await.success();
     }
+
+    // So does the state of a queue, whose stored form changes at level 5.
+    assert_queue(cluster).await;
+    use_queue(cluster, node).await;
+    assert_queue(cluster).await;
+}
+
+/// Adds three messages to the queue `jobs`: one is accepted, one becomes a dead letter, and one stays in flight.
+async fn use_queue(cluster: &Cluster, node: usize) {
+    let caller = cluster.caller(node);
+    for fate in ["accepted", "dead", "in flight"] {
+        caller.publish("jobs", fate).await.success();
+        let request = json!({"max": 10, "wait": "10s"});
+        let acquired = caller.post("/v1/queues/jobs/acquire", request).await;
+        let acquired = acquired.success();
+        assert_eq!(acquired.each("messages", "value"), [fate]);
+        let token = &acquired.json()["messages"][0]["token"];
+        let request = match fate {
+            "accepted" => json!({"accept": [token]}),
+            "dead" => json!({"reject": [{"token": token}]}),
+            _ => continue,
+        };
+        let done = caller.post("/v1/queues/jobs/acknowledge", request).await;
+        assert_eq!(done.success().json()["acknowledged"], 1);
+    }
+}
+
+/// Every node reports one dead letter and one message in flight for each call of [`use_queue`].
+async fn assert_queue(cluster: &Cluster) {
+    let jobs = cluster.caller(0).read("jobs").await.success();
+    let calls = jobs.values().len() / 3;
+    for node in 0..NODES {
+        let caller = cluster.caller(node);
+        let counts = async || {
+            let queue = caller.get("/v1/queues/jobs").await.success().json();
+            ["dead", "in_flight", "ready", "delayed"].map(|it| queue["counts"][it].clone())
+        };
+        // A rejected message counts as in flight until its letter is copied.
+        wait_until("the dead letters", || async { counts().await[0] == calls }).await;
+        assert_eq!(counts().await, [calls, calls, 0, 0]);
+        let letters = caller.get("/v1/queues/jobs/dead-letters").await;
+        assert_eq!(letters.success().values(), vec!["dead"; calls]);
+    }
 }
 
 /// The offset of the group `billing`, which must be the number of its results.
@@ -80,7 +123,13 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
-    roll("PILGRIMAGE_PREVIOUS_BINARY", 3).await;
+    roll("PILGRIMAGE_PREVIOUS_BINARY", 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs a build of version 0.2.0"]
+async fn a_cluster_rolls_from_level_3_too() {
+    roll("PILGRIMAGE_LEVEL_3_BINARY", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,7 +172,11 @@ async fn roll(variable: &str, level: u32) {
         .post("/v1/groups/billing/commit", commit)
         .await
         .success();
+    let settings = json!({"lock": "12h"});
+    caller.put("/v1/queues/jobs", settings).await.success();
     cluster.settled(&"__groups".parse().unwrap()).await;
+    use_queue(&cluster, 0).await;
+    assert_queue(&cluster).await;
 
     for binary in [&new, &old, &new] {
         for node in 0..NODES {
@@ -171,4 +224,8 @@ async fn roll(variable: &str, level: u32) {
     for client in cluster.clients() {
         sent.assert_stored(client, &topic).await;
     }
+    assert_queue(&cluster).await;
+    // Exits are stored from level 5, at which one message has died.
+    let queue = cluster.caller(2).get("/v1/queues/jobs").await.success();
+    assert!(queue.json()["exits"]["dead_lettered"].as_u64() >= Some(1));
 }
