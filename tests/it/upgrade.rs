@@ -1,9 +1,10 @@
-//! Data that releases e63c93d, 6db1ad5 and a253101 stored opens whole and takes new writes.
+//! Data that releases e63c93d, 6db1ad5, a253101 and 0a894cf stored opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
 mod kafka;
 mod level;
+mod protocols;
 mod secured;
 mod tiered;
 
@@ -62,6 +63,16 @@ async fn a_single_node_opens_what_a253101_stored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_opens_what_a253101_stored() {
     cluster_opens("store-a253101").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_0a894cf_stored() {
+    single_node_opens("store-0a894cf").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_0a894cf_stored() {
+    cluster_opens("store-0a894cf").await;
 }
 
 async fn single_node_opens(archive: &str) {

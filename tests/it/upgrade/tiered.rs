@@ -10,18 +10,44 @@ use super::{
 };
 use crate::support::{Node, command};
 
-const ARCHIVE: &str = "tiered-a253101";
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_opens_the_disk_and_the_bucket_of_a253101() {
-    let (dir, expected) = extract(ARCHIVE, "tiered");
-    let dir = dir.path().join("tiered");
-    opens_whole(&dir, "data", &["--object-store", &bucket(&dir)], expected).await;
+    opens_disk_and_bucket("tiered-a253101").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_restored_from_the_bucket_of_a253101() {
-    let (dir, expected) = extract(ARCHIVE, "tiered");
+    restores_bucket("tiered-a253101").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_backup_of_a253101() {
+    restores_backup("tiered-a253101").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_opens_the_disk_and_the_bucket_of_0a894cf() {
+    opens_disk_and_bucket("tiered-0a894cf").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_bucket_of_0a894cf() {
+    restores_bucket("tiered-0a894cf").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_backup_of_0a894cf() {
+    restores_backup("tiered-0a894cf").await;
+}
+
+async fn opens_disk_and_bucket(archive: &str) {
+    let (dir, expected) = extract(archive, "tiered");
+    let dir = dir.path().join("tiered");
+    opens_whole(&dir, "data", &["--object-store", &bucket(&dir)], expected).await;
+}
+
+async fn restores_bucket(archive: &str) {
+    let (dir, expected) = extract(archive, "tiered");
     let dir = dir.path().join("tiered");
     let arguments = ["--object-store", &bucket(&dir), "--restore"];
     let expected = opens_whole(&dir, "empty", &arguments, expected).await;
@@ -29,9 +55,8 @@ async fn a_node_is_restored_from_the_bucket_of_a253101() {
     opens_whole(&dir, "again", &arguments, expected).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_restored_from_the_backup_of_a253101() {
-    let (dir, mut expected) = extract(ARCHIVE, "tiered");
+async fn restores_backup(archive: &str) {
+    let (dir, mut expected) = extract(archive, "tiered");
     let dir = dir.path().join("tiered");
     let mut restore = command(&dir);
     restore.arg("restore").arg(dir.join("backup"));
