@@ -500,6 +500,7 @@ impl Owner {
     }
 
     fn desk<'a>(&self, fold: &'a mut Fold, waiters: &'a mut Waiters) -> Desk<'a> {
+        let view = self.views.borrow().clone();
         Desk {
             fold,
             waiters,
@@ -509,9 +510,9 @@ impl Owner {
             now: self.now(),
             wall: self.clock.now(),
             restored_at: self.restored_at,
-            level: self.views.borrow().catalog.level(),
+            level: view.catalog.level(),
             unclean_epoch: self.unclean_epoch,
-            view: self.views.borrow().clone(),
+            view,
         }
     }
 
