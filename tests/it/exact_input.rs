@@ -219,3 +219,20 @@ async fn text_output_tells_a_tombstone_from_null() {
         assert_eq!(Vec::from_iter(values), ["null", "(tombstone)"], "{how}");
     }
 }
+
+#[tokio::test]
+async fn a_transaction_reports_the_append_time_that_its_topic_stores() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    let settings = json!({"cleanup": "delete", "timestamp_type": "append"});
+    api.create("t", settings).await;
+    let records = json!({"records": {"t": [{"value": 1, "timestamp": 1000}, {"value": 2}]}});
+    let written = api.post("/v1/transactions", records).await.ok();
+
+    let times =
+        |records: &[Value]| Vec::from_iter(records.iter().map(|it| it["timestamp"].clone()));
+    assert_eq!(
+        times(written["records"]["t"].as_array().unwrap()),
+        times(&stored(&api, "t/records?from=earliest").await)
+    );
+}

@@ -40,7 +40,7 @@ use crate::write::Writer;
 use pilgrimage_core::queue::{Action, Token, Undecided};
 use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, TraceContext, hash_key};
 use pilgrimage_core::types::{
-    Acks, GroupName, Offset, Partition, Timestamp, TopicId, TopicName, limits,
+    Acks, GroupName, Offset, Partition, Timestamp, TimestampType, TopicId, TopicName, limits,
 };
 use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
 use pilgrimage_node::node::{Node, Topic, TopicError};
@@ -287,6 +287,9 @@ impl Transactions {
             batches.map(move |(partition, of_batch)| (*topic, partition, indexes, of_batch))
         });
         for (first, (topic, partition, indexes, of_batch)) in appended.into_iter().zip(places) {
+            let append_time = (self.node.find_topic(topic))
+                .filter(|it| it.entry.settings.timestamp_type == TimestampType::Append)
+                .map(|_| first.append_time);
             let of_batch = of_batch
                 .into_iter()
                 .filter_map(|index| indexes.get(index).copied());
@@ -298,7 +301,7 @@ impl Transactions {
                 let place = Placed {
                     partition,
                     offset: Offset(first.base_offset.0 + delta as u64),
-                    timestamp: own.or(first.replayed).unwrap_or(now),
+                    timestamp: append_time.or(own).or(first.replayed).unwrap_or(now),
                 };
                 if let Some(of_record) = placed.get_mut(index) {
                     *of_record = Some((topic.clone(), place));
