@@ -68,3 +68,26 @@ async fn the_audit_log_names_the_host_and_all_topics_of_each_change() {
             .map(|topics| format!("topics {topics} to {}/", receiver.url))
     );
 }
+
+#[tokio::test]
+async fn dead_letters_of_a_former_topic_are_listed_for_those_who_may_read_it() {
+    let server = Server::start_with(&["--push-allow", "127.0.0.1"]).await;
+    let (admin, receiver) = (&server.admin, Receiver::start(|_| status(422)));
+    admin.topic("old", &["refused"]).await;
+    let settings = json!({"topics": ["old"], "max_deliveries": 1});
+    admin.subscribe("s", &receiver, settings).await.expect(201);
+    admin.subscription_with("s", "/counts/dead", json!(1)).await;
+    let changed = admin.put(&path("s"), json!({"topics": ["new"]})).await;
+    changed.expect(200);
+
+    let letters = format!("{}/dead-letters", path("s"));
+    assert_eq!(admin.get(&letters).await.values(), ["refused"]);
+    let eve = admin.user("eve", &["consumer"]).await;
+    admin.acl("eve deny read topic old").await;
+    assert_eq!(eve.get(&letters).await.values(), [""; 0]);
+
+    let chosen = json!({"letters": [{"partition": 0, "offset": 0}]});
+    let discarded = admin.post(&format!("{letters}/discard"), chosen).await;
+    assert_eq!(discarded.json()["discarded"], 1);
+    assert_eq!(admin.get(&letters).await.values(), [""; 0]);
+}

@@ -446,7 +446,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// The dead-letter topic, and the newest dead letters from the subscription's present topics that are not redriven yet.
+    /// The dead-letter topic, and the newest dead letters that are not redriven yet, from topics that the caller may read.
     pub async fn subscription_dead_letters(
         &self,
         user: Option<&Authenticated>,
@@ -454,10 +454,12 @@ impl Subscriptions {
         limit: usize,
     ) -> Result<(Option<TopicName>, Vec<(Partition, StoredRecord)>)> {
         let definition = self.definition(user, Operation::Read, name).await?;
-        let topics = &definition.settings.topics;
         if let Some(user) = user {
-            user.check_reads(topics)?;
+            user.check_reads(&definition.settings.topics)?;
         }
+        // Health also counts the letters of former topics, and discarding them takes their positions.
+        let may_read =
+            |topic| user.is_none_or(|it| it.may(Operation::Read, &Resource::Topic(topic)));
         let letters = self.queues.dead_letters(&definition.queue, limit).await?;
         let mut letters = letters.unwrap_or_default();
         let redriven = self.redriven_up_to(&definition.queue).await?;
@@ -470,7 +472,9 @@ impl Subscriptions {
             }
             let mut headers = letter.record.headers.iter();
             let source = headers.find(|(name, _)| name == DEAD_LETTER_HEADERS[1]);
-            source.is_some_and(|(_, topic)| topics.contains(&*String::from_utf8_lossy(topic)))
+            source.is_some_and(|(_, topic)| {
+                String::from_utf8_lossy(topic).parse().is_ok_and(may_read)
+            })
         });
         Ok((definition.dead_letter_topic(), letters))
     }
