@@ -117,3 +117,22 @@ async fn settings_decide_what_is_uploaded_and_cannot_strand_records() {
         assert_records(topic, &node.read(topic).await, 0..10);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_leaves_records_in_the_store_protects_them_at_once() {
+    let site = Site::with_directory();
+    let mut node = site.start("one", "").await;
+    node.create("t", json!({"segment_bytes": 4096})).await;
+    for first in [0, 100, 200] {
+        node.append("t", first..first + 100).await;
+        node.offload("t").await;
+    }
+    assert!(node.process.terminate().success());
+    node.destroy();
+
+    let node = site.start("one", "--restore").await;
+    for settings in [json!({"cleanup": "compact"}), json!({"tiered": false})] {
+        refuses(&node, Method::PATCH, "t", settings).await;
+    }
+    assert_records("t", &node.read("t").await, 0..300);
+}

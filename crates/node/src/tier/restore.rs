@@ -23,7 +23,7 @@ use pilgrimage_core::auth::directory::{self, REVISION, SIGNING_KEY};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::tier::Pointer;
-use pilgrimage_core::types::{Code, PartitionRecord, Timestamp, TopicName};
+use pilgrimage_core::types::{Code, Offset, PartitionRecord, Timestamp, TopicName};
 use pilgrimage_metadata::data_keys::SESSION_KEY;
 use pilgrimage_metadata::restore::{Backup, Restore};
 use pilgrimage_metadata::tier::{CLAIM, STATUS, entry, pointer_entry};
@@ -114,7 +114,7 @@ struct Logs<'a> {
 }
 
 impl Logs<'_> {
-    /// Writes all logs, and takes from `metadata` the pointers that will mean nothing. Returns their bytes.
+    /// Writes all logs, and updates their pointers in `metadata`. Returns their bytes.
     #[boxed]
     async fn write(&self, metadata: &mut Export) -> Result<u64, StoreError> {
         let view = Arc::new(metadata.view().clone());
@@ -149,7 +149,7 @@ impl Logs<'_> {
                 let (reader, keys, done) = (&reader, Some(&keys as &dyn KeySource), &done);
                 all.push(async move {
                     if pointer.end().0 == 0 || failure.get().is_some() {
-                        return Ok(());
+                        return Ok(None);
                     }
                     let log = RemoteLog {
                         reader,
@@ -159,15 +159,24 @@ impl Logs<'_> {
                     };
                     let seeding = Seeding::new(log, pointer.start, is_whole)
                         .filling_with(coordinator::filler().filter(|_| is_groups(&topic.name)));
-                    self.write_log(dir, options, seeding, done).await
+                    let log_start = self.write_log(dir, options, seeding, done).await?;
+                    // O3: from the first request on, settings must respect the records that stay in the store.
+                    let restored = Pointer {
+                        local_start: pointer.local_start.max(log_start),
+                        ..pointer
+                    };
+                    let is_partial = !is_whole && restored.start < log_start;
+                    Ok(is_partial.then(|| pointer_entry(topic.id, partition, &restored)))
                 });
             }
         }
         // After a failure no further log begins, but those that have begun end before anybody cleans up.
         let mut results = stream::iter(all).buffer_unordered(CONCURRENT_LOGS);
         while let Some(result) = results.next().await {
-            if let Err(error) = result {
-                let _ = failure.set(error);
+            match result {
+                Ok(Some(pointer)) => metadata.put(pointer),
+                Ok(None) => {}
+                Err(error) => _ = failure.set(error),
             }
         }
         if let Some(error) = failure.get() {
@@ -190,13 +199,14 @@ impl Logs<'_> {
         }
     }
 
+    /// Returns the offset at which the log starts.
     async fn write_log(
         &self,
         dir: Dir,
         options: LogOptions,
         mut seeding: Seeding<'_>,
         done: &AtomicU64,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Offset, StoreError> {
         let failed = |error: &dyn std::error::Error| StoreError::Interrupted(chain(error));
         let path = topics_dir(self.storage)
             .join(dir.topic.to_string())
@@ -217,7 +227,9 @@ impl Logs<'_> {
             .await?;
             (self.progress)(done.fetch_add(bytes, Ordering::Relaxed) + bytes);
         }
-        off_thread(move || log.close().map_err(|error| failed(&error))).await
+        let start = log.reader().log_start();
+        off_thread(move || log.close().map_err(|error| failed(&error))).await?;
+        Ok(start)
     }
 }
 

@@ -310,6 +310,8 @@ impl Tiering {
             let pointer = self.pointer(&led.handle);
             // A new leader may not know yet that all uploaded records are committed.
             let rewrites = std::mem::take(&mut afresh) && pointer.end() <= until;
+            // A seeded log lacks older records, which a rewrite would drop from the store.
+            let rewrites = rewrites && led.handle.reader().log_start() <= pointer.start;
             if !(rewrites || pointer.end() < until || pointer.has_deleted_objects()) {
                 return Ok(());
             }
