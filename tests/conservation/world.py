@@ -124,5 +124,5 @@ class World:
             push, subscription = self.endpoint.pushes.popleft(), self.queues[SUBSCRIPTION]
             self.letters[SUBSCRIPTION].origins.setdefault(self.logs[push.seen.topic].identify(push.seen), set()).add(push.seen.position)
             # A deleted subscription had another URL.
-            if push.url == subscription.settings["url"]:
+            if push.url.startswith(subscription.settings["url"]):
                 subscription.pushed(push.seen, push.is_accepted, push.sent_at, time.time())

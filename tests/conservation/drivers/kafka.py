@@ -46,6 +46,8 @@ class Kafka:
         self.settings = {"bootstrap.servers": ",".join(addresses), "log_level": 0, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200}
         # An idle producer would otherwise bring a deleted topic back.
         self.settings["allow.auto.create.topics"] = False
+        # The addresses never change. An abort can hang if librdkafka replaces its brokers at that moment.
+        self.settings["metadata.recovery.strategy"] = "none"
         # By transactional id, or else by codec.
         self.producers: dict[str, Producer] = {}
 

@@ -22,6 +22,7 @@ CHANGES = each(
     backoff=["50ms"],
     max_backoff=["1s"],
     headers=[{"x-team": "billing"}],
+    url=["moved"],
 )
 
 
@@ -32,7 +33,7 @@ def create_subscription(world: World, ordering: dict[str, bool], batch: int, sta
     start = world.start("orders", start)
     world.http.find("DELETE", PATH)
     world.cluster.await_metadata()
-    settings = ordering | {"url": f"{world.endpoint.url}/{next(world.ids)}", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
+    settings = ordering | {"url": f"{world.endpoint.url}/{next(world.ids)}/", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
     model = Subscription(SUBSCRIPTION, world.logs, settings, world.checked, time.time())
     world.http.call("PUT", PATH, settings | {"topics": ["orders"], "start": start_text(start)})
     world.cluster.await_metadata()
@@ -43,6 +44,10 @@ def create_subscription(world: World, ordering: dict[str, bool], batch: int, sta
 @operation(2, changes=CHANGES)
 def alter_subscription(world: World, changes: dict[str, Any]) -> None:
     model = world.queue(SUBSCRIPTION)
+    if "url" in changes:
+        # The first URL stays a prefix. A new URL does not inherit the headers.
+        world.http.call("PUT", PATH, {"url": model.settings["url"] + changes["url"], "headers": {}})
+        return
     world.http.call("PUT", PATH, changes)
     world.cluster.await_metadata()
     queue_changed(world, model, changes)
