@@ -1,11 +1,14 @@
 //! What the operations page tells an operator to do.
 
 use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{TopicName, TopicPatch};
+use rustix::process::Signal;
 
 use crate::support::{Node, command, free_port, wait_until};
 
@@ -222,4 +225,27 @@ async fn probes_pass_with_any_address_as_host_but_not_with_any_name() {
             assert_eq!(caller.get(path).await.status, status, "{host}{path}");
         }
     }
+}
+
+#[tokio::test]
+async fn requests_that_have_arrived_before_a_shutdown_get_their_responses() {
+    let mut node = Node::start().await;
+    let address = node.url().replace("http://", "");
+    // The node finds the requests and the signal at the same time, as a busy one does.
+    node.signal(Signal::STOP);
+    let request = format!(
+        "POST /v1/topics/t/publish HTTP/1.1\r\nhost: {address}\r\ncontent-length: 1\r\n\r\nx"
+    );
+    let connections = [(); 100].map(|()| {
+        let mut connection = TcpStream::connect(&address).unwrap();
+        connection.write_all(request.as_bytes()).unwrap();
+        connection
+    });
+    node.signal(Signal::TERM);
+    node.signal(Signal::CONT);
+    for connection in connections {
+        let response = std::io::read_to_string(connection).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response:?}");
+    }
+    assert!(node.wait_end().success());
 }

@@ -5,11 +5,12 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -112,12 +113,15 @@ pub async fn serve(
     let mut connections = JoinSet::new();
     let mut refusals = JoinSet::new();
     let gauge = metrics::gauge!(telemetry::CONNECTIONS);
+    let mut stopped = pin!(stop.cancelled().then(|()| sockets_polled()));
     loop {
+        // The backlog is emptied before the listener closes: its clients may have sent their requests already.
         let (stream, from) = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = accept(&listener) => accepted,
+            biased;
             Some(_) = connections.join_next() => continue,
             Some(_) = refusals.join_next() => continue,
+            accepted = accept(&listener) => accepted,
+            () = &mut stopped => break,
         };
         let Some(slot) = app
             .admission
@@ -160,6 +164,14 @@ pub async fn serve(
         );
     }
     connections.shutdown().await;
+}
+
+/// Returns once the runtime has seen all that had arrived at its sockets before the call. It polls them before it fires
+/// timers, and the poll before the first timer may have begun too early.
+async fn sockets_polled() {
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
 }
 
 struct Counted {
@@ -355,8 +367,14 @@ async fn serve_connection<IO>(
     // The set polls this only when it is woken. Otherwise each request would lock the token of all connections.
     let mut interrupted = FuturesUnordered::new();
     let blocks_others = untaken.in_the_way(admission.budgets(), patience.unread);
-    interrupted.push(stop.run_until_cancelled(blocks_others));
+    interrupted.push(async {
+        let blocks_others = stop.run_until_cancelled(blocks_others).await;
+        // A shutdown closes a connection that seems idle, so a request that has arrived must be read first.
+        sockets_polled().await;
+        blocks_others
+    });
     let ended = tokio::select! {
+        biased;
         ended = connection.as_mut() => ended,
         Some(blocks_others) = interrupted.next() => {
             if blocks_others.is_some() {
