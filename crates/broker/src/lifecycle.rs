@@ -150,7 +150,8 @@ impl Broker {
             "consumer-history",
             consumers::history::record(Arc::downgrade(&features.consumers)),
         );
-        tasks.spawn("cluster-gauges", admin::publish_gauges(node.clone()));
+        let gauges = admin::publish_gauges(node.clone(), features.controller.clone());
+        tasks.spawn("cluster-gauges", gauges);
         tasks.spawn(
             "queue-needs",
             retention_floor::run(Arc::downgrade(&features.queues), node.options().maintenance),

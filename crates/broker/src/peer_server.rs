@@ -37,7 +37,7 @@ use pilgrimage_cluster::{Body, Handler, collect, full};
 use pilgrimage_core::types::limits;
 use pilgrimage_metadata::RaftRpc;
 use pilgrimage_metadata::level::Levels;
-use pilgrimage_node::controller::Heartbeat;
+use pilgrimage_node::controller::{ExchangeDelays, Heartbeat, HoldOut};
 use pilgrimage_node::membership::level::GetLevels;
 use pilgrimage_node::membership::{Join, Latest};
 use pilgrimage_node::node::rpc::{
@@ -249,6 +249,11 @@ async fn dispatch(
         Cut::PATH => plain(bytes, |ask| features.tiering.cut_here(ask)).await,
         ReadStored::PATH => on(bytes, |ask, _| features.tiering.read_stored(ask)).await,
         Ping::PATH => on(bytes, |_: Ping, padding| async { ((), padding) }).await,
+        ExchangeDelays::PATH => {
+            let exchange = |ask| std::future::ready(features.controller.exchange_delays(ask));
+            plain(bytes, exchange).await
+        }
+        HoldOut::PATH => plain(bytes, |ask| features.controller.hold_out(ask)).await,
         Handover::PATH => plain(bytes, |ask| node.serve_handover(ask)).await,
         GetLevels::PATH => plain(bytes, |_: GetLevels| async { Levels::OWN }).await,
         path => match serve_coordinator(features, path, bytes).await {

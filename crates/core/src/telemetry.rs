@@ -145,6 +145,8 @@ pub const UNDER_REPLICATED: &str = "pilgrimage_under_replicated_partitions";
 pub const UNDER_MIN_IN_SYNC: &str = "pilgrimage_under_min_insync_partitions";
 /// Nodes of the cluster that are not at work.
 pub const AWAY_NODES: &str = "pilgrimage_away_nodes";
+/// 1 while this node is slow, by `cause`.
+pub const NODE_SLOW: &str = "pilgrimage_node_slow";
 /// 1 on the node that leads the metadata.
 pub const CONTROLLER: &str = "pilgrimage_controller";
 /// Partitions that this node, told by an operator or the topic's settings, let go on without records that

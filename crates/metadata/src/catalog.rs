@@ -27,12 +27,13 @@ impl Catalog {
     /// The entry that every change of a schedule replaces.
     pub const SCHEDULES: &str = "schedule/revision";
 
-    /// Whether subscriptions, schedules, users or ACLs differ, or encryption was switched on. Only such changes of
+    /// Whether subscriptions, schedules, users, ACLs or slow nodes differ, or encryption was switched on. Only such changes of
     /// the catalog wake the watchers of the view.
     pub(super) fn wakes_watchers(&self, before: &Self) -> bool {
         let keys = [
             Self::SUBSCRIPTIONS,
             Self::SCHEDULES,
+            super::slow_nodes::KEY,
             pilgrimage_core::auth::directory::REVISION,
         ];
         let is_encrypted = |catalog: &Self| catalog.get(super::data_keys::STATE).is_some();

@@ -28,6 +28,7 @@ mod propose;
 mod raft;
 pub mod restore;
 mod rows;
+mod slow_nodes;
 mod state;
 mod stopped;
 mod store;

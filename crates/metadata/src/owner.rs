@@ -244,6 +244,7 @@ impl Owner {
                     Proposal::Command { id, .. }
                     | Proposal::Topic { id, .. }
                     | Proposal::Catalog { id, .. }
+                    | Proposal::Holds { id, .. }
                     | Proposal::Tier { id, .. },
                 ) = &entry.payload
                 {
@@ -274,6 +275,10 @@ impl Owner {
                 }
                 EntryPayload::Normal(Proposal::Catalog { id, edit }) => {
                     let outcome = self.state.edit_catalog(edit, &mut changes);
+                    outcomes.push((*id, Outcome::Catalog(outcome)));
+                }
+                EntryPayload::Normal(Proposal::Holds { id, edit }) => {
+                    let outcome = self.state.set_holds(edit, &mut changes);
                     outcomes.push((*id, Outcome::Catalog(outcome)));
                 }
                 EntryPayload::Normal(Proposal::Tier { id, commit }) => {

@@ -102,6 +102,15 @@ impl Store {
         Ok(matches!(outcome, Outcome::Catalog(true)))
     }
 
+    /// As [`edit_catalog`](Self::edit_catalog), for the nodes that are held out. They leave their partitions in the
+    /// same step.
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn set_holds(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
+        let outcome = self.submit(|id| Proposal::Holds { id, edit }).await?;
+        Ok(matches!(outcome, Outcome::Catalog(true)))
+    }
+
     /// As [`apply`](Self::apply), for a partition's pointer into the object store. False if it was refused.
     #[boxed]
     #[doc(hidden)]

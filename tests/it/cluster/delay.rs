@@ -40,7 +40,7 @@ async fn carry(from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: &Delay) {
 }
 
 /// Carries connections to `node`, late.
-async fn relay(listener: TcpListener, node: String, delay: Delay) {
+pub(super) async fn relay(listener: TcpListener, node: String, delay: Delay) {
     let mut connections = JoinSet::new();
     while let Ok((outer, _)) = listener.accept().await {
         let Ok(inner) = TcpStream::connect(&node).await else {

@@ -1,10 +1,9 @@
-//! Disks that are full, slow, or fail: each node has a small file system of its own, and strace
-//! makes its system calls fail or wait.
+//! Disks that are full or fail: each node has a small file system of its own, and strace
+//! makes its system calls fail.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use pilgrimage::client::{ProduceOptions, Publish};
@@ -12,6 +11,7 @@ use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
 
 use super::PARTITIONS;
 use super::apart::{apart, done};
+use super::meddler::Meddler;
 use super::nodes::{Cluster, NAMES, NODES, loopback};
 use super::run::{Run, rounds};
 use crate::support::wait_until;
@@ -113,51 +113,6 @@ fn a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more() {
     });
 }
 
-/// A debugger that makes system calls of a node fail or wait.
-struct Meddler {
-    strace: Child,
-    said: PathBuf,
-}
-
-impl Meddler {
-    /// Does `harm` to each flush of the process, of one file or of all. At work when this returns.
-    async fn attach(run: &Run, node: usize, file: Option<&Path>, harm: &str) -> Self {
-        let (pid, said) = (run.cluster.pid(node), run.cluster.dir().join("strace"));
-        let mut strace = Command::new("strace");
-        strace.args(["-f", "--quiet=all", "-e", "trace=fdatasync,fsync", "-o"]);
-        strace.arg(&said).args(["-p", &pid.to_string()]);
-        strace.args(["-e", &format!("inject=fdatasync,fsync:{harm}")]);
-        if let Some(file) = file {
-            strace.arg("-P").arg(file);
-        }
-        let strace = strace.stderr(Stdio::null()).spawn().unwrap();
-        wait_until("the debugger", || async {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
-            let status = status.unwrap_or_default();
-            let tracer = status.lines().find(|line| line.starts_with("TracerPid:"));
-            tracer.is_some_and(|line| !line.ends_with("\t0"))
-        })
-        .await;
-        Self { strace, said }
-    }
-
-    /// Waits until it has done harm.
-    async fn harms(&self) {
-        wait_until("harm", || async {
-            let said = std::fs::read_to_string(&self.said).unwrap_or_default();
-            said.contains("INJECTED") || said.contains("DELAYED")
-        })
-        .await;
-    }
-}
-
-impl Drop for Meddler {
-    fn drop(&mut self) {
-        let _ = self.strace.kill();
-        let _ = self.strace.wait();
-    }
-}
-
 /// The file that a node appends to.
 fn newest_segment(storage: &Path, topic: &str, partition: u32) -> PathBuf {
     let dir = storage
@@ -189,7 +144,7 @@ fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
             let victim = [(leader + 1) % NODES, leader][round % 2];
             let storage = run.cluster.seats[victim].storage.clone();
             let file = newest_segment(&storage, &id, partition);
-            let meddler = Meddler::attach(&run, victim, Some(&file), "error=EIO").await;
+            let meddler = Meddler::attach(run.cluster.pid(victim), Some(&file), "error=EIO").await;
             meddler.harms().await;
             // D1: who cannot write any more does not go on leading, and nothing waits for it.
             let client = &run.cluster.clients()[(victim + 1) % NODES];
@@ -209,55 +164,6 @@ fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
             run.strike([], |cluster| cluster.kill(&[victim]));
             drop(meddler);
             run.cluster.run(&[victim]).await;
-            run.heals().await;
-            run.progress(20).await;
-        }
-        run.check().await;
-    });
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_slow_disk_slows_down_what_is_on_it_and_loses_nothing() {
-    let name = "cluster::disk::a_slow_disk_slows_down_what_is_on_it_and_loses_nothing";
-    apart(name, &["strace", "unshare"], || async {
-        let mut run = Run::start("slow disks", Cluster::start().await).await;
-        for round in 0..rounds(1) {
-            let leader = run
-                .cluster
-                .leader(&run.topic, round as u32 % PARTITIONS)
-                .await;
-            let victim = [leader, run.cluster.controller().await][round % 2];
-            let delay = [100_000, 10_000, 1_000_000][round % 3];
-            let harm = format!("delay_exit={delay}");
-            run.strike([], |_| {});
-            let meddler = Meddler::attach(&run, victim, None, &harm).await;
-            // Each record may wait for several flushes of the slow disk.
-            run.progress(if delay < 1_000_000 { 20 } else { 3 }).await;
-            drop(meddler);
-            run.heals().await;
-            run.progress(20).await;
-        }
-        run.check().await;
-    });
-}
-
-#[test]
-#[ignore = "needs root"]
-fn leaderships_leave_a_disk_that_takes_seconds() {
-    let name = "cluster::disk::leaderships_leave_a_disk_that_takes_seconds";
-    apart(name, &["strace", "unshare"], || async {
-        let mut run = Run::start("disks that take seconds", Cluster::start().await).await;
-        for round in 0..rounds(1) {
-            let partition = round as u32 % PARTITIONS;
-            let victim = run.cluster.leader(&run.topic, partition).await;
-            run.strike([], |_| {});
-            let meddler = Meddler::attach(&run, victim, None, "delay_exit=2500000").await;
-            wait_until("other leaders", || async {
-                run.cluster.led(&run.topic, victim).await.is_empty()
-            })
-            .await;
-            drop(meddler);
             run.heals().await;
             run.progress(20).await;
         }

@@ -56,6 +56,13 @@ pub enum Action {
         /// Who follows it as the leader, if it was.
         successor: Option<Node>,
     },
+    /// The controller holds a node out for being slow, rightly or not.
+    HoldOut {
+        /// The slow node.
+        node: Node,
+        /// Who leads afterwards.
+        leader: Node,
+    },
     /// The controller takes a node for alive again.
     Unfence(Node),
     /// The controller begins to move the partition to these nodes.
@@ -207,6 +214,12 @@ impl Protocol {
                     successor: None,
                 });
             }
+        }
+        if state.spent.hold_outs < self.bounds.hold_outs && controller.isr.contains(node) {
+            let stays = |other: &Node| [Some(node), Some(*other)].contains(&controller.leader);
+            let others = Node::ALL.into_iter().filter(|other| *other != node);
+            let leaders = others.filter(|other| controller.isr.contains(*other) && stays(other));
+            out.extend(leaders.map(|leader| Action::HoldOut { node, leader }));
         }
         if fenced && replica.up && replica.incarnation == controller.incarnations[node] {
             out.push(Action::Unfence(node));

@@ -103,6 +103,7 @@ const fn bounds(most: [u8; 5], isr: Nodes, min_isr: u8) -> Bounds {
         stale_fetches: 0,
         reassignments: 0,
         unclean_elections: 0,
+        hold_outs: 0,
         replicas: Nodes::EVERY,
         isr,
         min_isr,
@@ -124,6 +125,14 @@ const fn unclean(most: [u8; 5], replicas: Nodes, min_isr: u8) -> Bounds {
     Bounds {
         unclean_elections: 1,
         ..moving(0, most, replicas, min_isr)
+    }
+}
+
+/// The same with one node that is held out for being slow.
+const fn slow(most: [u8; 5], min_isr: u8) -> Bounds {
+    Bounds {
+        hold_outs: 1,
+        ..bounds(most, EVERY, min_isr)
     }
 }
 
@@ -151,6 +160,12 @@ const ONE: Nodes = Nodes::ONE;
 /// The protocol as specified, soon explored. The bounds of every mutant lie within these or within those
 /// of [`VARIANTS`]: what breaks there breaks for the rule that is missing.
 pub const SPECIFICATION: &[Run] = &[
+    holds(
+        Variant::Specified,
+        slow([1, 0, 1, 1, 0], 2),
+        1,
+        &[FAILS_OVER, EXPANDS],
+    ),
     holds(
         Variant::Specified,
         bounds([2, 1, 1, 0, 0], EVERY, 2),

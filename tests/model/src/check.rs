@@ -27,6 +27,8 @@ pub struct Bounds {
     pub reassignments: u8,
     /// Elections at an operator's word.
     pub unclean_elections: u8,
+    /// Nodes that are held out for being slow.
+    pub hold_outs: u8,
     /// Who has a copy at the beginning.
     pub replicas: Nodes,
     /// The ISR at the beginning.
@@ -51,6 +53,7 @@ impl Bounds {
             && self.stale_fetches <= other.stale_fetches
             && self.reassignments <= other.reassignments
             && self.unclean_elections <= other.unclean_elections
+            && self.hold_outs <= other.hold_outs
     }
 }
 
@@ -112,6 +115,7 @@ impl Protocol {
             Action::ReceiveVerdict(node) => self.receive_verdict(to, node),
             Action::LearnRecord(node) => self.learn_record(to, node),
             Action::Fence { node, successor } => self.fence(to, node, successor)?,
+            Action::HoldOut { node, leader } => self.hold_out(to, node, leader),
             Action::Unfence(node) => self.unfence(to, node),
             Action::Reassign(target) => self.reassign(to, target),
             Action::FinishReassign(leader) => self.finish_reassign(to, leader)?,

@@ -109,6 +109,19 @@ impl Protocol {
         Some(())
     }
 
+    /// E10. The leader may propose the node again at any time, which covers every rule for its return.
+    pub(crate) fn hold_out(&self, state: &mut State, node: Node, leader: Node) {
+        state.spent.hold_outs += 1;
+        let controller = &mut state.controller;
+        if controller.leader != Some(leader) {
+            controller.elect(Some(leader));
+        }
+        if self.bounds.min_isr.max(2) < controller.isr.len() {
+            controller.isr = controller.isr.without(node);
+        }
+        controller.partition_epoch += 1;
+    }
+
     /// N6.
     pub(crate) fn unfence(&self, state: &mut State, node: Node) {
         let controller = &mut state.controller;

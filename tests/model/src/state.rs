@@ -195,6 +195,7 @@ pub(crate) struct Spent {
     pub(crate) stale_fetches: u8,
     pub(crate) reassignments: u8,
     pub(crate) unclean_elections: u8,
+    pub(crate) hold_outs: u8,
 }
 
 /// One moment of the partition: the replicas, the controller, what is on its way between them, and

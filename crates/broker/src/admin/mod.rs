@@ -358,6 +358,10 @@ impl Admin {
         };
         status.findings = health::findings(&status, &ailing);
         status.findings.extend(time);
+        let (holds, delays) = (view.catalog.holds(), self.controller.slow_nodes.delays());
+        let slow = health::slow_nodes::findings(&status.nodes, &holds, &delays);
+        // First, because they explain why replicas are not in sync.
+        status.findings.splice(..0, slow);
         status
             .findings
             .extend(health::transactions::findings(&open.transactions));
@@ -467,12 +471,13 @@ fn held(view: &View, node: NodeId, asked: &Asked) -> (Vec<Shown>, bool) {
 type Shown = (PartitionKey, TopicPartition, Arc<PartitionRecord>);
 
 /// Keeps the gauges of the whole cluster, as this node knows it.
-pub(super) async fn publish_gauges(node: Arc<Node>) {
+pub(super) async fn publish_gauges(node: Arc<Node>, controller: Arc<Controller>) {
     let local = &*node;
     let (stop, mut views) = (local.tasks().stopping(), local.store().view());
     let mut seen = None;
     loop {
         metrics::gauge!(telemetry::CONTROLLER).set(f64::from(local.store().leads_majority()));
+        controller.publish_slowness();
         let view = views.borrow_and_update().clone();
         let lost = lost_nodes(local, &view);
         let looked = Some((view.applied, lost.clone()));

@@ -384,7 +384,13 @@ impl Transactions {
                 .record
                 .min_insync(topic.entry.settings.min_insync_replicas),
         );
-        if in_sync < min as usize {
+        // A replica that is held out for being slow returns when it is needed (E10).
+        let view = self.node.view();
+        let returning = view.catalog.holds().nodes().into_iter().filter(|id| {
+            let is_live = view.node(*id).is_some_and(|it| it.status.is_live());
+            is_live && record.record.replica(*id).is_some() && !record.record.isr.contains(id)
+        });
+        if in_sync + returning.count() < min as usize {
             let partition = topic.name_of(partition);
             return Err(GroupError::Produce(ProduceError::from(
                 AppendError::NotEnoughReplicas {

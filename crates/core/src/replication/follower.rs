@@ -93,6 +93,12 @@ impl Follower {
         self.record.isr.contains(&self.own)
     }
 
+    /// Whether the leader has reported committed records that this log lacks.
+    #[doc(hidden)]
+    pub fn is_behind(&self) -> bool {
+        self.log.log_end < self.told
+    }
+
     /// The log's ends and the high watermark.
     pub fn log(&self) -> LogPosition {
         self.log

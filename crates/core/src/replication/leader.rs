@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::control::{AlterAnswer, AlterPartition, Standing};
 use super::fetch::{Fetch, FetchAnswer, LogPosition};
 use super::restore::has_lone_survivor;
+use super::slow::are_enough;
 use crate::types::{Durability, Incarnation, LeaderEpoch, NodeId, Offset, PartitionRecord};
 
 /// What a node knows of a partition, all of it from the same state of the metadata: a minimum of
@@ -93,6 +94,8 @@ pub struct Leader {
     /// The log end as it was at some times, oldest first; spaced, so few.
     ends: VecDeque<(u64, Offset)>,
     deposed: bool,
+    /// Slow nodes, which join the ISR only if it needs them (E10).
+    held_out: BTreeSet<NodeId>,
 }
 
 /// Into how many parts the tolerated lag is measured.
@@ -132,7 +135,26 @@ impl Leader {
             began_ms: now_ms,
             ends: VecDeque::from([(now_ms, log.log_end)]),
             deposed,
+            held_out: BTreeSet::new(),
         }
+    }
+
+    /// Sets the nodes that are held out for being slow.
+    #[doc(hidden)]
+    pub fn hold_out(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.held_out.clone_from(nodes);
+    }
+
+    /// E10: whether an `acks=all` append may wait for replicas that are held out. They have followed all along, and
+    /// join as soon as the ISR is too small.
+    #[doc(hidden)]
+    pub fn expects_enough_replicas(&self, now_ms: u64) -> bool {
+        let record = &self.view.record;
+        let returning = self.held_out.iter().filter(|node| {
+            let is_live = self.view.peers.get(node).is_some_and(|it| it.unfenced);
+            is_live && !record.isr.contains(node) && !self.lags(**node, now_ms)
+        });
+        !self.deposed && self.view.min_insync as usize <= record.isr.len() + returning.count()
     }
 
     /// The reign.
@@ -421,7 +443,12 @@ impl Leader {
         };
         let position = self.position(progress);
         let standing = self.view.peers.get(&node);
-        self.log.high_watermark <= position
+        let record = &self.view.record;
+        let is_held_out = self.held_out.contains(&node)
+            && are_enough(record.isr.len(), self.view.min_insync)
+            && !record.adding.contains(&node);
+        !is_held_out
+            && self.log.high_watermark <= position
             && self.reign_start <= position
             && standing.is_some_and(|known| {
                 known.may_join(&self.view.record, node) && known.incarnation == progress.incarnation

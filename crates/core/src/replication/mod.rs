@@ -18,6 +18,8 @@ mod leader;
 #[doc(hidden)]
 pub mod restore;
 #[doc(hidden)]
+pub mod slow;
+#[doc(hidden)]
 pub mod testing;
 #[cfg(test)]
 mod tests;

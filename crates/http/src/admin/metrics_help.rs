@@ -77,6 +77,7 @@ const HELP: &[(&str, &str)] = &[
     (KAFKA_REQUESTS, "Kafka requests, by API."),
     (KAFKA_SENT_BYTES, "Bytes of Kafka responses."),
     (NODES_FENCED, "Nodes that this controller declared dead."),
+    (NODE_SLOW, "1 while this node is slow, by cause."),
     (
         OBJECT_STORE_BYTES,
         "Bytes sent to and received from the object store.",

@@ -94,6 +94,9 @@ pub(super) enum Proposal {
     /// A change of a partition's pointer into the object store. Needs cluster level 3.
     #[serde(rename = "tier/1")]
     Tier { id: Uuid, commit: Box<Commit> },
+    /// A change of the nodes that are held out, which also takes them out of their partitions. Needs cluster level 5.
+    #[serde(rename = "holds/1")]
+    Holds { id: Uuid, edit: CatalogEdit },
     /// What a voter's state was when everything up to an entry had been applied (M4).
     #[serde(rename = "checksum/1")]
     Checksum {
@@ -114,6 +117,7 @@ impl fmt::Display for Proposal {
         match self {
             Self::Command { id, .. } | Self::Topic { id, .. } => write!(f, "command {id}"),
             Self::Catalog { id, .. } => write!(f, "catalog edit {id}"),
+            Self::Holds { id, .. } => write!(f, "change of slow nodes {id}"),
             Self::Tier { id, .. } => write!(f, "pointer commit {id}"),
             Self::Checksum { index, .. } => write!(f, "checksum of {index}"),
         }

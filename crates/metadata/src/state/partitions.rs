@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, Load, State};
+use crate::catalog::CatalogEdit;
 use crate::command::{Applied, Heirs, Registration, Rejected};
 use crate::view::{Key, NodeEntry, NodeStatus, TopicEntry};
 use pilgrimage_core::placement::{self, NodeLoad};
@@ -269,7 +270,10 @@ impl State {
         if let AlterAnswer::Stale { .. } = answer {
             return Ok(Applied::PartitionAltered(answer, Arc::new(record)));
         }
-        let _ = control::finish_reassign(&mut record, min, |id| nodes.is_live(id));
+        // A replica that is held out does not join, so a reassignment must not wait for it.
+        let held = &self.view.catalog.holds().nodes() - &record.isr;
+        let is_expected = |id| nodes.is_live(id) && !held.contains(&id);
+        let _ = control::finish_reassign(&mut record, min, is_expected);
         if let Some(topic) = self.view.topic_by_id(key.0)
             && record.interim_min.is_some()
             && topic.settings.min_insync_replicas as usize <= record.isr.len()
@@ -279,6 +283,20 @@ impl State {
         }
         let record = self.put_partition(key, record, changes);
         Ok(Applied::PartitionAltered(answer, record))
+    }
+
+    /// E10: stores the holds unless they are stale, and takes the held nodes out of their partitions.
+    pub(crate) fn set_holds(&mut self, edit: &CatalogEdit, changes: &mut Vec<Change>) -> bool {
+        if !self.edit_catalog(edit, changes) {
+            return false;
+        }
+        let (view, held) = (self.view.clone(), self.view.catalog.holds().nodes());
+        for (topic, partition, record) in view.partitions() {
+            if let Some(record) = view.without_held(topic, record, &held) {
+                self.put_partition((topic, partition), record, changes);
+            }
+        }
+        true
     }
 
     /// D1. The only complete replica goes on, unless it may have lost records: it has some to read, and

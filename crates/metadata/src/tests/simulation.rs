@@ -4,6 +4,7 @@
 use super::*;
 use pilgrimage_core::placement::{self, Node, Placed, Role};
 use pilgrimage_core::replication::Standing;
+use pilgrimage_core::replication::slow::{Cause, Holds, Recovery, Slowness};
 use pilgrimage_core::replication::testing::controller::{
     self as sim, Act, Acted, Constitution, index,
 };
@@ -116,6 +117,7 @@ impl Machine {
                 partition,
                 alter: request,
             },
+            Act::HoldOut(_) => return None,
             Act::MoveLeader { partition, to } => Command::MoveLeader {
                 topic,
                 partition,
@@ -154,6 +156,19 @@ impl Machine {
 
 impl Constitution for Machine {
     fn act(&mut self, act: &Act) -> Acted {
+        if let Act::HoldOut(node) = act {
+            let slowness = Slowness {
+                cause: Cause::Disk,
+                delay_ms: 300,
+                peers_ms: 2,
+            };
+            let verdicts = node.iter().map(|node| (*node, Some(slowness))).collect();
+            let (none, members) = (Holds::default(), node.iter().copied().collect());
+            let holds =
+                Recovery::default().next_holds(&none, &members, &verdicts, (0, Timestamp(0)));
+            let edit = self.0.view.catalog.replace_holds(&holds);
+            assert!(self.0.set_holds(&edit, &mut Vec::new()));
+        }
         let Some(command) = self.command(act) else {
             return Acted::default();
         };
@@ -183,6 +198,7 @@ impl Constitution for Machine {
             nodes: view.nodes().map(standing).collect(),
             min: topic.settings.min_insync_replicas,
             durability: topic.settings.durability,
+            held_out: view.catalog.holds().nodes(),
         }
     }
 }

@@ -15,6 +15,7 @@ use super::leaderless::Unled;
 use super::node_removal::Forgetting;
 use super::peer_probe::Missed;
 use super::rebalance::Balance;
+use super::slow_nodes::Referee;
 use super::{Controller, auto_replication, voters};
 use crate::node::rpc::Peering;
 use crate::node::{Node, is_active};
@@ -102,8 +103,10 @@ pub(super) async fn run(
         for command in reign.relieve(&view, now) {
             reign.propose(command, local.store(), &tasks);
         }
-        let full = reign.connectivity.full(now);
-        let is_calm = reign.connectivity.is_calm();
+        reign.referee.look(&controller, &view, now);
+        // A slow node gets no new replicas either.
+        let full = &reign.connectivity.full(now) | &reign.referee.held;
+        let is_calm = reign.connectivity.is_calm() && reign.referee.held.is_empty();
         for command in reign.balance.plan(&view, &full, is_calm, now) {
             if reign.is_welcome(&command, &view, now) {
                 let node = controller.node.clone();
@@ -141,6 +144,7 @@ fn known(view: &View, own: NodeId, missed: &Missed) -> Vec<Known> {
 struct Reign {
     detector: Detector,
     connectivity: Connectivity,
+    referee: Referee,
     relieved_at: u64,
     balance: Balance,
     /// Connections whose loss was counted already.
@@ -170,6 +174,7 @@ impl Reign {
         Self {
             detector: Detector::new(Patience::of(round_trip)),
             connectivity: Connectivity::default(),
+            referee: Referee::default(),
             relieved_at: 0,
             balance: Balance::default(),
             lost: BTreeMap::new(),
@@ -291,7 +296,7 @@ impl Reign {
             return Vec::new();
         }
         self.relieved_at = now;
-        let active = |id: NodeId| is_active(view, id);
+        let active = |id: NodeId| is_active(view, id) && !self.referee.held.contains(&id);
         let mut commands = Vec::new();
         for (topic, partition, record) in view.partitions() {
             let Some(entry) = view.topic_by_id(topic) else {
@@ -328,7 +333,10 @@ impl Reign {
         else {
             return true;
         };
-        if self.connectivity.is_shunned(*to, now) || self.detector.is_held_down(*to, now) {
+        if self.connectivity.is_shunned(*to, now)
+            || self.detector.is_held_down(*to, now)
+            || self.referee.held.contains(to)
+        {
             return false;
         }
         let (Some(entry), Some(record)) =
@@ -453,7 +461,7 @@ impl Reign {
 
 /// Begins what needs the other nodes. It is left when this one ends: they may have ended before it, and the
 /// next controller decides anew.
-fn begin(
+pub(super) fn begin(
     tasks: &pilgrimage_core::tasks::Tasks,
     name: &'static str,
     work: impl Future<Output = ()> + Send + 'static,

@@ -12,6 +12,7 @@ mod node_removal;
 mod peer_probe;
 mod readiness;
 mod rebalance;
+mod slow_nodes;
 mod takeover;
 mod time;
 mod voters;
@@ -19,6 +20,7 @@ mod wiped;
 
 pub use auto_replication::spread;
 pub use heartbeat::Heartbeat;
+pub use slow_nodes::{ExchangeDelays, HoldOut, SlowNodes, slow_flush_ms};
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,6 +49,7 @@ pub struct Controller {
     /// Whether the cluster knew a former self of this node when this process registered.
     was_wiped: AtomicBool,
     readiness: Mutex<Readiness>,
+    pub slow_nodes: SlowNodes,
 }
 
 /// The controller's tasks, which start once the node has joined its cluster.
@@ -69,6 +72,7 @@ impl Controller {
             elections,
             was_wiped: AtomicBool::new(false),
             readiness: Mutex::default(),
+            slow_nodes: SlowNodes::default(),
         });
         (controller.clone(), Startup { controller, news })
     }
@@ -113,6 +117,7 @@ impl Startup {
             "controller",
             control_loop::run(controller.clone(), self.news, missed),
         );
+        slow_nodes::start(controller);
         tasks.spawn("succession", takeover::watch(node.clone()));
     }
 }

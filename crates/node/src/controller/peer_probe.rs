@@ -18,7 +18,9 @@ use pilgrimage_metadata::View;
 /// The shortest interval between two pings of a node.
 const MIN_INTERVAL: Duration = Duration::from_millis(400);
 /// With more nodes than this, each is pinged less often: the sum of pings is bounded.
-const FEW: usize = 8;
+pub(super) const FEW: usize = 8;
+/// While a node neither takes nor serves records, only one in so many of its pings is padded.
+const IDLE_PADDING: u32 = 16;
 /// Intervals within which a response still counts.
 const LATE: u32 = 4;
 
@@ -29,8 +31,21 @@ pub(super) type Missed = BTreeMap<(NodeId, Incarnation), u32>;
 pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
     let (stop, mut views) = (local.tasks().stopping(), local.store().view());
     let (mut near, mut pings) = (BTreeSet::new(), JoinSet::new());
+    let (mut traffic, mut idle_rounds) = (0, 0_u32);
+    // Peers that have responded to a padded ping, and missed none since.
+    let mut proven = BTreeSet::new();
     views.mark_changed();
     loop {
+        let stats = local.stats();
+        let bytes = [&stats.bytes_in, &stats.bytes_out, &stats.replicated_bytes];
+        let bytes = bytes.map(|it| it.load(Ordering::Relaxed)).iter().sum();
+        idle_rounds = match std::mem::replace(&mut traffic, bytes) == bytes {
+            true => (idle_rounds + 1) % IDLE_PADDING,
+            false => 0,
+        };
+        if idle_rounds == 0 {
+            proven.clear();
+        }
         if views.has_changed().unwrap_or(false) {
             near = neighbours(&views.borrow_and_update(), local.id());
         }
@@ -42,12 +57,10 @@ pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
         let interval = MIN_INTERVAL.max(2 * local.options().cluster.round_trip.get())
             * silent.len().div_ceil(FEW).max(1) as u32;
         for process in silent.iter().copied() {
-            let peering = local.peering().clone();
+            let (peering, is_padded) = (local.peering().clone(), !proven.contains(&process));
             pings.spawn(async move {
-                peering
-                    .ping(process.0, LATE * interval)
-                    .await
-                    .then_some(process)
+                let responds = peering.ping_with(process.0, is_padded, LATE * interval);
+                responds.await.then_some((process, is_padded))
             });
         }
         let end = Instant::now() + interval;
@@ -55,13 +68,15 @@ pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(responded) = pings.join_next() => if let Ok(Some(process)) = responded {
+                Some(responded) = pings.join_next() => if let Ok(Some((process, was_padded))) = responded {
+                    proven.extend(was_padded.then_some(process));
                     silent.remove(&process);
                     shown.send_modify(|missed| *missed.entry(process).or_default() = 0);
                 },
                 () = tokio::time::sleep_until(end) => break,
             }
         }
+        proven.retain(|process| !silent.contains(process));
         shown.send_modify(|missed| {
             for process in silent {
                 let count = missed.entry(process).or_default();
@@ -79,7 +94,7 @@ pub(super) fn unreachable(missed: &Missed, view: &View) -> BTreeSet<NodeId> {
 }
 
 /// Live nodes that hold copies of what this one holds.
-fn neighbours(view: &View, own: NodeId) -> BTreeSet<NodeId> {
+pub(super) fn neighbours(view: &View, own: NodeId) -> BTreeSet<NodeId> {
     let mut near = BTreeSet::new();
     for (_, _, record) in view.partitions() {
         if record.replica(own).is_some() {

@@ -28,11 +28,17 @@ impl Controller {
         let node = &self.node;
         let voters = self.was_wiped().then(|| node.store().status().voters);
         let topics = node.topics();
+        let view = node.view();
+        // A node that is held out does not join its ISRs. It can stand in if it has their records.
+        let is_held = view.catalog.holds().nodes().contains(&node.id());
+        let is_excused = |place: &Place| {
+            has_failed(place) || is_held && place.hosted.as_ref().is_some_and(|it| !it.is_behind())
+        };
         let is_offline = |topic: &TopicEntry, partition| {
             let topic = topics.get(&topic.name).filter(|it| it.entry.id == topic.id);
-            topic.is_some_and(|topic| topic.place(partition).is_ok_and(has_failed))
+            topic.is_some_and(|topic| topic.place(partition).is_ok_and(is_excused))
         };
-        readiness.check(&node.view(), node.id(), voters.as_ref(), is_offline)
+        readiness.check(&view, node.id(), voters.as_ref(), is_offline)
     }
 }
 

@@ -70,10 +70,20 @@ impl Node {
     }
 
     async fn hand_over(&self, handover: Handover) -> Result<Applied, ApplyError> {
-        let partitions = handover.partitions.into_iter();
+        let applying = self.store.apply(handover.command);
+        self.while_paused(handover.partitions, applying).await
+    }
+
+    /// Pauses these partitions until `applying` has ended their leader epochs.
+    pub(crate) async fn while_paused<T>(
+        &self,
+        partitions: Vec<PartitionKey>,
+        applying: impl Future<Output = T>,
+    ) -> T {
+        let partitions = partitions.into_iter();
         let partitions: Vec<_> = partitions.filter_map(|key| self.hosted(key)).collect();
         let pauses = join_all(partitions.iter().map(PartitionHandle::pause)).await;
-        let mut applying = std::pin::pin!(self.store.apply(handover.command));
+        let mut applying = std::pin::pin!(applying);
         let Ok(applied) = timeout(PAUSE_TIMEOUT, &mut applying).await else {
             drop(pauses);
             return applying.await;

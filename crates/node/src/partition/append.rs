@@ -1,5 +1,9 @@
 //! How an append enters a partition: it reserves room in the bounded queue, then goes into the mailbox.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use bytes::BytesMut;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -26,19 +30,33 @@ pub struct Reservation<'a> {
 pub struct Enqueued {
     answer: oneshot::Receiver<Result<Vec<Appended>, AppendError>>,
     deadline: Instant,
+    is_abandoned: Arc<AtomicBool>,
 }
+
+/// How often an append that waits checks whether the cluster has given up on this node's disk.
+const ABANDON_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Enqueued {
     /// Waits for the acknowledgement. `name` names the partition in errors.
-    pub async fn wait(self, name: &TopicPartition) -> Result<Vec<Appended>, AppendError> {
-        match tokio::time::timeout_at(self.deadline, self.answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(AppendError::Closed {
-                partition: name.clone(),
-            }),
-            Err(_) => Err(AppendError::AckTimeout {
-                partition: name.clone(),
-            }),
+    pub async fn wait(mut self, name: &TopicPartition) -> Result<Vec<Appended>, AppendError> {
+        let partition = || name.clone();
+        loop {
+            let until = self.deadline.min(Instant::now() + ABANDON_POLL_INTERVAL);
+            return match tokio::time::timeout_at(until, &mut self.answer).await {
+                Ok(Ok(answer)) => answer,
+                Ok(Err(_)) => Err(AppendError::Closed {
+                    partition: partition(),
+                }),
+                Err(_) if until == self.deadline => Err(AppendError::AckTimeout {
+                    partition: partition(),
+                }),
+                Err(_) if self.is_abandoned.load(Ordering::Relaxed) => {
+                    Err(AppendError::LeadershipLost {
+                        partition: partition(),
+                    })
+                }
+                Err(_) => continue,
+            };
         }
     }
 }
@@ -96,6 +114,9 @@ impl PartitionHandle {
                 partition: self.shared.name.clone(),
                 reason: reason.clone(),
             });
+        }
+        if self.shared.slow.is_abandoned.load(Ordering::Relaxed) {
+            return Err(self.not_leader());
         }
         let bytes: usize = request.batches.iter().map(BytesMut::len).sum();
         // A request larger than the whole queue still gets in when the queue is empty.
@@ -169,6 +190,10 @@ impl Reservation<'_> {
             reason: "closing".into(),
         })?;
         let deadline = Instant::now() + limits::ACK_WAIT;
-        Ok(Enqueued { answer, deadline })
+        Ok(Enqueued {
+            answer,
+            deadline,
+            is_abandoned: partition.shared.slow.is_abandoned.clone(),
+        })
     }
 }

@@ -164,6 +164,7 @@ pub(super) enum Message {
         reply: Reply<Offset, MaintainError>,
     },
     Assume(Box<Assignment>),
+    HoldOut(Arc<std::collections::BTreeSet<NodeId>>),
     Upstream(Upstream),
     UpstreamLost(Upstream),
     Fetch {
@@ -232,6 +233,7 @@ pub(super) struct Shared {
     pub(super) hot: AtomicU64,
     pub(super) recent: Recent,
     pub(super) tail: Tails,
+    pub(super) slow: super::slow::Slow,
     /// The number of pauses in force.
     pub(super) pauses: AtomicU32,
     pub(super) keeps: AtomicU32,

@@ -23,6 +23,7 @@ mod lead;
 mod once;
 mod pause;
 mod recent;
+mod slow;
 mod sought;
 mod tail;
 mod task;

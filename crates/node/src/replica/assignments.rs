@@ -19,6 +19,8 @@ pub(super) struct Assignments {
     node: NodeId,
     incarnation: Incarnation,
     nodes: BTreeMap<NodeId, Standing>,
+    /// The nodes that are held out for being slow.
+    held: Arc<BTreeSet<NodeId>>,
     sent: BTreeMap<PartitionKey, Sent>,
     following: watch::Sender<Following>,
 }
@@ -37,6 +39,7 @@ impl Assignments {
             node,
             incarnation: Incarnation::default(),
             nodes: BTreeMap::new(),
+            held: Arc::default(),
             sent: BTreeMap::new(),
             following,
         }
@@ -57,9 +60,10 @@ impl Assignments {
             self.sent.remove(key);
             followed.push((*key, None));
         }
-        let nodes = standings(view);
-        let affects_all = incarnation != self.incarnation || nodes != self.nodes;
-        (self.incarnation, self.nodes) = (incarnation, nodes);
+        let (nodes, held) = (standings(view), Arc::new(view.catalog.holds().nodes()));
+        let affects_all =
+            incarnation != self.incarnation || nodes != self.nodes || held != self.held;
+        (self.incarnation, self.nodes, self.held) = (incarnation, nodes, held);
         let affected: Vec<&Arc<Topic>> = match affects_all {
             // N2: no replica leads or follows before the cluster knows this process.
             _ if incarnation == Incarnation::default() => Vec::new(),
@@ -103,6 +107,9 @@ impl Assignments {
                 let standing = self.nodes.get(&replica.node)?;
                 Some((replica.node, *standing))
             });
+            if force || !self.held.is_empty() {
+                handle.hold_out(self.held.clone());
+            }
             handle.assume(Assignment {
                 node: self.node,
                 incarnation: self.incarnation,

@@ -4,6 +4,7 @@ pub(super) mod consumers;
 mod damage;
 pub(super) mod object_store;
 mod replicas;
+pub(super) mod slow_nodes;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -1,10 +1,12 @@
 //! The controller: registers, fences, elects, answers wishes; and remembers every state, because
 //! nodes see old ones.
 
+use std::collections::BTreeSet;
+
 use super::Mutant;
 use super::history::History;
 use crate::replication::control::{self, Change};
-use crate::replication::{AlterAnswer, AlterPartition, PartitionView, Standing};
+use crate::replication::{AlterAnswer, AlterPartition, PartitionView, Standing, slow};
 use crate::types::*;
 
 /// What the controller wants to happen.
@@ -34,6 +36,8 @@ pub enum Act {
     /// Whatever placement would do next.
     Rebalance,
     SetMin(u32),
+    /// Holds this node out for being slow, and no other.
+    HoldOut(Option<NodeId>),
 }
 
 /// Who decides: in place of the rules themselves, what has them built in.
@@ -62,6 +66,7 @@ pub struct State {
     pub nodes: Vec<Standing>,
     pub min: u32,
     pub durability: Durability,
+    pub held_out: BTreeSet<NodeId>,
 }
 
 impl State {
@@ -301,6 +306,23 @@ impl Controller {
         }
         let _ = control::move_leader(&mut self.now.records[partition], to);
         self.commit(history);
+    }
+
+    /// E10.
+    pub(super) fn hold_out(&mut self, node: Option<NodeId>, history: &mut History) {
+        let before = self.now.records.clone();
+        if self.act(&Act::HoldOut(node), history).is_none() {
+            self.now.held_out = node.into_iter().collect();
+            if let Some(node) = node {
+                self.each(|record, min, unfenced| slow::hold_out(record, node, min, unfenced));
+            }
+            self.commit(history);
+        }
+        for (old, new) in before.iter().zip(&self.now.records) {
+            let is_smaller = new.isr.len() < old.isr.len();
+            assert!(!is_smaller || self.now.min.max(2) as usize <= new.isr.len());
+            history.seen.held_out += u64::from(is_smaller);
+        }
     }
 
     /// What placement would do about the cluster as it is, one move.

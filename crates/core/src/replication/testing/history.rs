@@ -40,6 +40,8 @@ seen!(
     kills,
     pauses,
     false_alarms,
+    held_out,
+    waited_for_held_out,
     elected_from_elr,
     shrunk,
     expanded,

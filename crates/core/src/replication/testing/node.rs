@@ -192,12 +192,14 @@ impl Node {
             if let Role::Leader(leader) = &mut copy.role
                 && leader.epoch() == record.leader_epoch
             {
+                leader.hold_out(&state.held_out);
                 leader.view_changed(view, &mut effects);
                 return effects;
             }
             let log = &copy.log.entries;
             history.reign_began(partition, self.id, incarnation, record.leader_epoch, log);
             let mut leader = Leader::new(self.id, incarnation, view, copy.position(), TIMING, now);
+            leader.hold_out(&state.held_out);
             if mutant == Some(Mutant::NoLesoRule) {
                 leader.reign_start = Offset::ZERO;
             }

@@ -147,6 +147,7 @@ impl World {
             nodes: ids.iter().map(standing).collect(),
             min,
             durability,
+            held_out: Default::default(),
         };
         let real = real.map(|real| real(&state));
         let mut world = Self {

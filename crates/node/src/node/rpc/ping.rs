@@ -21,7 +21,12 @@ ask!(Ping, "/cluster/greet", Control, ());
 impl Peering {
     /// Whether the node responds in time.
     pub(crate) async fn ping(&self, node: NodeId, timeout: Duration) -> bool {
-        let padding = [Bytes::from_static(PADDING)];
+        self.ping_with(node, true, timeout).await
+    }
+
+    /// As [`ping`](Self::ping). Without padding it costs less, but does not show whether large packets arrive.
+    pub(crate) async fn ping_with(&self, node: NodeId, is_padded: bool, timeout: Duration) -> bool {
+        let padding = [Bytes::from_static(if is_padded { PADDING } else { &[] })];
         let response = tokio::time::timeout(timeout, self.ask(node, &Ping {}, &padding));
         matches!(response.await, Ok(Ok(_)))
     }

@@ -4,7 +4,6 @@ use super::*;
 use crate::partition::follow::Heard;
 use crate::partition::{Ready, Upstream};
 use pilgrimage_core::replication::restore::awaits_election;
-use pilgrimage_core::types::NodeId;
 
 impl Task {
     /// Takes one message in: at once what needs no log, for later what does.
@@ -32,6 +31,12 @@ impl Task {
             }),
             Message::GiveUpEarly => self.give_up(),
             Message::Assume(assignment) => self.assume(assignment),
+            Message::HoldOut(nodes) => {
+                if let Role::Lead(lead) = &mut self.role {
+                    lead.core.hold_out(&nodes);
+                }
+                self.held_out = Some(nodes);
+            }
             Message::Upstream(Upstream { leader, requests }) => {
                 self.upstreams.entry(leader).or_default().push(requests);
                 self.way_changed(leader);
@@ -158,7 +163,10 @@ impl Task {
                         partition: partition(),
                     })
                 }
-                Acks::All if !lead.core.can_append_acks_all() => {
+                Acks::All
+                    if !lead.core.can_append_acks_all()
+                        && !lead.core.expects_enough_replicas(self.now_ms()) =>
+                {
                     let record = lead.core.record();
                     Some(AppendError::NotEnoughReplicas {
                         partition: partition(),
@@ -279,6 +287,9 @@ impl Task {
                 timing,
                 now_ms,
             ));
+            if let Some(nodes) = &self.held_out {
+                lead.core.hold_out(nodes);
+            }
             lead.with(|core, effects| core.synced(position.durable_end, effects));
             self.role = Role::Lead(Box::new(lead));
         } else if matches!(self.role, Role::None) {
@@ -296,4 +307,13 @@ impl Task {
             self.publish(reached);
         }
     }
+}
+
+/// Where epochs begin in a log.
+fn epochs(log: &mut PartitionLog) -> Result<EpochCache, StorageError> {
+    let mut epochs = EpochCache::new();
+    for (epoch, start) in log.epochs()? {
+        epochs.assign(*epoch, *start);
+    }
+    Ok(epochs)
 }

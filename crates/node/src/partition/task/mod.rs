@@ -7,10 +7,10 @@ mod start;
 mod upkeep;
 mod warmth;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -35,7 +35,7 @@ use pilgrimage_core::replication::{
 };
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
-use pilgrimage_core::types::{Acks, Clock, Durability, Offset, TopicPartition, limits};
+use pilgrimage_core::types::{Acks, Clock, Durability, NodeId, Offset, TopicPartition, limits};
 use pilgrimage_storage::{HighWatermark, PartitionLog, StorageError};
 
 /// What a partition shares with its neighbours on the node.
@@ -90,6 +90,7 @@ pub(crate) fn spawn_with(
         hot: AtomicU64::new(log.log_end().0),
         recent: Default::default(),
         tail: Default::default(),
+        slow: Default::default(),
         pauses: Default::default(),
         keeps: Default::default(),
         transfer: Arc::new(Semaphore::new(1)),
@@ -118,6 +119,7 @@ pub(crate) fn spawn_with(
         caught_up: false,
         upstreams: Upstreams::new(),
         assignment: None,
+        held_out: None,
         appends: VecDeque::new(),
         pace: Pace::default(),
         sought: Sought::default(),
@@ -169,6 +171,7 @@ struct Task {
     upstreams: Upstreams,
     /// What the metadata says and was not taken up yet, because the log is away.
     assignment: Option<Box<Assignment>>,
+    held_out: Option<Arc<BTreeSet<NodeId>>>,
     appends: VecDeque<Waiting>,
     pace: Pace,
     sought: Sought,
@@ -420,6 +423,8 @@ impl Task {
                     follow.settled();
                     follow.core.appended(end);
                     follow.core.synced(durable_end);
+                    let is_behind = &self.shared.slow.is_behind;
+                    is_behind.store(follow.core.is_behind(), Ordering::Relaxed);
                     match (&copied, &own) {
                         (Ok(()), Some(own)) => {
                             follow.copied();
@@ -572,15 +577,6 @@ impl Task {
             Role::None => {}
         }
     }
-}
-
-/// Where epochs begin in a log.
-fn epochs(log: &mut PartitionLog) -> Result<EpochCache, StorageError> {
-    let mut epochs = EpochCache::new();
-    for (epoch, start) in log.epochs()? {
-        epochs.assign(*epoch, *start);
-    }
-    Ok(epochs)
 }
 
 /// The running job's end; never, if none runs.

@@ -110,7 +110,9 @@ impl World {
             return;
         };
         // A1: acks=leader is taken all the same, which makes logs differ.
-        if !leader.can_append_acks_all() {
+        if !leader.can_append_acks_all() && leader.expects_enough_replicas(self.now) {
+            self.history.seen.waited_for_held_out += 1;
+        } else if !leader.can_append_acks_all() {
             self.history.seen.refused_below_min += 1;
             if !leader_only {
                 return;

@@ -104,6 +104,10 @@ impl World {
                 self.history.seen.false_alarms += 1;
                 self.fence(id);
             }
+            55..62 | 75..81 if self.mutant.is_none() => {
+                let slow = Some(id).filter(|_| self.rng.percent(75));
+                self.controller.hold_out(slow, &mut self.history);
+            }
             55..75 => self.part(node),
             75..88 => {
                 let partition = self.any_partition();
