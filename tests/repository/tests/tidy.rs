@@ -201,6 +201,15 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
         &[("src/x.rs", "use std::sync::Mutex;\nstruct A(Mutex<u8>);", 1)],
     ),
     (
+        "double_borrows",
+        double_borrows,
+        &[(
+            "src/x.rs",
+            "Desk { level: self.views.borrow().level(), view: self.views.borrow().clone() }",
+            1,
+        )],
+    ),
+    (
         "loose_tasks",
         loose_tasks,
         &[

@@ -517,6 +517,22 @@ pub(super) fn locks(source: &Source) -> Vec<String> {
     )
 }
 
+/// A `watch` guard lives until its statement ends. A sender that comes between two guards blocks the second forever.
+pub(super) fn double_borrows(source: &Source) -> Vec<String> {
+    let code = &source.product;
+    let is_second = |at: &usize| {
+        let before = &code[..*at];
+        let receiver = before.rsplit(|c: char| !c.is_alphanumeric() && c != '_');
+        let borrow = format!("{}.borrow()", receiver.take(1).collect::<String>());
+        let starts = [";", "}", "||", "&&"].map(|end| before.rfind(end).unwrap_or(0));
+        before[starts.into_iter().max().unwrap_or(0)..].contains(&borrow)
+    };
+    let borrows = code.match_indices(".borrow()").map(|(at, _)| at);
+    (borrows.filter(is_second))
+        .map(|at| complaint(source, at, "a second borrow in one statement can deadlock"))
+        .collect()
+}
+
 pub(super) fn loose_tasks(source: &Source) -> Vec<String> {
     if source.path == "crates/core/src/tasks.rs" {
         return Vec::new();
