@@ -70,8 +70,8 @@ class World:
         # The request of each producer whose latest action was a commit.
         self.commits: dict[str, bytes] = {}
         self.was_restored = False
-        # The acknowledged writes that a client may retry, each with the topic's name.
-        self.retries: list[tuple[str, Callable[[], None]]] = []
+        # The acknowledged writes that a client may retry, each with its records.
+        self.retries: list[tuple[list[Record], Callable[[], None]]] = []
         # Waits for the writer that runs beside the current step. With False, its acknowledgements do not count.
         self.writer: Callable[[bool], None] | None = None
 

@@ -64,6 +64,11 @@ class Record:
     def may_be_committed(self) -> bool:
         return self.outcome in (Outcome.COMMITTED, Outcome.UNKNOWN)
 
+    @property
+    def keeps_idempotency_key(self) -> bool:
+        """Whether a restore must keep it. See `Rule.FORGOTTEN`."""
+        return not self.removable & {Rule.TRIM, Rule.RETENTION}
+
     def commit(self, now: float) -> None:
         self.outcome, self.committed_at = Outcome.COMMITTED, min(now, self.committed_at)
 

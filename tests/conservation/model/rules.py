@@ -4,7 +4,7 @@ from enum import Enum
 
 
 class Rule(Enum):
-    """Why a record or a message may be missing. Each value is a sentence of guarantees.md, which `main` verifies."""
+    """Why a record or a message may be missing or repeated. Each value is a sentence of guarantees.md, which `main` verifies."""
 
     TRIM = "A trim removes the records below its offset, and deleting a topic removes all of them."
     RETENTION = "Retention removes the oldest records of a topic that exceeds its limit of age or size."
@@ -15,6 +15,7 @@ class Rule(Enum):
     FILTER = "A subscription skips the records that its filter excludes."
     DROPPED = "A queue without a dead-letter topic drops a message that is rejected or has used up its deliveries."
     ORPHANED = "Once its original is removed, a letter is not redriven if it lacks its contents or a newer record may have replaced it."
+    FORGOTTEN = "A restore can forget the idempotency key of a record that a trim or retention has removed, so a retry appends it again."
 
 
 class Gap(Enum):

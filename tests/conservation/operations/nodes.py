@@ -117,6 +117,7 @@ def start_restored(world: World, *flags: str) -> None:
     while world.transactions:
         for record in world.transactions.popitem()[1]:
             record.outcome = Outcome.ABORTED
+    world.retries = [(records, send) for records, send in world.retries if all(it.keeps_idempotency_key for it in records)]
     world.awaits_markers = world.was_restored = True
     for queue in world.queues.values():
         queue.leases.clear()

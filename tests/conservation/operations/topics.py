@@ -42,7 +42,7 @@ def topic_created(world: World, topic: str, partitions: int) -> None:
         allow_removal(world, topic, list(log))
     for consumer in world.consumers():
         consumer.forget_positions(topic)
-    world.retries = [it for it in world.retries if it[0] != topic]
+    world.retries = [(records, send) for records, send in world.retries if records[0].topic != topic]
 
 
 @operation(1, partitions=[1, 1, 2], replicas=[2, 3], cleanup=["delete", "delete", "compact"], compression=["producer", "zstd"])

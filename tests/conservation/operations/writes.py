@@ -56,7 +56,7 @@ def write_http(world: World, **shape: Any) -> object:
         acknowledged(records, post(world.http, records))
 
     send()
-    world.retries.append((shape["topic"], send))
+    world.retries.append((records, send))
     return records[0]
 
 
@@ -122,7 +122,7 @@ def write_sqs(world: World, topic: str, delay: int = 0, **shape: Any) -> object:
 
     send()
     if is_fifo and all(it.is_committed for it in records):
-        world.retries.append((topic, send))
+        world.retries.append((records, send))
     # Only a read tells the positions.
     world.update_model()
     read(world, topic)
