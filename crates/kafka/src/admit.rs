@@ -18,7 +18,7 @@ pub(crate) const BRIEF_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(30);
 /// Commits, joins and syncs up to this size are not delayed, unless they exceed the allowance for members' data.
 const SMALL_REQUEST_BYTES: usize = 4096;
-/// A heartbeat up to this size holds too little data to count towards that allowance.
+/// A heartbeat or a commit up to this size holds too little data to count towards that allowance.
 const ROUTINE_REQUEST_BYTES: usize = 512;
 
 /// An admitted request.
@@ -66,8 +66,9 @@ fn rule(api: Option<ApiKey>, len: usize) -> (Metering, Duration) {
 fn has_member_data(api: Option<ApiKey>, len: usize) -> bool {
     match api {
         Some(ApiKey::JoinGroup | ApiKey::SyncGroup) => true,
-        Some(ApiKey::ConsumerGroupHeartbeat) => ROUTINE_REQUEST_BYTES < len,
-        Some(ApiKey::OffsetCommit) => SMALL_REQUEST_BYTES < len,
+        Some(ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit) => {
+            ROUTINE_REQUEST_BYTES < len
+        }
         _ => false,
     }
 }

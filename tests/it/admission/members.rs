@@ -142,7 +142,7 @@ async fn members_data_beyond_an_allowance_waits_for_the_quota() {
         let mut kafka = login(&address, name, user.token()).await.unwrap();
         set_limits(admin, name, json!({"bytes_per_second": 10})).await;
         let join = |group: usize| JoinGroupRequest {
-            group_id: format!("{name}{group}").into(),
+            group_id: format!("{name}{group}"),
             session_timeout_ms: 60_000,
             rebalance_timeout_ms: 60_000,
             protocol_type: "connect".into(),
@@ -171,6 +171,35 @@ async fn members_data_beyond_an_allowance_waits_for_the_quota() {
         set_limits(admin, name, json!({})).await;
         beyond.await;
     }
+}
+
+#[tokio::test]
+async fn the_metadata_of_small_commits_counts_as_members_data() {
+    let (server, address) = start().await;
+    let (admin, ada) = (&server.admin, server.admin.user("ada", &["consumer"]).await);
+    admin.topic("t", &[]).await;
+    let mut kafka = login(&address, "ada", ada.token()).await.unwrap();
+    set_limits(admin, "ada", json!({"bytes_per_second": 10})).await;
+    let commit = OffsetCommitRequest {
+        group_id: "g".into(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: vec![OffsetCommitRequestPartition {
+                committed_metadata: Some("x".repeat(3_900)),
+                ..Default::default()
+            }],
+        }],
+        ..Default::default()
+    };
+    for _ in 0..250 {
+        kafka.call(&commit).await;
+    }
+    let beyond = timeout(Duration::from_secs(3), async {
+        for _ in 0..20 {
+            kafka.call(&commit).await;
+        }
+    });
+    assert!(beyond.await.is_err());
 }
 
 #[tokio::test]
