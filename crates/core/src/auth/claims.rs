@@ -59,14 +59,27 @@ pub(super) fn roles(claims: &Value, claim: &str) -> Vec<String> {
 pub(super) fn hides_roles(claims: &Value, claim: &str) -> bool {
     let is_unreadable = match find(claims, claim) {
         Some(Value::Array(roles)) => !roles.iter().all(Value::is_string),
-        Some(Value::String(_) | Value::Null) | None => false,
+        // A list in one string. A distinguished name has commas too.
+        Some(Value::String(role)) => {
+            role.starts_with('[') || role.contains(',') && !role.contains('=')
+        }
+        Some(Value::Null) => false,
         Some(_) => true,
+        None => {
+            let dots = claim.match_indices('.');
+            let mut parents = dots.filter_map(|(at, _)| find(claims, &claim[..at]));
+            parents.any(|parent| !parent.is_object() && !parent.is_null())
+        }
     };
     // OpenID Connect Core 5.6.2: the claim, or an object that holds it, has to be fetched from elsewhere.
-    let is_elsewhere = claims["_claim_names"].as_object().is_some_and(|names| {
-        let mut rests = names.keys().filter_map(|name| claim.strip_prefix(name));
-        rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
-    });
+    let is_elsewhere = match &claims["_claim_names"] {
+        Value::Object(names) => {
+            let mut rests = names.keys().filter_map(|name| claim.strip_prefix(name));
+            rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+        }
+        Value::Null => claims.get(format!("{claim}:src1")).is_some(),
+        _ => true,
+    };
     // Microsoft Entra sends this in place of groups that would make a URL too long.
     let has_more_groups = claim == "groups" && is_true(&claims["hasgroups"]);
     is_unreadable || is_elsewhere || has_more_groups
@@ -116,6 +129,13 @@ mod tests {
             ("groups", json!({"groups": ["a", 7]}), true),
             ("groups", json!({"groups": [{"name": "a"}]}), true),
             ("groups", json!({"groups": {"a": {}}}), true),
+            ("groups", json!({"groups": "[a, b]"}), true),
+            ("groups", json!({"groups": "a,b"}), true),
+            ("groups", json!({"groups": "CN=a,DC=b"}), false),
+            ("app.roles", json!({"app": [{"roles": ["a"]}]}), true),
+            ("app.roles", json!({"app": {}}), false),
+            ("groups", json!({"groups:src1": "elsewhere"}), true),
+            ("groups", json!({"_claim_names": "{}"}), true),
             ("groups", json!({"hasgroups": true}), true),
             ("groups", json!({"hasgroups": "true"}), true),
             ("roles", json!({"hasgroups": true}), false),
