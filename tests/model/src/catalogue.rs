@@ -163,7 +163,7 @@ pub const SPECIFICATION: &[Run] = &[
     holds(
         Variant::Specified,
         slow([1, 0, 1, 1, 0], 2),
-        1,
+        737_892,
         &[FAILS_OVER, EXPANDS],
     ),
     holds(
