@@ -174,3 +174,20 @@ async fn at_every_node_concurrent_writes_survive_and_block_no_other_key() {
         assert_eq!(drain(&api, "mails", "accept").await, ["new"; 15]);
     }
 }
+
+#[tokio::test]
+async fn the_letter_of_a_tombstone_becomes_no_reminder() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    set(&api, &["a"], None).await;
+    let request = json!({"topics": [TOPIC]});
+    let acquired = api.post("/v1/queues/mails/acquire", request).await;
+    let reject = json!({"reject": acquired.each("messages", "token")});
+    let rejected = api.post("/v1/queues/mails/acknowledge", reject).await;
+    assert_eq!(rejected.json()["acknowledged"], 1);
+    api.delete("/v1/queues/mails").await.success();
+
+    create(&api, json!({}), &["mails"]).await;
+    assert_eq!(redrive(&api, "queues/mails").await, 0);
+    assert_eq!(drain(&api, "mails", "accept").await, [""; 0]);
+}
