@@ -310,3 +310,23 @@ async fn every_exit_is_counted_and_the_counts_survive_a_kill() {
     assert_eq!(latest.exits().await, json!({"replaced": 4, "skipped": 1}));
     assert_eq!(compacted.exits().await, json!({"skipped": 1}));
 }
+
+#[tokio::test]
+async fn a_delayed_message_that_is_trimmed_no_longer_holds_back_its_key() {
+    let node = Node::start().await;
+    let queue = Queue::new(&node, "ordered", json!({"key_ordered": true}), 1).await;
+    let delayed = json!({"key": "k", "value": 1, "headers": {"deliver-after": "1h"}});
+    queue
+        .write(json!([delayed, {"key": "k", "value": 2}]))
+        .await;
+    assert_eq!(queue.acquire(10).await.len(), 1);
+    queue
+        .send("DELETE /v1/topics/Q/partitions/0/records?before=2")
+        .await;
+
+    wait_until("the next message of the key", || async {
+        let acquired = queue.call("POST /v1/queues/Q/acquire", json!({"wait": "1s"}));
+        acquired.await.json()["messages"][0]["offset"] == 2
+    })
+    .await;
+}

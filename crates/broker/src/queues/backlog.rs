@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::look::deliver_at;
 use super::messages::LEVEL;
-use super::{QueuePartition, Queues, find};
+use super::{QueuePartition, Queues, find, keep};
 use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::queue::{Position, Ranges, Standing};
@@ -33,7 +33,8 @@ const READ_BYTES: usize = 1024 * 1024;
 /// Time for all corrections, well within the timeout of a metrics scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Describes a queue as if it had found the messages below these offsets to be deleted.
+/// Describes a queue as if it had found the messages below these offsets to be deleted. Those that hold back their keys
+/// expire now; the samples for health cause this every few seconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescribeRetained {
     queue: GroupName,
@@ -47,7 +48,12 @@ question!(
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
         let queue = find(desk, &asked.queue)?;
-        Ok(queue.describe_retained(&asked.log_starts, now, wall))
+        let changes = queue.expire_deleted(&asked.log_starts, now);
+        let standings = queue.describe_retained(&asked.log_starts, now, wall);
+        if !changes.is_empty() {
+            keep(desk, asked.queue, changes, true);
+        }
+        Ok(standings)
     }
 );
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
-use super::share::Share;
+use super::share::{Share, Stage};
 use super::{Action, Change, Position, Queue, Ranges, Step, Token};
 use crate::types::{Offset, Partition, Timestamp, TopicId};
 
@@ -110,6 +110,24 @@ impl Queue {
         let is_current = |it: &&Token| matches!(self.judge(it, &Action::Accept, wall), Ok(Some(_)));
         let (current, mut draft) = (tokens.iter().filter(is_current), Draft::default());
         draft.extend(current.map(|it| (it.slot, Step::Expired, it.offset)));
+        self.take(&mut draft, now).into_iter().collect()
+    }
+
+    /// With `key_ordered`, expires the delayed messages below these log starts. No consumer would find them deleted
+    /// before they are due, and until then they would hold back their keys.
+    #[doc(hidden)]
+    pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
+        let mut draft = Draft::default();
+        for at in log_starts.iter().filter(|_| self.settings.key_ordered) {
+            if let Some(slot) = self.slot(at.topic, at.partition)
+                && let Some(share) = self.share(slot)
+            {
+                let deleted = share.open.range(..at.offset.0).filter(|(_, entry)| {
+                    matches!(entry.stage, Stage::Kept { .. } | Stage::Paused { .. })
+                });
+                draft.extend(deleted.map(|(offset, _)| (slot, Step::Expired, *offset)));
+            }
+        }
         self.take(&mut draft, now).into_iter().collect()
     }
 
