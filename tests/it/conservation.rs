@@ -12,9 +12,10 @@ fn run(arguments: &[&str]) {
     assert!(test.status().unwrap().success());
 }
 
+/// Each of these seeds finds a different fault of version 0.3.0.
 #[test]
 fn random_operations_on_one_node_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "2", "3", "11", "33"]);
+    run(&["--shrink", "60", "--seeds", "2", "3", "9", "11"]);
 }
 
 #[test]
