@@ -124,7 +124,7 @@ impl From<RouteError> for Failure {
 impl From<TopicError> for Failure {
     fn from(error: TopicError) -> Self {
         match (translate(error.code()), error) {
-            (_, TopicError::Settings(error)) => error.into(),
+            (ErrorCode::INVALID_CONFIG, TopicError::Settings(error)) => error.into(),
             (code, TopicError::Exists(name)) => {
                 Self::new(code, format!("topic {name} already exists"))
             }

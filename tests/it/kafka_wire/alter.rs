@@ -300,6 +300,32 @@ async fn admin_calls_need_their_rights_and_are_audited() {
 }
 
 #[tokio::test]
+async fn deletions_that_wait_for_dead_letters_fail_retryably() {
+    let server = Server::start().await;
+    let http = &server.http;
+    let unwritable = json!({"replication_factor": 2, "min_insync_replicas": 2});
+    let created = http.put("/v1/topics/t.dead-letters", unwritable);
+    created.await.success();
+    http.topic("t", &["a"]).await;
+    let acquired = http.post("/v1/queues/t/acquire", json!({})).await;
+    let reject = json!({"reject": acquired.each("messages", "token")});
+    let rejected = http.post("/v1/queues/t/acknowledge", reject);
+    rejected.await.success();
+
+    let (mut first, mut second) = (server.connect().await, server.connect().await);
+    let request = DeleteTopicsRequest {
+        topics: vec![DeleteTopicsRequestTopic {
+            name: Some("t".into()),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let (trimmed, deleted) = tokio::join!(delete_records(&mut first, 0, 1), second.call(&request));
+    let codes = [trimmed.0, deleted.responses[0].error_code.0];
+    assert_eq!(codes, [ErrorCode::REQUEST_TIMED_OUT.0; 2]);
+}
+
+#[tokio::test]
 async fn only_debeziums_heartbeat_topics_may_start_with_two_underscores() {
     let server = crate::auth::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
