@@ -21,8 +21,8 @@ use super::segment::{FIRST, Place, Points4k, Segment, SegmentHeader};
 use super::walk::Walk;
 use pilgrimage_core::record::cipher::Encryptor;
 use pilgrimage_core::record::{
-    Batch, Fingerprint, HEADER_LEN, Header, RecordRef, Span, TransactionTag, Unpacked,
-    split_batches,
+    Batch, Fingerprint, HEADER_LEN, Header, RecordRef, RedrivenCopy, Span, TransactionTag,
+    Unpacked, split_batches,
 };
 use pilgrimage_core::types::Offset;
 
@@ -55,7 +55,7 @@ pub(super) trait Selection {
     }
 
     /// Removes the records that go from those of one batch.
-    fn retain(&mut self, _: &mut Vec<RecordRef<'_>>) {}
+    fn retain(&mut self, _: &Header, _: &mut Vec<RecordRef<'_>>) {}
 
     fn keeps_mark(&self, _: &Header) -> bool {
         true
@@ -229,14 +229,16 @@ impl Output<'_> {
         }
         let unpacked = plain.unpack().map_err(corrupt(plain))?;
         let mut kept = records(plain, &unpacked)?;
-        selection.retain(&mut kept);
+        selection.retain(header, &mut kept);
         let removed = u64::from(header.record_count) - kept.len() as u64;
         self.new.removed_records += removed;
         let is_marked = header.is_marked() && selection.keeps_mark(header);
         let kept_tag = tag.filter(|_| !S::SETTLES);
         let is_unchanged = removed == 0 && kept_tag == tag && is_marked == header.is_marked();
         let size = header.unpacked_len as usize;
-        let is_alone = is_marked || (is_unchanged && MERGE_BYTES / 2 <= size);
+        // Readers recognise a redriven copy only in a batch of its own.
+        let is_copy = matches!(&kept[..], [only] if RedrivenCopy::of(header, only).is_some());
+        let is_alone = is_marked || is_copy || (is_unchanged && MERGE_BYTES / 2 <= size);
         let joins = self.span.as_ref().is_some_and(|(span, _)| {
             let fits = kept.is_empty() || (span.bytes() < MERGE_BYTES && size <= 8 * MERGE_BYTES);
             !is_alone && fits && span.accepts(header)

@@ -286,7 +286,11 @@ async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
         assert_eq!(redriven["redriven"], count);
     }
     api.compact("t").await;
-    let expected = json!([[5, "updated", "new"], [7, "current", "old"]]);
+    let expected = json!([
+        [3, "current", "old"],
+        [5, "updated", "new"],
+        [7, "current", "old"]
+    ]);
     assert_eq!(api.records("t", 0).await, expected);
 }
 

@@ -1,5 +1,6 @@
 //! Dead letters are listed at once, and a redrive reaches only their own queue or subscription.
 
+mod compaction;
 mod keys;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,6 +69,45 @@ async fn dead_letters_are_listed_as_soon_as_their_reject_returns() {
         drain(&api, queue, "reject").await;
         let letters = api.get(&format!("/v1/queues/{queue}/dead-letters")).await;
         assert_eq!(letters.values(), ["a", "b", "c"]);
+    }
+}
+
+#[tokio::test]
+async fn a_chosen_letter_can_be_redriven_as_soon_as_its_reject_returns() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    for queue in ["one", "two", "three"] {
+        let path = format!("/v1/queues/{queue}");
+        let post = async |action: &str, body| api.post(&format!("{path}/{action}"), body).await;
+        let acquired = post("acquire", json!({"topics": [TOPIC]})).await;
+        let reject = json!({"reject": acquired.each("messages", "token")});
+        post("acknowledge", reject).await.success();
+        let chosen = json!({"letters": [{"partition": 0, "offset": 0}]});
+        let sent = post("dead-letters/redrive", chosen).await.success();
+        assert_eq!(sent.json()["redriven"], 1);
+    }
+}
+
+#[tokio::test]
+async fn a_reminder_of_a_deleted_topic_stays_pending() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let settings = json!({"topics": [TOPIC], "latest_per_key": true});
+    api.put("/v1/queues/mails", settings).await.success();
+    write(&api, "a").await;
+    drain(&api, "mails", "reject").await;
+    let tombstone = json!([{"key": "a", "value": null}]);
+    let written = api.post("/v1/topics/orders/records", tombstone);
+    written.await.success();
+    api.delete("/v1/topics/orders").await.success();
+    api.put("/v1/topics/orders", json!({})).await.success();
+    // The original's offset is beyond the end at first, and then has another record.
+    for key in ["b", "c"] {
+        let refused = api.post("/v1/queues/mails/redrive", json!({})).await;
+        let detail = refused.field("detail");
+        assert!(detail.contains("0:0 stays pending"), "{refused:?}");
+        write(&api, key).await;
     }
 }
 
@@ -169,7 +209,7 @@ async fn a_queue_and_a_subscription_of_the_same_name_keep_their_redrives_apart()
 }
 
 #[tokio::test]
-async fn on_a_compacted_topic_only_consumers_without_the_original_get_the_copy() {
+async fn on_a_compacted_topic_every_consumer_gets_a_redriven_message_once() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);
     let topic = format!("/v1/topics/{TOPIC}");

@@ -183,7 +183,7 @@ impl QueueMessages {
         self.check_level().await?;
         let queues = &self.queues;
         let none = || MessageError::NotFound("there are no dead letters".into());
-        let topic = queues.queue_settings(&self.queue).await?.dead_letter;
+        let topic = queues.await_dead_letters(&self.queue).await?;
         let topic = topic.ok_or_else(none)?;
         let found = queues.node.known_topic(&topic).await;
         let id = found.map_err(GroupError::from)?.ok_or_else(none)?.entry.id;

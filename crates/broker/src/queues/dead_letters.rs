@@ -9,14 +9,14 @@ use futures_util::{FutureExt, StreamExt, stream};
 use super::{Queues, find, keep};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::queue::DeadLetter;
-use pilgrimage_core::record::{Batch, RedrivenCopy, StoredRecord, says_when};
+use pilgrimage_core::record::{Batch, DEAD_LETTER_QUEUE, RedrivenCopy, StoredRecord, says_when};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_node::coordinator::{Coordinator, Held};
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
 /// deliveries, and why.
 pub const DEAD_LETTER_HEADERS: [&str; 7] = [
-    "dead-letter-queue",
+    DEAD_LETTER_QUEUE,
     "dead-letter-topic",
     "dead-letter-partition",
     "dead-letter-offset",

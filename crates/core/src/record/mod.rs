@@ -40,7 +40,7 @@ pub use mark::has_sequence;
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
-pub use redriven::{RedrivenCopy, without_redriven};
+pub use redriven::{DEAD_LETTER_QUEUE, RedrivenCopy, without_redriven};
 pub use rewrite::Span;
 pub use seamless::seamless;
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};

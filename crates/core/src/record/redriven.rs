@@ -6,9 +6,13 @@ use super::gaps::retain_batches;
 use super::{Batch, Header, Record, RecordRef, hash_key};
 use crate::types::{GroupName, Offset, TopicId};
 
+/// The header of a dead letter that names its queue.
+#[doc(hidden)]
+pub const DEAD_LETTER_QUEUE: &str = "dead-letter-queue";
 /// Names the queue or subscription that a copy is for, followed by its [`suffix`].
 const FOR: &str = "redriven-for";
-/// On a compacted topic, the offset of the record that the copy replaces. A second one names the root.
+/// On a compacted topic below cluster level 5, the offset of the record that the copy replaces. A second one names
+/// the root.
 const REPLACES: &str = "redriven-replaces";
 
 /// What the headers of a redriven copy say.

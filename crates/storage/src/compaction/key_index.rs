@@ -100,6 +100,12 @@ impl<S: BuildHasher + Default> KeyIndex<S> {
         byte.is_some_and(|byte| byte & (1 << (delta % 8)) != 0)
     }
 
+    /// As [`supersedes`](Self::supersedes), for a record that was not inserted.
+    pub(super) fn has_later(&self, key: &[u8], offset: Offset) -> bool {
+        let latest = |at| self.base.0 + u64::from(u32_at(&self.entries, at));
+        self.find(key).is_ok_and(|at| offset.0 < latest(at))
+    }
+
     /// Loads the slots of `keys` into the CPU's cache. In a tight loop the cache misses overlap.
     pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let homes: Vec<usize> = keys.map(|key| self.home(key).0).collect();

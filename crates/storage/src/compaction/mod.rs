@@ -7,6 +7,7 @@
 
 mod horizon;
 mod key_index;
+mod queue_records;
 mod state;
 
 pub use horizon::Horizon;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use self::key_index::KeyIndex;
+use self::queue_records::{CopiedKeys, Kind};
 use self::state::State;
 use super::age::last_appends;
 use super::error::{ReadError, StorageError};
@@ -253,8 +255,9 @@ impl Compaction {
         from: Offset,
         rules: CompactionRules,
         owner: &dyn LogOwner,
-    ) -> Result<(KeyIndex, Offset), ReadError> {
+    ) -> Result<(KeyIndex, CopiedKeys, Offset), ReadError> {
         let (mut index, mut end) = (KeyIndex::new(rules.index_bytes), from);
+        let mut copied = CopiedKeys::default();
         for sealed in self.segments(from..self.stable) {
             let is_complete = self.scan(&sealed, from, owner, |_, batch| {
                 if rules.appended_until < batch.header.append_time.min(sealed.last_append) {
@@ -265,9 +268,12 @@ impl Compaction {
                     records.retain(|record| from <= record.offset);
                     index.prefetch(records.iter().filter_map(|record| record.key));
                     let full = records.iter().find(|record| {
-                        record
-                            .key
-                            .is_some_and(|key| !index.insert(key, record.offset))
+                        let kind = Kind::of(&batch.header, record);
+                        record.key.is_some_and(|key| match kind {
+                            Kind::State => !index.insert(key, record.offset),
+                            Kind::Copy => !copied.insert(key),
+                            Kind::Letter => false,
+                        })
                     });
                     end = full.map_or(end, |record| record.offset);
                     full.is_none()
@@ -277,7 +283,7 @@ impl Compaction {
                 break;
             }
         }
-        Ok((index, end))
+        Ok((index, copied, end))
     }
 
     /// Makes one pass. Returns false if there was nothing to do.
@@ -285,13 +291,14 @@ impl Compaction {
         let state = self.state();
         let compacted = state.horizon.compacted.min(self.stable);
         let purge_below = rules.purge_below.min(compacted);
-        let (index, end) = self.index(compacted, rules, owner)?;
+        let (index, copied, end) = self.index(compacted, rules, owner)?;
         let only_purges = end == compacted;
         if only_purges && purge_below <= state.first_tombstone {
             return Ok(false);
         }
         let mut survivors = Survivors {
             index,
+            copied,
             end,
             purge_below,
             marks: self.reader.shared.fold_producers(self.stable)?.offsets(),
@@ -318,7 +325,7 @@ impl Compaction {
                     return Ok(tag.marker.is_some() && survivors.keeps_marker(header));
                 }
                 with_records(plain, |mut records| {
-                    survivors.retain(&mut records);
+                    survivors.retain(header, &mut records);
                     records.len() == header.record_count as usize
                 })
             })?;
@@ -451,6 +458,7 @@ impl Compaction {
 /// The records and marks that one pass keeps.
 struct Survivors {
     index: KeyIndex,
+    copied: CopiedKeys,
     /// The end of the indexed records. Later ones are left alone.
     end: Offset,
     purge_below: Offset,
@@ -463,15 +471,26 @@ struct Survivors {
 }
 
 impl Survivors {
-    fn keeps(&mut self, record: &RecordRef<'_>) -> bool {
+    fn keeps(&mut self, batch: &Header, record: &RecordRef<'_>) -> bool {
         let offset = record.offset;
         let Some(key) = record.key.filter(|_| offset < self.end) else {
             return true;
         };
-        if self.index.supersedes(key, offset) {
+        let kind = Kind::of(batch, record);
+        let is_superseded = match kind {
+            Kind::State => self.index.supersedes(key, offset),
+            Kind::Letter => self.index.has_later(key, offset),
+            Kind::Copy => {
+                self.index.has_later(key, offset) || self.copied.is_outdated(key, record.value)
+            }
+        };
+        if is_superseded {
             return false;
         }
-        record.value.is_some() || self.keeps_tombstone(offset)
+        if kind != Kind::Copy {
+            self.copied.observe(key, record.value);
+        }
+        record.value.is_some() || kind == Kind::Letter || self.keeps_tombstone(offset)
     }
 
     fn keeps_tombstone(&mut self, offset: Offset) -> bool {
@@ -496,12 +515,12 @@ impl Selection for Survivors {
         header.base_offset < self.end
     }
 
-    fn retain(&mut self, records: &mut Vec<RecordRef<'_>>) {
+    fn retain(&mut self, batch: &Header, records: &mut Vec<RecordRef<'_>>) {
         let older = records
             .iter()
             .filter(|record| record.offset < self.index.base());
         self.index.prefetch(older.filter_map(|record| record.key));
-        records.retain(|record| self.keeps(record));
+        records.retain(|record| self.keeps(batch, record));
     }
 
     fn keeps_mark(&self, header: &Header) -> bool {

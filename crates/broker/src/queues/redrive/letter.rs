@@ -12,6 +12,9 @@ use pilgrimage_node::node::{Topic, TopicError};
 
 /// The cluster level from which a log may hold any headers.
 const ANY_HEADERS_LEVEL: u32 = 4;
+/// The cluster level from which every node's compaction keeps an original beside its copy. Below it, the copy must
+/// replace the original for all consumers.
+const KEEPS_ORIGINAL_LEVEL: u32 = 5;
 
 /// A letter that is being redriven. Clients can write letters too, so what it says of its origin may be wrong.
 pub(super) struct Letter {
@@ -48,6 +51,7 @@ impl Redrive<'_> {
         };
         let sent = match &letter.message.key {
             Some(key) if self.latest_per_key || letter.source.cleanup.compacts() => {
+                Box::pin(self.check_origin(&letter)).await?;
                 Box::pin(self.send_unless_replaced(&letter, key)).await
             }
             _ => {
@@ -125,6 +129,26 @@ impl Redrive<'_> {
         Ok(Some(letter))
     }
 
+    /// Refuses a letter whose topic was recreated, and has thus lost the records that may have replaced it.
+    async fn check_origin(&self, letter: &Letter) -> Result<(), GroupError> {
+        let Some((partition, offset)) = letter.origin else {
+            return Ok(());
+        };
+        let (source, reader) = (&letter.source, &self.queues.reader);
+        let is_same_log = source.check_partition(partition).is_ok()
+            && match self.original(letter).await? {
+                Some(found) => found.record.key == letter.message.key,
+                None => offset < reader.bounds(&source.entry.name, partition).await?.1,
+            };
+        if is_same_log {
+            return Ok(());
+        }
+        Err(letter.stays(
+            "its source topic was recreated or cut, and no longer shows whether it was replaced or cancelled; write \
+             the message again if it still applies, and discard the letter",
+        ))
+    }
+
     /// The record that is now at the letter's origin.
     pub(super) async fn original(
         &self,
@@ -152,10 +176,12 @@ impl Redrive<'_> {
         replaces: Vec<Offset>,
     ) -> Result<Checked, GroupError> {
         let topic = &letter.source.entry;
+        let level = self.queues.node.store().catalog().level();
+        let replaces = replaces
+            .into_iter()
+            .filter(|_| level < KEEPS_ORIGINAL_LEVEL);
         let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
-        if self.queues.node.store().catalog().level() < ANY_HEADERS_LEVEL
-            && copy.check(u32::MAX).is_err()
-        {
+        if level < ANY_HEADERS_LEVEL && copy.check(u32::MAX).is_err() {
             return Err(
                 letter.stays("its headers need cluster level 4; run `pilgrimage cluster finalize`")
             );

@@ -78,8 +78,8 @@ pub(crate) struct Search {
     /// Whether to wait for the records that open Kafka transactions hide.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) waits: bool,
-    /// Where the dead message was. The search then includes the object store, and passes over other redriven
-    /// copies unless they replace a record. Older binaries ignore it.
+    /// Where the dead message was. The search then includes the object store, and does not pass over a redriven
+    /// copy at that position. Older binaries ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<(Partition, Offset)>,
 }
@@ -185,7 +185,7 @@ fn search(
         read => read,
     };
     let counts = |batch: &Header, record: &RecordRef<'_>| {
-        origin.is_none_or(|origin| origin == (handle.name().partition, record.offset))
+        origin == Some((handle.name().partition, record.offset))
             || RedrivenCopy::of(batch, record).is_none_or(|copy| copy.replaces.is_some())
     };
     // During a pass, compaction may remove the key's record in favour of one beyond the end of that pass.
