@@ -47,6 +47,11 @@ impl Admission {
         &self.0.budgets
     }
 
+    /// Whether the node's disk hangs and the cluster has moved on, so that clients must be sent to other nodes.
+    pub fn is_abandoned(&self) -> bool {
+        self.0.node.contact().is_abandoned()
+    }
+
     /// Admits the request of an authenticated caller, by its current credentials, rights and quota.
     pub async fn admit(
         &self,

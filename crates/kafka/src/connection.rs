@@ -196,6 +196,10 @@ async fn receive(
     input: &mut Input<'_>,
 ) -> Result<(Result<Entry, AuthError>, Bytes, Share), Closed> {
     let start = input.start(FRAME_BYTES).await?;
+    // Clients would keep asking this node for leaders, which it can no longer learn.
+    if session.shared.admission.is_abandoned() {
+        return Err(Closed::Quietly);
+    }
     let (api, len) = (start.api(), start.len);
     let requests = &session.shared.admission.budgets().requests;
     if SMALL_FRAME_BYTES < len {

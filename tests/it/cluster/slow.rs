@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pilgrimage::types::TopicName;
+use pilgrimage_kafka_wire::messages::MetadataRequest;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -12,10 +13,11 @@ use tokio::task::JoinSet;
 use super::delay::relay;
 use super::meddler::Meddler;
 use super::network::others;
-use super::nodes::{Cluster, NAMES, NODES, loopback};
+use super::nodes::{Cluster, NAMES, NODES, Seat, loopback};
 use super::run::Run;
 use super::strict::{Producers, Sent};
 use crate::auth::caller::Caller;
+use crate::kafka_wire::client::Connection;
 use crate::support::{Node, wait_until};
 use crate::trio::replicated;
 
@@ -69,6 +71,20 @@ async fn a_slow_disk_is_held_out_and_stands_in_during_a_restart_and_no_write_fai
     let client = cluster.clients()[stays].clone();
     client.create_topic(&later, &replicated()).await.unwrap();
     is_held_out(&cluster, &later, slow, "a flush of its disk").await;
+    let (pair, settings) = (
+        cluster.caller(stays),
+        json!({"partitions": 6, "replication_factor": 2}),
+    );
+    pair.put("/v1/topics/pair", settings).await.success();
+    let placed = pair
+        .get("/v1/topics/pair/partitions")
+        .await
+        .success()
+        .json();
+    for partition in placed["partitions"].as_array().unwrap() {
+        let replicas = partition["replicas"].as_array().unwrap();
+        assert!(!replicas.contains(&json!(NAMES[slow])), "{placed}");
+    }
 
     assert!(cluster.terminate(restarts).await.success());
     producers.progress().await;
@@ -86,7 +102,14 @@ async fn a_slow_disk_is_held_out_and_stands_in_during_a_restart_and_no_write_fai
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
-    let mut run = Run::start("a hung disk", Cluster::start().await).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut seats = loopback(dir.path());
+    let kafka = |seat: &Seat| format!("{}:9092", seat.host);
+    for seat in &mut seats {
+        let listen = kafka(seat);
+        seat.environment.push(("PILGRIMAGE_KAFKA_LISTEN", listen));
+    }
+    let mut run = Run::start("a hung disk", Cluster::seated(dir, seats).await).await;
     let hung = run.cluster.controller().await;
     let led = run.cluster.led(&run.topic, hung).await;
     run.strike(led.clone(), |_| {});
@@ -98,6 +121,11 @@ async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
     let path = format!("/v1/topics/kept/publish?partition={}", led[0]);
     let refused = run.cluster.caller(hung).post(&path, json!("late")).await;
     assert_eq!(refused.expect(503).field("outcome"), "refused");
+    let unready = run.cluster.caller(hung).get("/readyz").await.expect(503);
+    assert!(unready.body.contains("disk hangs"), "{unready:?}");
+    let mut connection = Connection::open(&kafka(&run.cluster.seats[hung])).await;
+    connection.send(&MetadataRequest::default()).await;
+    assert_eq!(connection.frame().await, None);
     drop(disk);
     run.heals().await;
     run.progress(20).await;

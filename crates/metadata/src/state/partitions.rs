@@ -65,7 +65,7 @@ impl State {
             .view
             .nodes()
             .filter(|node| node.status == NodeStatus::Active);
-        let nodes: Vec<NodeLoad> = active
+        let mut nodes: Vec<NodeLoad> = active
             .map(|node| {
                 let load = self.load.get(&node.id).copied().unwrap_or_default();
                 NodeLoad {
@@ -78,6 +78,12 @@ impl State {
             .collect();
         if nodes.is_empty() {
             return Err(Rejected::NoNodes);
+        }
+        // E10: a slow node gets replicas only if the others are too few.
+        let held = self.view.catalog.holds().nodes();
+        let is_fast = |node: &NodeLoad| !held.contains(&node.id);
+        if settings.replication_factor as usize <= nodes.iter().filter(|it| is_fast(it)).count() {
+            nodes.retain(is_fast);
         }
         Ok(placement::assign(
             &nodes,

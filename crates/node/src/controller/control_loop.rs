@@ -61,7 +61,9 @@ pub(super) async fn run(
             _ = every.tick() => None,
         };
         // M4: what its own metadata says is not to be acted on.
-        if !local.store().is_leader() || !local.store().is_sound() {
+        // E10: a node whose disk hangs cannot learn that it has been replaced.
+        if !local.store().is_leader() || !local.store().is_sound() || local.contact().is_abandoned()
+        {
             reign = None;
             continue;
         }

@@ -80,6 +80,7 @@ pub struct Contact {
     history: Mutex<History>,
     /// Kept outside the lock, since every authenticated request reads it.
     is_behind: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 impl Contact {
@@ -87,6 +88,7 @@ impl Contact {
         Self {
             history: Mutex::new(History::new(Instant::now())),
             is_behind: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
         }
     }
 
@@ -127,7 +129,19 @@ impl Contact {
 
     /// Why the node is not ready, if it has been out of contact for long. Names no node and no topic.
     pub fn problem(&self) -> Option<&'static str> {
+        if self.is_abandoned() {
+            return Some("the node's disk hangs, and the cluster continues without it");
+        }
         self.history().problem(Instant::now())
+    }
+
+    /// Whether the node's disk hangs and its peers hold it out, so that its metadata names the wrong leaders (E10).
+    pub fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_abandoned(&self, is_abandoned: bool) {
+        self.is_abandoned.store(is_abandoned, Ordering::Relaxed);
     }
 }
 

@@ -2,18 +2,57 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use super::handle::{Message, PartitionHandle};
 use pilgrimage_core::types::NodeId;
 
+/// A leader responds only when it has something new. A follower that has waited this long has all records.
+const SILENCE_MS: u64 = 3_000;
+const NEVER: u64 = u64::MAX;
+
 /// What a partition's task and its handles share about a slow node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Slow {
     /// This node's disk hangs, and the cluster has moved the leadership. The node cannot apply that change itself.
     pub(super) is_abandoned: Arc<AtomicBool>,
-    /// This follower lacks committed records even after its latest fetch.
-    pub(super) is_behind: AtomicBool,
+    created: Instant,
+    /// From how many milliseconds after its creation this follower counts as having the committed records.
+    caught_up_ms: AtomicU64,
+}
+
+impl Default for Slow {
+    fn default() -> Self {
+        Self {
+            is_abandoned: Arc::default(),
+            created: Instant::now(),
+            caught_up_ms: AtomicU64::new(NEVER),
+        }
+    }
+}
+
+impl Slow {
+    fn age_ms(&self) -> u64 {
+        self.created.elapsed().as_millis() as u64
+    }
+
+    pub(super) fn began_to_follow(&self) {
+        let caught_up_ms = self.age_ms() + SILENCE_MS;
+        self.caught_up_ms.store(caught_up_ms, Ordering::Relaxed);
+    }
+
+    /// Records have arrived. Unless the follower has caught up before, only storing them shows how far behind it is.
+    pub(super) fn received(&self) {
+        if self.caught_up_ms.load(Ordering::Relaxed) != 0 {
+            self.stored(true);
+        }
+    }
+
+    pub(super) fn stored(&self, is_behind: bool) {
+        let caught_up_ms = if is_behind { NEVER } else { 0 };
+        self.caught_up_ms.store(caught_up_ms, Ordering::Relaxed);
+    }
 }
 
 impl PartitionHandle {
@@ -28,7 +67,9 @@ impl PartitionHandle {
         flag.store(is_abandoned, Ordering::Relaxed);
     }
 
+    /// Whether this follower may lack committed records even after its latest fetch.
     pub(crate) fn is_behind(&self) -> bool {
-        self.shared.slow.is_behind.load(Ordering::Relaxed)
+        let slow = &self.shared.slow;
+        slow.age_ms() < slow.caught_up_ms.load(Ordering::Relaxed)
     }
 }

@@ -14,12 +14,23 @@ pub use holds::{Hold, Holds, Recovery};
 pub use verdict::{Cause, Delays, HUNG_MS, Slowness, hangs_alone, judge};
 pub use window::{Delay, Window};
 
+use std::collections::BTreeSet;
+
 use super::control::{self, Change};
 use crate::types::{NodeId, PartitionRecord};
 
 /// Whether so many in-sync replicas may commit without a slow one. Speed is never a reason to rely on one disk.
 pub fn are_enough(in_sync: usize, min_insync: u32) -> bool {
     min_insync.max(2) as usize <= in_sync
+}
+
+/// E10: the voter that takes the role of a slow controller. None unless the `fast` voters are a quorum: an election
+/// that needs a slow vote may never end.
+pub fn next_controller(voters: &BTreeSet<NodeId>, fast: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    let fast = Vec::from_iter(voters.iter().copied().filter(|voter| fast(*voter)));
+    fast.first()
+        .copied()
+        .filter(|_| voters.len() < 2 * fast.len())
 }
 
 /// E10: gives the leadership of `node` to another in-sync replica that `may_lead`, and removes the node from the ISR

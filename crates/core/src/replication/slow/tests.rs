@@ -178,3 +178,9 @@ fn a_held_node_gives_up_its_leadership_and_leaves_only_an_isr_that_can_spare_it(
         assert_eq!(hold_out(&mut record, SLOW, min, |_| may_lead), Change::None);
     }
 }
+
+#[test]
+fn a_slow_controller_keeps_its_role_unless_the_fast_voters_are_a_quorum() {
+    let next = |fast: &[u32]| next_controller(&NODES.into(), |it| fast.contains(&it.0));
+    assert_eq!([next(&[1, 2]), next(&[2])], [Some(NodeId(1)), None]);
+}

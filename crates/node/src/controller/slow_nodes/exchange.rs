@@ -116,6 +116,7 @@ pub(super) async fn run(controller: Arc<Controller>) {
 
 /// E10: a node whose disk hangs cannot apply the change that ended its leaderships, so it stops their appends itself.
 fn abandon_partitions(local: &Node, is_abandoned: bool) {
+    local.contact().set_abandoned(is_abandoned);
     for topic in local.topics().values() {
         for place in &topic.partitions {
             if let Some(handle) = &place.hosted {

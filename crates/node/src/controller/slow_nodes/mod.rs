@@ -72,6 +72,12 @@ impl SlowNodes {
         recent.map(|(node, (_, it))| (*node, it.clone())).collect()
     }
 
+    /// Whether the node is still there. The delays of one that has just died are recent too.
+    fn has_just_reported(&self, node: NodeId) -> bool {
+        let known = self.0.borrow();
+        (known.delays.get(&node)).is_some_and(|(at, _)| at.elapsed() < 3 * INTERVAL)
+    }
+
     fn of(&self, node: NodeId) -> Option<Delays> {
         let known = self.0.borrow();
         let (at, delays) = known.delays.get(&node)?;

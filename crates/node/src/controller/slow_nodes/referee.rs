@@ -85,7 +85,7 @@ impl Referee {
             return;
         };
         let tasks = local.tasks().clone();
-        if let Some(successor) = self.successor(&local, view, &delays, &verdicts) {
+        if let Some(successor) = Self::successor(controller, view, &delays, &verdicts) {
             let name = local.name_of(successor);
             tracing::warn!(
                 to = name,
@@ -165,17 +165,18 @@ impl Referee {
     /// A voter that should take the controller role, because this node is slow. The role moves before a flush counts as
     /// hung: that harms no write, and this node could not store its own hold.
     fn successor(
-        &self,
-        local: &Node,
+        controller: &Controller,
         view: &View,
         delays: &BTreeMap<NodeId, Delays>,
         verdicts: &BTreeMap<NodeId, Option<Slowness>>,
     ) -> Option<NodeId> {
+        let local = &controller.node;
         let own = verdicts.get(&local.id()).copied().flatten();
         own.or_else(|| slow::hangs_alone(local.id(), delays, HUNG_MS / 2))?;
-        let mut voters = local.store().status().voters.into_iter();
-        voters
-            .find(|id| *id != local.id() && is_active(view, *id) && verdicts.get(id) == Some(&None))
+        slow::next_controller(&local.store().status().voters, |id| {
+            let responds = controller.slow_nodes.has_just_reported(id);
+            id != local.id() && responds && is_active(view, id) && verdicts.get(&id) == Some(&None)
+        })
     }
 }
 
@@ -185,9 +186,6 @@ fn log_changes(local: &Node, before: &BTreeSet<NodeId>, next: &Holds) {
         tracing::warn!(node, ?slowness, "holding a slow node out");
     }
     for id in before.difference(&next.nodes()) {
-        tracing::info!(
-            node = local.name_of(*id),
-            "a slow node has kept up, and returns"
-        );
+        tracing::info!(node = local.name_of(*id), "a node is no longer held out");
     }
 }

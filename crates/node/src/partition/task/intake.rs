@@ -88,6 +88,9 @@ impl Task {
                 horizon,
                 room,
             } => {
+                if !batches.batches.is_empty() {
+                    self.shared.slow.received();
+                }
                 if let Role::Follow(follow) = &mut self.role {
                     follow.heard(Heard {
                         request,
@@ -295,6 +298,7 @@ impl Task {
         } else if matches!(self.role, Role::None) {
             let core = Follower::new(node, incarnation, record.clone(), position);
             self.role = Role::Follow(Box::new(Follow::new(core)));
+            self.shared.slow.began_to_follow();
         }
         self.caught_up = false;
         self.seen.send_replace(Seen {

@@ -10,7 +10,7 @@ mod warmth;
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -423,8 +423,7 @@ impl Task {
                     follow.settled();
                     follow.core.appended(end);
                     follow.core.synced(durable_end);
-                    let is_behind = &self.shared.slow.is_behind;
-                    is_behind.store(follow.core.is_behind(), Ordering::Relaxed);
+                    self.shared.slow.stored(follow.core.is_behind());
                     match (&copied, &own) {
                         (Ok(()), Some(own)) => {
                             follow.copied();

@@ -50,6 +50,9 @@ impl World {
     }
 
     pub(super) fn detect(&mut self) {
+        if !self.in_trouble() && !self.controller.now.held_out.is_empty() {
+            self.controller.hold_out(None, &mut self.history);
+        }
         for at in 0..self.nodes.len() {
             let node = &self.nodes[at];
             let cut = self.in_trouble() && self.cut.contains(&(at, CONTROLLER));
