@@ -456,7 +456,8 @@ pub(super) fn routing(source: &Source) -> Vec<String> {
 pub(super) fn sleeps(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     // A command may wait for another process; a node has other requests to serve.
-    if source.is_library() {
+    // The probe measures how late a blocking thread wakes.
+    if source.is_library() && source.path != "crates/node/src/controller/slow_nodes/probe.rs" {
         for at in find_word(&source.product, "thread::sleep") {
             found.push(complaint(source, at, "a node's thread must not sleep"));
         }

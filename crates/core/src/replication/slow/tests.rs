@@ -1,3 +1,5 @@
+//! The verdicts, the holds and their effect on a partition.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
