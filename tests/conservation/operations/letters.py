@@ -30,6 +30,9 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
     model, letters = world.queue(queue), world.letters[queue]
     world.await_markers()
     read_letters(world, queue)
+    if not letters.owner:
+        # A subscription's first letter could be redriven before it has revealed which letters are its own.
+        return "no letters"
     chosen, route, body = letters.listed(model), "redrive", {"max": 10000}
     if which is not None:
         chosen = [pick([it for it in chosen if it.is_pending], which)]
