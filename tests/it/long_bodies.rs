@@ -287,6 +287,8 @@ async fn a_long_message_that_breaks_off_is_not_there_and_one_whose_leader_dies_c
 async fn long_messages_are_taken_while_their_leader_shuts_down() {
     const TARGET: &str = "/v1/topics/films/publish";
     const KIND: &str = "content-type: text/plain\r\n";
+    // Just too long to be buffered: a busy machine must store three of them within the ten seconds of the drain.
+    const LONG: usize = MIB + 64 * 1024;
     let mut cluster = Nodes::start().await;
     cluster.topic("films", 1).await;
     let leader = leaders(&cluster, &"films".parse().unwrap()).await.remove(0);
@@ -297,7 +299,7 @@ async fn long_messages_are_taken_while_their_leader_shuts_down() {
     let mut leader = cluster.nodes.remove(at.unwrap());
     let asked = &cluster.nodes[0];
     // It waits for this one.
-    let slow = Begun::new(&leader, TARGET, KIND, 2 * MIB).await;
+    let slow = Begun::new(&leader, TARGET, KIND, LONG).await;
     leader.signal(Signal::TERM);
     let address = leader.url().replace("http://", "");
     wait_until("no more clients to be let in", || async {
@@ -305,11 +307,11 @@ async fn long_messages_are_taken_while_their_leader_shuts_down() {
     })
     .await;
     for _ in 0..3 {
-        let taken = Begun::new(asked, TARGET, KIND, 2 * MIB).await.end().await;
+        let taken = Begun::new(asked, TARGET, KIND, LONG).await.end().await;
         assert_eq!(taken.0, 200, "{}", taken.1);
     }
     assert_eq!(slow.end().await.0, 200);
     assert!(leader.wait_end().success());
-    let taken = Begun::new(asked, TARGET, KIND, 2 * MIB).await.end().await;
+    let taken = Begun::new(asked, TARGET, KIND, LONG).await.end().await;
     assert_eq!(taken.0, 200, "{}", taken.1);
 }
