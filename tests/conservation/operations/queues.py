@@ -85,7 +85,13 @@ def set_redrive_policy(world: World, queue: str, max_receives: int | None) -> No
     queue_changed(world, model, settings)
 
 
-@operation(1, refusals=["InvalidAttributeValue"], queue=SQS_QUEUES, attributes=each(VisibilityTimeout=["20"], MaximumMessageSize=["4096"], MessageRetentionPeriod=["86400"]))
+# A compacted topic refuses a retention period.
+@operation(
+    1,
+    refusals=["InvalidAttributeValue", "InvalidParameterValue"],
+    queue=SQS_QUEUES,
+    attributes=each(VisibilityTimeout=["20"], MaximumMessageSize=["4096"], MessageRetentionPeriod=["86400"]),
+)
 def alter_sqs_queue(world: World, queue: str, attributes: dict[str, str]) -> None:
     world.queue(queue)
     world.sqs.call("set_queue_attributes", queue, Attributes=attributes)
