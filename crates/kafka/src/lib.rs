@@ -23,6 +23,3 @@ mod server;
 mod telemetry;
 
 pub use server::{Options, Server};
-
-/// The cluster level for leader epochs, negative commits, stored configs and records beyond the limits of HTTP.
-const EXTENDED_LEVEL: u32 = 4;

@@ -1,11 +1,10 @@
 //! The limits for the records of a produced batch, where Kafka's differ from those of HTTP.
 
-use crate::EXTENDED_LEVEL;
 use crate::configs::Tolerance;
 use crate::error::Failure;
 use pilgrimage_broker::{LocalTopics, OrderedBatch};
 use pilgrimage_core::record::Record;
-use pilgrimage_core::types::{TimestampType, limits};
+use pilgrimage_core::types::{Capability, TimestampType, limits};
 use pilgrimage_kafka_wire::{self as wire, ErrorCode};
 use pilgrimage_node::node::Topic;
 
@@ -18,7 +17,7 @@ pub(crate) struct RecordRules {
 
 impl RecordRules {
     pub(crate) fn new(topics: &LocalTopics, topic: &Topic, sent: &wire::Batch) -> Self {
-        if topics.level() < EXTENDED_LEVEL {
+        if !topics.allows(Capability::ExtendedKafka) {
             return Self::default();
         }
         let settings = &topic.entry.settings;

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
+use pilgrimage_core::types::Capability;
 
 /// The catalog entry that holds the level.
 pub const KEY: &str = "cluster/level";
@@ -55,6 +56,10 @@ impl Catalog {
     pub fn level(&self) -> u32 {
         let level = self.get(KEY).and_then(|level| level.parse().ok());
         level.unwrap_or(FIRST)
+    }
+
+    pub fn allows(&self, capability: Capability) -> bool {
+        capability.level() <= self.level()
     }
 }
 

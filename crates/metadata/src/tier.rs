@@ -14,8 +14,6 @@ use pilgrimage_core::types::{
 pub const CLAIM: &str = "tier/claim";
 /// The outcome of the last round.
 pub const STATUS: &str = "tier/status";
-/// The cluster level that knows these entries.
-pub const LEVEL: u32 = 3;
 
 const SETTINGS: &str = "tier-settings";
 const POINTERS: &str = "tier/";

@@ -8,16 +8,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Admin, Finding, NodeDescription, Severity};
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_metadata::{Catalog, NodeEntry, View};
 use pilgrimage_node::node::CatalogError;
 
 /// The catalog entry that holds the [`Roster`].
 const KEY: &str = "kafka/brokers";
-/// The cluster level from which it may be written.
-const LEVEL: u32 = 3;
-/// The same for named listeners, which older nodes would drop from it.
-const NAMED_LEVEL: u32 = 4;
 
 /// Where clients reach a node's Kafka listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +38,9 @@ impl fmt::Display for KafkaAddress {
 pub enum AnnounceError {
     /// The cluster may still roll back.
     #[error(
-        "Kafka clients need cluster level {LEVEL}, or {NAMED_LEVEL} for a named listener, and the cluster is at level {0}: \
-         upgrade every node, then run `pilgrimage cluster finalize`"
+        "Kafka clients need cluster level {plain}, or {named} for a named listener, and the cluster is at level {0}: \
+         upgrade every node, then run `pilgrimage cluster finalize`",
+        plain = Capability::Kafka.level(), named = Capability::NamedListeners.level()
     )]
     Level(u32),
     /// The metadata did not take it.
@@ -146,9 +143,9 @@ impl KafkaBrokers {
 
     /// Fails unless the cluster's level allows clients on this listener.
     pub fn check_level(admin: &Admin, name: Option<&str>) -> Result<(), AnnounceError> {
+        let needed = name.map_or(Capability::Kafka, |_| Capability::NamedListeners);
         match admin.node.store().catalog().level() {
-            NAMED_LEVEL.. => Ok(()),
-            LEVEL if name.is_none() => Ok(()),
+            level if needed.level() <= level => Ok(()),
             level => Err(AnnounceError::Level(level)),
         }
     }

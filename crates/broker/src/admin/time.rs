@@ -12,15 +12,13 @@ use pilgrimage_api::v1::{
     ClusterTime, ClusterTimeFields, ExpiringTopicFields, RetentionHoldFields,
 };
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Clock, Timestamp};
+use pilgrimage_core::types::{Capability, Clock, Timestamp};
 use pilgrimage_metadata::ApplyError;
 use pilgrimage_node::controller::Controller;
 use pilgrimage_node::coordinator;
 use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::node::{Hold, HoldCause, Node};
 
-/// The cluster level of [`ListExpiring`].
-const LEVEL: u32 = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the topics whose replicas on a node lose records by the end of this hold.
@@ -126,10 +124,10 @@ impl Timekeeping<'_> {
     async fn hold_and_expiring(&self) -> Option<(Hold, Expiring)> {
         let (hold, view) = (self.hold()?, self.node.view());
         let request = ListExpiring(hold);
-        let others = view.nodes().filter(|node| {
-            LEVEL <= view.catalog.level() && node.status.is_live() && node.id != self.node.id()
-        });
-        let others: Vec<_> = others.map(|node| node.id).collect();
+        let may_ask = view.catalog.allows(Capability::ExpiringTopics);
+        let live = view.nodes().filter(|node| may_ask && node.status.is_live());
+        let ids = live.map(|node| node.id);
+        let others: Vec<_> = ids.filter(|id| *id != self.node.id()).collect();
         let responses = others.into_iter().map(|id| async move {
             let response = self.node.peering().ask(id, &request, &[]);
             let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await;

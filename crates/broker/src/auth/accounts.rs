@@ -9,12 +9,10 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
 use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
-use pilgrimage_core::types::{Code, Timestamp, duration_hint, parse_span};
+use pilgrimage_core::types::{Capability, Code, Timestamp, duration_hint, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
-/// The cluster level from which new API keys work with SCRAM. An older node would reject them.
-const SCRAM_LEVEL: u32 = 3;
 
 fn user_of(name: &str, user: &UserRecord) -> User {
     User::from(UserFields {
@@ -100,7 +98,7 @@ impl Access {
         });
         let id = random_hex::<8>();
         let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
-        let has_scram = SCRAM_LEVEL <= self.node.latest_catalog().await.level();
+        let has_scram = self.node.latest_catalog().await.allows(Capability::Scram);
         let mut record = KeyRecord {
             signing: None,
             user: new.user.trim().to_owned(),

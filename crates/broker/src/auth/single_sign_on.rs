@@ -21,12 +21,8 @@ use pilgrimage_api::v1::{OidcCallback, OidcRedirect, OidcRedirectFields};
 use pilgrimage_core::auth::sign_on::Profile;
 use pilgrimage_core::auth::{AuthError, Directory, OidcOptions, Proof, Subject, token};
 use pilgrimage_core::text_file;
-use pilgrimage_core::types::{Code, Secret};
+use pilgrimage_core::types::{Capability, Code, Secret};
 
-/// The cluster level from which every node accepts these sessions and reads their logouts.
-const LEVEL: u32 = 3;
-/// The cluster level from which every node checks a session that has left roles out.
-const DROPPED_ROLES_LEVEL: u32 = 4;
 /// Most requests to the token endpoint at once. Callers without credentials can cause them.
 const CONCURRENT_EXCHANGES: usize = 32;
 /// Most bytes of a code, a verifier or a redirect URI.
@@ -129,7 +125,7 @@ impl<'a> SingleSignOn<'a> {
     }
 
     fn check_level(&self) -> Result<(), AuthError> {
-        if self.access.node.store().catalog().level() < LEVEL {
+        if !self.access.node.allows(Capability::SingleSignOn) {
             let detail = "single sign-on needs cluster level 3: upgrade all nodes and run `pilgrimage cluster finalize` first";
             return Err(AuthError::Failed(Code::Conflict, detail.into()));
         }
@@ -219,7 +215,7 @@ impl<'a> SingleSignOn<'a> {
         let issue = |subject, profile| {
             token::issue_oidc_session(key, (subject, signer, profile), id, expires_at)
         };
-        let may_drop = DROPPED_ROLES_LEVEL <= access.node.store().catalog().level();
+        let may_drop = access.node.allows(Capability::DroppedRoles);
         let session = match issue(subject.clone(), profile.clone()) {
             Ok(session) if !may_drop || session.expose().len() <= PROXIED_TOKEN_BYTES => session,
             _ if may_drop => {

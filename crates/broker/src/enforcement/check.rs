@@ -14,7 +14,7 @@ use crate::ProduceError;
 use crate::schemas::Stored;
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext};
-use pilgrimage_core::types::{Partition, TopicName, TopicPartition, limits};
+use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::TopicEntry;
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_schema::Registry;
@@ -128,9 +128,10 @@ impl<'a> Rule<'a> {
         let key = key.or(self.latest.map(SchemaKey::Id));
         let key = key.ok_or("the subject has no version")?;
         let (id, schema) = self.resolver.resolve(schemas, key)?;
+        let is_extended = || schemas.catalog.allows(Capability::ExtendedSchemas);
         let checked = match framed {
             Some(framed) => framed.check(schema).map(|()| None),
-            None if encode && matches!(self.part, Part::Value) && 3 <= schemas.catalog.level() => {
+            None if encode && matches!(self.part, Part::Value) && is_extended() => {
                 as_json(data, format, |json| wire::encode_value(*id, schema, json)).map(Some)
             }
             None if encode => {

@@ -24,12 +24,9 @@ use pilgrimage_core::group::classic::{
     SyncRequest, Synced, Ticket,
 };
 use pilgrimage_core::group::{Group, MemberId, Topics};
-use pilgrimage_core::types::{GroupName, NodeId, limits};
+use pilgrimage_core::types::{Capability, GroupName, NodeId, limits};
 use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
 use pilgrimage_node::node::{Node, Site};
-
-/// The cluster level from which groups may store Kafka members and the metadata of offsets.
-const LEVEL: u32 = 3;
 
 /// Whether a response that changes nothing waits for proof that this node still coordinates the group.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -215,10 +212,11 @@ impl<'a> KafkaGroups<'a> {
     }
 
     fn check_level(&self) -> Result<(), KafkaGroupError> {
+        let needed = Capability::Kafka.level();
         match self.node.store().catalog().level() {
-            LEVEL.. => Ok(()),
+            level if needed <= level => Ok(()),
             level => Err(KafkaGroupError::CoordinatorNotAvailable(format!(
-                "Kafka groups need cluster level {LEVEL}, and the cluster is at level {level}: upgrade every node, \
+                "Kafka groups need cluster level {needed}, and the cluster is at level {level}: upgrade every node, \
                  then run `pilgrimage cluster finalize`"
             ))),
         }

@@ -7,10 +7,7 @@ use crate::groups::requests::hide_unfinished;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
 use pilgrimage_core::record::TransactionKey;
-use pilgrimage_core::types::{GroupName, Partition, Shape, TopicId, TopicName};
-
-/// The cluster level from which the details of commits have records of their own.
-const DETAILS_LEVEL: u32 = 4;
+use pilgrimage_core::types::{Capability, GroupName, Partition, Shape, TopicId, TopicName};
 
 type Found = BTreeMap<(TopicId, Partition), Result<Committed, KafkaGroupError>>;
 
@@ -48,14 +45,14 @@ impl KafkaGroups<'_> {
             });
             results.push((topic_name, partitions.collect()));
         }
-        let level = self.node.store().catalog().level();
+        let has_details = self.node.allows(Capability::CommitDetails);
         let committed = self.run(name, Leadership::Confirmed, move |desk, name| {
             desk.classic(name, |group| {
                 if let Some(key) = transaction {
                     return group.commit_in(key, &sender, commits);
                 }
                 let committed = group.commit(&sender, &commits);
-                if level < DETAILS_LEVEL {
+                if !has_details {
                     group.store_details_whole();
                 }
                 committed

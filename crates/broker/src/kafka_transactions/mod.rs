@@ -16,10 +16,9 @@ use crate::coordinators::{Coordinators, GroupError};
 use crate::write::Writer;
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::{
-    ID_BYTES, IDLE_IDS, Init, LEVEL, OPEN, Participants, ProducerEpoch, Refusal, TransactionalId,
-    hash_id,
+    ID_BYTES, IDLE_IDS, Init, OPEN, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
-use pilgrimage_core::types::{NodeId, Partition};
+use pilgrimage_core::types::{Capability, NodeId, Partition};
 use pilgrimage_node::coordinator::{Desk, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
 use pilgrimage_node::replica::Replicas;
@@ -37,7 +36,8 @@ pub enum KafkaTransactionError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(
-        "Kafka transactions need cluster level {LEVEL}: upgrade every node, then run `pilgrimage cluster finalize`"
+        "Kafka transactions need cluster level {}: upgrade every node, then run `pilgrimage cluster finalize`",
+        Capability::KafkaTransactions.level()
     )]
     Level,
     #[error("this node does not coordinate the transactional id")]
@@ -87,7 +87,7 @@ impl KafkaTransactions {
     }
 
     fn is_enabled(&self) -> bool {
-        LEVEL <= self.node.store().catalog().level()
+        self.node.allows(Capability::KafkaTransactions)
     }
 
     /// Whether there may be any transactional id.

@@ -17,7 +17,7 @@ use crate::read::Reader;
 use crate::topics::Topics;
 use crate::write::Writer;
 use pilgrimage_core::types::{
-    CleanupSettings, Partition, TierPatch, TopicConfig, TopicId, TopicName, TopicPatch,
+    Capability, CleanupSettings, Partition, TierPatch, TopicConfig, TopicId, TopicName, TopicPatch,
 };
 use pilgrimage_metadata::Catalog;
 use pilgrimage_node::node::{CatalogError, Node, RouteError, Site, Topic, TopicError};
@@ -88,9 +88,9 @@ impl LocalTopics {
         self.topics.defaults().into()
     }
 
-    /// The cluster level.
-    pub fn level(&self) -> u32 {
-        self.node.store().catalog().level()
+    /// Whether the cluster level allows it.
+    pub fn allows(&self, capability: Capability) -> bool {
+        self.node.allows(capability)
     }
 
     /// The configs that Kafka clients have set on a topic, as the listener has encoded them.

@@ -14,13 +14,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::look::deliver_at;
-use super::messages::LEVEL;
 use super::{QueuePartition, Queues, find, keep};
 use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::queue::{Position, Ranges, Standing};
 use pilgrimage_core::record::{Batch, RedrivenCopy};
-use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{
+    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
+};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
@@ -198,7 +199,7 @@ impl Queues {
             return;
         };
         let (standing, mut only) = (at.standing, None);
-        if has_gaps(&standing) && LEVEL <= self.node.store().catalog().level() {
+        if has_gaps(&standing) && self.node.allows(Capability::SingleMessages) {
             let request = FindUnseen(queue.clone(), standing.topic, standing.partition);
             only = self
                 .coordinators

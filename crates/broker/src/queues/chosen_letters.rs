@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Queues;
 use super::dead_letters::is_letter_of;
-use super::messages::{LEVEL, MessageError, QueueMessages};
+use super::messages::{MessageError, QueueMessages};
 use super::redrive::Redrive;
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
@@ -14,7 +14,7 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::group::{Group, Offsets, REDRIVE, REMOVED_RUNS, Removed};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Which letters of a topic are removed, and up to where all are redriven.
@@ -85,7 +85,7 @@ pub(crate) async fn cut_letters(
     offsets: &Offsets,
     ends: &Offsets,
 ) -> Result<(), GroupError> {
-    if !group.as_str().ends_with(REDRIVE) || queues.node.store().catalog().level() < LEVEL {
+    if !group.as_str().ends_with(REDRIVE) || !queues.node.allows(Capability::SingleMessages) {
         return Ok(());
     }
     let ends = offsets

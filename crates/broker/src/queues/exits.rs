@@ -14,7 +14,7 @@ use crate::topics::letters::{CopyWait, drain};
 use pilgrimage_core::queue::{
     Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
 };
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 
 /// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
@@ -148,7 +148,7 @@ question!(
 
 impl Queues {
     fn has_exits(&self) -> bool {
-        Exits::LEVEL <= self.node.store().catalog().level()
+        self.node.allows(Capability::QueueExits)
     }
 
     /// Repeats a request while the coordinator refuses it for uncopied letters, and they get fewer.

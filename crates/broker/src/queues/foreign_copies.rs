@@ -10,10 +10,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::queue::{Position, Read};
 use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::types::{GroupName, Offset, TopicName};
-
-/// The cluster level that has [`FindRedundant`].
-const LEVEL: u32 = 5;
+use pilgrimage_core::types::{Capability, GroupName, Offset, TopicName};
 
 /// For each original and its copy, returns whether the queue has finished the original.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,7 +30,7 @@ question!(
 
 /// Whether a copy may take the place of its original. An older binary would then drop the copy as redundant.
 pub(super) fn can_replace(queues: &Queues) -> bool {
-    LEVEL <= queues.node.store().catalog().level()
+    queues.node.allows(Capability::KeptOriginals)
 }
 
 /// The offsets of the copies whose originals the queue has certainly finished. In doubt, it gets a duplicate.

@@ -10,7 +10,7 @@ use crate::coordinators::question;
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::health::{HealthState, Lane, Sample};
 use pilgrimage_core::queue::Counts;
-use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
 
 /// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
 const SCAN_BYTES: usize = 256 * 1024;
@@ -29,9 +29,6 @@ question!(
         Ok((queue.retried(), queue.behind_delays(wall)))
     }
 );
-
-/// The cluster level that has [`ReadKeptFor`].
-const KEPT_FOR_LEVEL: u32 = 5;
 
 /// Returns how many milliseconds longer retention spares the unfinished messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -62,9 +59,7 @@ impl Queues {
                     settings.retention_ms.is_some() || settings.retention_bytes.is_some()
                 })
         };
-        if self.node.store().catalog().level() < KEPT_FOR_LEVEL
-            || !partitions.iter().any(is_at_risk)
-        {
+        if !self.node.allows(Capability::QueueRetention) || !partitions.iter().any(is_at_risk) {
             return Ok(None);
         }
         self.coordinators

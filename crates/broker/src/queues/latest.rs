@@ -10,12 +10,8 @@ use super::{Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::queue::{Reservation, Token};
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{Capability, GroupName};
 
-/// The cluster level that has `latest_per_key` and these requests.
-pub(crate) const LEVEL: u32 = 4;
-/// The cluster level from which key hashes are salted.
-pub(super) const SALT_LEVEL: u32 = 5;
 /// After this time, no further scan begins.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -57,7 +53,7 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
 
 impl Queues {
     pub(super) fn has_scans(&self) -> bool {
-        LEVEL <= self.node.store().catalog().level() && self.coordinators.has_groups()
+        self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
     }
 
     /// Whether the queue has `latest_per_key`, and a warning if it is full.

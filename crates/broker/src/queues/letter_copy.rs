@@ -7,7 +7,7 @@ use super::{Queues, dead_letter_topic};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::queue::{Cause, DeadLetter, Token};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
-use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition, limits};
+use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
 
 /// Bytes after which no further message joins an append.
 const APPEND_BYTES: usize = 1024 * 1024;
@@ -83,8 +83,8 @@ impl Letter {
                 record.value = record.value.filter(|_| cut == "headers");
             }
             record.headers.extend(self.headers.iter().cloned());
-            // From level 4 on, a log may hold any headers.
-            (4 <= level || cut == Some(EVERYTHING) || record.check(u32::MAX).is_ok())
+            let takes_any = Capability::AnyHeaders.level() <= level;
+            (takes_any || cut == Some(EVERYTHING) || record.check(u32::MAX).is_ok())
                 .then_some(record)
         })
     }

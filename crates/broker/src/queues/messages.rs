@@ -12,10 +12,10 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::queue::{Cancellation, Outlook, Position};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
-use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{
+    Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
+};
 
-/// The cluster level that has the requests and the stored state of single messages.
-pub(super) const LEVEL: u32 = 3;
 /// Bytes of records that one page of delayed messages reads, and of one read.
 const PAGE_BYTES: usize = 8 * 1024 * 1024;
 const READ_BYTES: usize = 256 * 1024;
@@ -148,7 +148,7 @@ impl Queues {
 impl QueueMessages {
     pub(super) async fn is_finalized(&self) -> bool {
         let node = &self.queues.node;
-        LEVEL <= node.store().catalog().level() || LEVEL <= node.latest_catalog().await.level()
+        node.allows_by_now(Capability::SingleMessages).await
     }
 
     pub(super) async fn check_level(&self) -> Result<(), MessageError> {

@@ -44,7 +44,7 @@ use pilgrimage_core::queue::{
     Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
 };
 use pilgrimage_core::types::{
-    GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
+    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
@@ -183,7 +183,7 @@ pub(super) struct Take {
 
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
-    let (mut found, may_salt) = (asked.found, latest::SALT_LEVEL <= desk.level);
+    let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= desk.level);
     let queue = find(desk, &asked.queue)?;
     let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
@@ -376,7 +376,7 @@ impl Queues {
         start: From,
         latest_per_key: Option<bool>,
     ) -> Result<bool, GroupError> {
-        if latest_per_key == Some(true) && self.node.latest_catalog().await.level() < latest::LEVEL
+        if latest_per_key == Some(true) && !self.node.allows_by_now(Capability::LatestPerKey).await
         {
             return Err(GroupError::Denied(refuse(
                 "latest_per_key",

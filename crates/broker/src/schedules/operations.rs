@@ -22,12 +22,10 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Code, GroupName, Timestamp};
+use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp};
 use pilgrimage_delivery::timetable::Timing;
 use pilgrimage_metadata::Catalog;
 
-/// The cluster level that stores schedules.
-const LEVEL: u32 = 3;
 /// Most schedules of a cluster.
 const SCHEDULES: usize = 10_000;
 const NAME_BYTES: usize = 128;
@@ -131,9 +129,10 @@ impl UserSchedules<'_> {
 
     /// What to store for `draft`, if the caller may. A schedule whose timing stays keeps its pending times.
     fn replacing(&self, draft: &Definition, catalog: &Catalog) -> Result<Definition> {
-        if catalog.level() < LEVEL {
+        if !catalog.allows(Capability::Schedules) {
             let detail = format!(
-                "schedules need cluster level {LEVEL}: upgrade every node, then run `pilgrimage cluster finalize`"
+                "schedules need cluster level {}: upgrade every node, then run `pilgrimage cluster finalize`",
+                Capability::Schedules.level()
             );
             return Err(ScheduleError::Failed(Code::Conflict, detail));
         }

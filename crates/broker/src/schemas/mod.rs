@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 pub(crate) use self::cache::SchemaCache;
+use pilgrimage_core::types::Capability;
 use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Node};
 use pilgrimage_schema::registry::{Entries, Load, Scan, Write};
@@ -39,8 +40,8 @@ impl Entries for Stored<'_> {
         }
     }
 
-    fn level(&self) -> u32 {
-        self.0.level()
+    fn allows_extended_schemas(&self) -> bool {
+        self.0.allows(Capability::ExtendedSchemas)
     }
 }
 

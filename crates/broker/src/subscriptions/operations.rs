@@ -12,14 +12,15 @@ use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use crate::auth::Authenticated;
 use crate::gate::Metering;
-use crate::queues::latest;
 use crate::{DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages, TopicError};
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
-use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
+use pilgrimage_core::types::{
+    Capability, Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName,
+};
 use pilgrimage_delivery::webhook::secrets::Secrets;
 use pilgrimage_delivery::webhook::sender::{parse_url, shown};
 use pilgrimage_delivery::webhook::settings::{Settings, compile_filter, extra_headers, millis};
@@ -199,7 +200,7 @@ impl Subscriptions {
             ));
         }
         if (settings.latest_per_key || settings.give_up_after_ms.is_some())
-            && catalog.level() < latest::LEVEL
+            && !catalog.allows(Capability::LatestPerKey)
         {
             return Err(conflict(
                 "latest_per_key and give_up_after need cluster level 4: run `pilgrimage cluster finalize`",
@@ -401,9 +402,10 @@ impl Subscriptions {
             audit(user, definition);
             let mut secrets = self.load_secrets(catalog, definition)?;
             let (now, expiry) = (self.node.now(), definition.previous_secret_expires_at);
+            let may_keep_earlier = catalog.allows(Capability::WebhookSecrets);
             match overlap {
                 0 => secrets.revoke(secret.clone()),
-                _ => secrets.rotate(secret.clone(), expiry, now, catalog.level())?,
+                _ => secrets.rotate(secret.clone(), expiry, now, may_keep_earlier)?,
             }
             let expires_at = Timestamp(now.0 + i64::from(overlap));
             definition.previous_secret_expires_at = (overlap != 0).then_some(expires_at);

@@ -15,7 +15,7 @@ use super::{SubscriptionError, Subscriptions};
 use crate::From as Start;
 use crate::auth::Owner;
 use pilgrimage_core::queue;
-use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName, limits};
+use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp, TopicName, limits};
 use pilgrimage_delivery::webhook::secrets;
 use pilgrimage_delivery::webhook::secrets::Secrets;
 use pilgrimage_delivery::webhook::sender::{parse_url, shown};
@@ -39,7 +39,7 @@ pub struct Definition {
     /// Changes with every write, except one of `is_down`.
     pub revision: Uuid,
     pub settings: Settings,
-    /// The URL's scheme, host and port; below [`secrets::LEVEL`] also its path.
+    /// The URL's scheme, host and port; without [`Capability::WebhookSecrets`] also its path.
     pub(super) shown_url: String,
     pub header_count: u32,
     pub owner: Option<Owner>,
@@ -80,7 +80,7 @@ impl Definition {
         let has_path = 3 < self.shown_url.matches('/').count() || !self.shown_url.ends_with('/');
         let has_filter = !secrets::is_empty(&self.settings.filter);
         (is_plain && catalog.get(STATE).is_some())
-            || (secrets::LEVEL <= catalog.level() && (has_path || has_filter))
+            || (catalog.allows(Capability::WebhookSecrets) && (has_path || has_filter))
     }
 
     /// The runner decides on backoff and on dead letters, so that a restart or a pause costs no record its life.
@@ -209,10 +209,11 @@ impl Subscriptions {
         mut secrets: Secrets,
     ) -> Result<(), SubscriptionError> {
         let url = parse_url(&secrets.url)?;
-        (definition.shown_url, definition.settings.filter) = match catalog.level() {
+        let is_sealed = catalog.allows(Capability::WebhookSecrets);
+        (definition.shown_url, definition.settings.filter) = match is_sealed {
             // Where release 6db1ad5 reads them.
-            ..secrets::LEVEL => (shown(&url), std::mem::take(&mut secrets.filter)),
-            _ => (origin_of(&url), Default::default()),
+            false => (shown(&url), std::mem::take(&mut secrets.filter)),
+            true => (origin_of(&url), Default::default()),
         };
         definition.header_count = secrets.headers.len() as u32;
         if catalog.get(SUBSCRIPTION_KEY).is_none() {

@@ -9,10 +9,9 @@ use super::{TopicDescription, Topics};
 
 use crate::ProduceError;
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, InvalidSettings, TierPatch, TopicConfig, TopicConfigPatch,
-    TopicId, TopicName, TopicPatch, TopicSettings,
+    Capability, CleanupPatch, CleanupSettings, InvalidSettings, TierPatch, TopicConfig,
+    TopicConfigPatch, TopicId, TopicName, TopicPatch, TopicSettings,
 };
-use pilgrimage_metadata::tier::LEVEL;
 use pilgrimage_metadata::{ApplyError, Command, Rejected};
 use pilgrimage_node::controller;
 use pilgrimage_node::node::{Topic, TopicError};
@@ -20,9 +19,6 @@ use pilgrimage_node::node::{Topic, TopicError};
 /// How long a deletion waits for this node's files to go.
 const REMOVE: Duration = Duration::from_secs(5);
 const INTERNAL: &str = "cannot be set on an internal topic";
-
-/// The cluster level from which an ordinary topic may start with `__`. Older binaries take it for an internal one.
-const UNDERSCORES_LEVEL: u32 = 3;
 
 /// The part of `cleanup` to propose. An internal topic accepts only the defaults, and stores nothing for them.
 fn cleanup_to_propose(
@@ -92,10 +88,7 @@ impl Topics {
             Err(InvalidSettings { setting, why }.into())
         };
         let node = &self.node;
-        // Another node may have finalized the upgrade a moment ago.
-        let is_early = !tier.is_empty()
-            && node.store().catalog().level() < LEVEL
-            && node.latest_catalog().await.level() < LEVEL;
+        let is_early = !tier.is_empty() && !node.allows_by_now(Capability::ObjectStorage).await;
         let keeps_out = tier.tiered == Some(false);
         match tier.needs_store() {
             Some(setting) if is_early => refuse(
@@ -155,7 +148,7 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        let is_early = || self.node.store().catalog().level() < UNDERSCORES_LEVEL;
+        let is_early = || !self.node.allows(Capability::UnderscoreTopics);
         if name.is_internal() || (name.as_str().starts_with("__") && is_early()) {
             return Err(TopicError::Reserved(name.clone()));
         }

@@ -10,8 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Topics;
 use crate::coordinators::question;
-use pilgrimage_core::queue::{Exits, Extent, Queue, Uncopied};
-use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::queue::{Extent, Queue, Uncopied};
+use pilgrimage_core::types::{
+    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
+};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;
@@ -128,7 +130,7 @@ impl Topics {
         let Ok(groups) = self.coordinators.groups_topic().await else {
             return (Vec::new(), false);
         };
-        let asks_all = Exits::LEVEL <= self.node.store().catalog().level();
+        let asks_all = self.node.allows(Capability::QueueExits);
         let mut requests = Vec::new();
         for at in (0..groups.entry.settings.partitions).map(Partition) {
             if asks_all || matches!(groups.leading(at), Ok(Some(_))) {
@@ -192,7 +194,7 @@ impl Topics {
 
     /// Tells queues how many of a topic's messages they have not seen. A failure only makes their counts inexact.
     pub(crate) async fn report_bounds(&self, name: &TopicName, queues: &[GroupName]) {
-        if self.node.store().catalog().level() < Exits::LEVEL {
+        if !self.node.allows(Capability::QueueExits) {
             return;
         }
         let (Some(topic), Ok(partitions)) =

@@ -4,12 +4,9 @@ use std::future::ready;
 use std::sync::Arc;
 
 use super::Topics;
-use pilgrimage_core::types::{Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{Capability, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
-
-/// The cluster level that has these entries, access keys, deduplication and unlimited deliveries.
-const LEVEL: u32 = 4;
 
 /// A catalog entry that is deleted with its topic or its queue.
 #[derive(Debug, Clone, Copy)]
@@ -46,8 +43,7 @@ impl Topics {
 impl SqsStore<'_> {
     /// Whether the cluster's level allows SQS.
     pub async fn is_available(self) -> bool {
-        LEVEL <= self.0.store().catalog().level()
-            || LEVEL <= Box::pin(self.0.latest_catalog()).await.level()
+        self.0.allows_by_now(Capability::Sqs).await
     }
 
     /// Cluster time.

@@ -9,15 +9,13 @@ use super::batching::{self, Spread};
 use super::{Once, Writer, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
-use pilgrimage_core::types::{Acks, Offset, Partition};
+use pilgrimage_core::types::{Acks, Capability, Offset, Partition};
 use pilgrimage_node::node::Topic;
 use pilgrimage_node::node::rpc::{NotLeader, PartitionKey, ask, bare};
 use pilgrimage_node::partition::{
     AppendError, AppendRequest, Appended, PartitionHandle, lacks_key,
 };
 
-/// The cluster level that has [`AppendIfUnchanged`]. Below it, a write of any key fails the condition.
-const LEVEL: u32 = 5;
 /// The most that is searched for the key, such as the records behind an open transaction.
 const SEARCH_BYTES: usize = 256 * 1024 * 1024;
 
@@ -64,7 +62,7 @@ impl Writer {
         let Some((_, batch, _)) = batching::batches(topic, &records, now, &marking)?.pop() else {
             return Ok(false);
         };
-        let appended = if self.node.store().catalog().level() < LEVEL {
+        let appended = if !self.node.allows(Capability::KeyConditions) {
             let request = AppendRequest {
                 batches: vec![owned(batch)],
                 expected: Some(since),

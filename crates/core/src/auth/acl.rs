@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AuthError, names};
-use crate::types::TopicName;
+use crate::types::{Capability, TopicName};
 
 /// Whether a rule grants or denies. A matching `deny` wins over every grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -93,13 +93,12 @@ impl AclRule {
 }
 
 impl AclRule {
-    /// The lowest cluster level at which every node applies this normalized rule. Below 3, a node may drop the roles
-    /// of a token that no local user could have, and would then miss a deny.
+    /// The lowest cluster level at which every node applies this normalized rule.
     #[doc(hidden)]
     pub fn cluster_level(&self) -> u32 {
         match self.principal.strip_prefix("role:").map(names::role) {
-            _ if self.resource == AclResource::Transaction => crate::transaction::LEVEL,
-            Some(Err(_)) => 3,
+            _ if self.resource == AclResource::Transaction => Capability::KafkaTransactions.level(),
+            Some(Err(_)) => Capability::AnyRoleNames.level(),
             _ => 0,
         }
     }

@@ -32,9 +32,6 @@ pub struct Exits {
 }
 
 impl Exits {
-    /// The cluster level from which they are stored, and which has the requests that report and guard them.
-    pub const LEVEL: u32 = 5;
-
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -18,8 +18,6 @@ pub use coordinator::{
 pub use filter::{Filter, last_tag};
 pub use partition::{OpenTransaction, OpenTransactions};
 
-/// The cluster level from which transactions are accepted.
-pub const LEVEL: u32 = 4;
 /// Most bytes of a transactional id.
 pub const ID_BYTES: usize = 1024;
 /// Most partitions and groups of one transaction.

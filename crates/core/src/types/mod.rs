@@ -3,6 +3,7 @@
 //! Imports nothing of the project; holds no behaviour beyond validation.
 
 mod address_range;
+mod capability;
 mod cleanup;
 pub mod clock;
 mod cluster;
@@ -23,6 +24,7 @@ mod tier;
 mod topic_config;
 
 pub use address_range::{AddressRange, InvalidAddressRange};
+pub use capability::Capability;
 pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
 #[expect(clippy::disallowed_types, reason = "for clients")]
 pub use clock::{Clock, SystemClock};

@@ -8,8 +8,6 @@ use super::Refused;
 use pilgrimage_api::v1::SubscriptionFilter;
 use pilgrimage_core::types::{Code, Secret, Timestamp};
 
-/// The cluster level that stores `filter` and `earlier_signing`. Release 6db1ad5 would ignore both.
-pub const LEVEL: u32 = 3;
 /// Most replaced secrets that sign at once. Each adds a signature to every request.
 const OVERLAPS: usize = 8;
 
@@ -58,17 +56,17 @@ impl Secrets {
         secret: Secret,
         previous_expiry: Option<Timestamp>,
         now: Timestamp,
-        level: u32,
+        may_keep_earlier: bool,
     ) -> Result<(), Refused> {
         let mut earlier = self.replaced(previous_expiry);
         earlier.retain(|(_, expiry)| now < *expiry);
-        let (max, limit) = match level {
-            ..LEVEL => (
+        let (max, limit) = match may_keep_earlier {
+            false => (
                 1,
                 "only one replaced secret can sign until the cluster's upgrade is finalized"
                     .to_owned(),
             ),
-            _ => (
+            true => (
                 OVERLAPS,
                 format!("at most {OVERLAPS} replaced secrets can sign"),
             ),
@@ -97,27 +95,22 @@ impl Secrets {
 mod tests {
     use super::*;
 
-    fn rotate(secrets: &mut Secrets, secret: &str, expiry: i64, now: i64, level: u32) -> bool {
-        let rotated = secrets.rotate(
-            secret.into(),
-            Some(Timestamp(expiry)),
-            Timestamp(now),
-            level,
-        );
+    fn rotate(secrets: &mut Secrets, secret: &str, expiry: i64, now: i64, many: bool) -> bool {
+        let rotated = secrets.rotate(secret.into(), Some(Timestamp(expiry)), Timestamp(now), many);
         rotated.is_ok()
     }
 
     #[test]
     fn each_replaced_secret_keeps_its_own_expiry_and_their_number_is_bounded() {
         let mut secrets = Secrets::new("a".into());
-        assert!(rotate(&mut secrets, "b", 0, 0, LEVEL));
-        assert!(rotate(&mut secrets, "c", 100, 1, LEVEL));
-        assert!(rotate(&mut secrets, "d", 5, 5, LEVEL));
+        assert!(rotate(&mut secrets, "b", 0, 0, true));
+        assert!(rotate(&mut secrets, "c", 100, 1, true));
+        assert!(rotate(&mut secrets, "d", 5, 5, true));
         assert_eq!(
             secrets.replaced(Some(Timestamp(50))),
             [("c".into(), Timestamp(50)), ("a".into(), Timestamp(100))]
         );
-        let more = (0..OVERLAPS).filter(|_| rotate(&mut secrets, "e", 50, 6, LEVEL));
+        let more = (0..OVERLAPS).filter(|_| rotate(&mut secrets, "e", 50, 6, true));
         assert_eq!(more.count(), OVERLAPS - 2);
         secrets.revoke("f".into());
         assert!(secrets.replaced(Some(Timestamp(50))).is_empty());
@@ -126,9 +119,9 @@ mod tests {
     #[test]
     fn before_the_upgrade_is_finalized_overlaps_follow_each_other_in_the_old_format() {
         let mut secrets = Secrets::new("a".into());
-        assert!(rotate(&mut secrets, "b", 0, 0, 2));
-        assert!(!rotate(&mut secrets, "c", 100, 99, 2));
-        assert!(rotate(&mut secrets, "d", 100, 100, 2));
+        assert!(rotate(&mut secrets, "b", 0, 0, false));
+        assert!(!rotate(&mut secrets, "c", 100, 99, false));
+        assert!(rotate(&mut secrets, "d", 100, 100, false));
         assert_eq!(
             serde_json::to_string(&secrets).unwrap(),
             r#"{"url":"","headers":{},"signing":"d","previous_signing":"b"}"#

@@ -19,7 +19,7 @@ use pilgrimage_broker::{
     KafkaTransactions, LedPartition, LocalTopics, TopicError, kafka_group_name,
 };
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_core::types::{Capability, Partition, TopicName};
 use pilgrimage_kafka_wire::messages::OPERATIONS_OMITTED;
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, Frame, RequestHeader};
 use pilgrimage_node::node::Topic;
@@ -99,9 +99,9 @@ impl<'a> Call<'a> {
         &self.features.local
     }
 
-    /// Whether the cluster has reached [`EXTENDED_LEVEL`](crate::EXTENDED_LEVEL).
+    /// Whether the cluster allows [`Capability::ExtendedKafka`].
     pub(super) fn is_extended(&self) -> bool {
-        crate::EXTENDED_LEVEL <= self.topics().level()
+        self.topics().allows(Capability::ExtendedKafka)
     }
 
     /// The right by which the caller deletes records or offsets: `alter` as over HTTP, or `delete` as in Kafka. A deny of

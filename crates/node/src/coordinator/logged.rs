@@ -8,6 +8,7 @@ use pilgrimage_core::group::PendingChange;
 use pilgrimage_core::group::classic::{CommitDetails, apply_details};
 use pilgrimage_core::queue::Exits;
 use pilgrimage_core::record::{Record, RecordRef};
+use pilgrimage_core::types::Capability;
 
 /// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
 #[derive(Debug)]
@@ -98,7 +99,7 @@ impl Fold {
     /// Adds the new totals of each queue to the last of these requests that changed it, so that both are committed
     /// together.
     pub(super) fn add_exits(&mut self, requests: &mut [Vec<(Subject, Logged)>], level: u32) {
-        if level < Exits::LEVEL {
+        if level < Capability::QueueExits.level() {
             return;
         }
         for entries in requests.iter_mut().rev() {

@@ -9,12 +9,10 @@ use super::desk::Desk;
 use super::fold::Held;
 use pilgrimage_core::group::Group;
 use pilgrimage_core::transaction::{IDLE_MS, Phase, Rollback, TransactionalId};
-use pilgrimage_core::types::{Cutoff, Timestamp};
+use pilgrimage_core::types::{Capability, Cutoff, Timestamp};
 
 /// Idle ids that are removed in one step.
 const REMOVED_AT_ONCE: usize = 1000;
-/// The cluster level from which an id stores the unclean elections of its partitions.
-const ELECTIONS_LEVEL: u32 = 5;
 
 pub(super) fn state_of(held: &Held) -> Option<&TransactionalId> {
     match held {
@@ -103,7 +101,7 @@ impl Desk<'_> {
             let record = self.view.partition(topic, partition)?;
             record.unclean_epochs.last().copied()
         };
-        let tracks_elections = ELECTIONS_LEVEL <= self.view.catalog.level();
+        let tracks_elections = self.view.catalog.allows(Capability::UncleanEpochs);
         if tracks_elections {
             state.check_elections(last_unclean);
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::rpc::ask;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::types::Code;
+use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
 
 /// How long a read waits for metadata that another node may have just changed.
@@ -53,6 +53,16 @@ impl From<CatalogError> for AuthError {
 }
 
 impl Node {
+    /// Whether the cluster level, as this node knows it, allows the capability.
+    pub fn allows(&self, capability: Capability) -> bool {
+        self.store.catalog().allows(capability)
+    }
+
+    /// As [`allows`](Self::allows), but sees an upgrade that another node finalized a moment ago.
+    pub async fn allows_by_now(&self, capability: Capability) -> bool {
+        self.allows(capability) || Box::pin(self.latest_catalog()).await.allows(capability)
+    }
+
     /// The catalog with everything that any node has acknowledged; without a quorum, as this node knows it.
     pub async fn latest_catalog(&self) -> Arc<Catalog> {
         self.confirm_within(CATCH_UP_TIMEOUT).await;

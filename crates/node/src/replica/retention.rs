@@ -6,10 +6,7 @@ use std::sync::Arc;
 
 use super::Replicas;
 use crate::node::rpc::PartitionKey;
-use pilgrimage_core::types::{Offset, Partition, TopicId};
-
-/// The cluster level from which append times may fall (C7).
-const FALLING_TIMES_LEVEL: u32 = 4;
+use pilgrimage_core::types::{Capability, Offset, Partition, TopicId};
 
 /// From where on queues need the records of partitions.
 pub type Needed = BTreeMap<(TopicId, Partition), Offset>;
@@ -41,7 +38,7 @@ pub(super) async fn run(replicas: Arc<Replicas>) {
             _ = every.tick() => {}
         }
         let (cutoff, catalog) = (local.clock().cutoff(), local.store().catalog());
-        let times_may_fall = FALLING_TIMES_LEVEL <= catalog.level() && cutoff.is_some();
+        let times_may_fall = catalog.allows(Capability::FallingTimes) && cutoff.is_some();
         for topic in local.topics().values() {
             // A tiered topic commits its start before it deletes (PROTOCOL O3).
             let is_tiered = catalog.tier_of(topic.entry.id).tiered;

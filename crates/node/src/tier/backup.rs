@@ -19,9 +19,9 @@ use crate::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
 use crate::replica::segment_ms;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Pointer;
-use pilgrimage_core::types::{Code, FetchPosition, LeaderEpoch, Offset, Partition};
+use pilgrimage_core::types::{Capability, Code, FetchPosition, LeaderEpoch, Offset, Partition};
 use pilgrimage_metadata::TopicEntry;
-use pilgrimage_metadata::tier::{CLAIM, LEVEL, pointer_entry};
+use pilgrimage_metadata::tier::{CLAIM, pointer_entry};
 use pilgrimage_storage::{Horizon, KeySource, ReadError};
 use pilgrimage_tier::restore_points::Name;
 use pilgrimage_tier::upload::{Chunk, Job, MAX_OBJECT_BYTES, Mode, Shape, Source};
@@ -199,7 +199,7 @@ impl Tiering {
 
     /// Cuts the logs, and starts to stream them.
     pub async fn backup(self: &Arc<Self>) -> Result<Backup, ObjectStoreError> {
-        if self.node.store().catalog().level() < LEVEL {
+        if !self.node.allows(Capability::ObjectStorage) {
             let why = "a backup of a running cluster needs cluster level 3: upgrade all nodes and run `pilgrimage cluster finalize`";
             return Err(ObjectStoreError::new(Code::Conflict, why));
         }

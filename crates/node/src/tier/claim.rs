@@ -15,8 +15,8 @@ use crate::node::rpc::ask;
 use crate::node::{CatalogError, OpenError, blocking};
 use pilgrimage_cluster::{Probe, reachable};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::InvalidSettings;
-use pilgrimage_metadata::tier::{CLAIM, LEVEL, STATUS, entry};
+use pilgrimage_core::types::{Capability, InvalidSettings};
+use pilgrimage_metadata::tier::{CLAIM, STATUS, entry};
 use pilgrimage_metadata::{Catalog, CatalogEntry, View};
 use pilgrimage_tier::claim::{self, Claim};
 use pilgrimage_tier::restore_points::{self, Name};
@@ -213,7 +213,7 @@ impl Tiering {
     pub(super) async fn claim(&self) -> Result<(), StoreError> {
         let claimed = self.try_claim().await;
         if let Err(error @ StoreError::Interrupted(_)) = &claimed
-            && LEVEL <= self.node.store().catalog().level()
+            && self.node.allows(Capability::ObjectStorage)
         {
             self.record(None, Some(error.clone())).await;
         }
@@ -228,7 +228,7 @@ impl Tiering {
             StoreError::Interrupted(format!("the object store is not in use yet: {why}"))
         };
         let view = node.view();
-        if view.catalog.level() < LEVEL {
+        if !view.catalog.allows(Capability::ObjectStorage) {
             return Err(waits(
                 "upgrade all nodes and run `pilgrimage cluster finalize`".into(),
             ));

@@ -71,8 +71,8 @@ pub trait Entries: Sync {
     fn value(&self, key: &str) -> Option<&str>;
     /// The entries whose keys start with `prefix`.
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_>;
-    /// The cluster level. Below 3, release 6db1ad5 may read the entries.
-    fn level(&self) -> u32;
+    /// False while the cluster level lets release 6db1ad5 read the entries.
+    fn allows_extended_schemas(&self) -> bool;
 }
 
 /// The registry at one moment.

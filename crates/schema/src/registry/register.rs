@@ -187,7 +187,7 @@ impl Registry<'_> {
                 )));
             }
         }
-        if self.0.level() < 3 && candidate.compiled.needs_level_3() {
+        if !self.0.allows_extended_schemas() && candidate.compiled.needs_level_3() {
             let message = "Older nodes cannot read this schema. It needs cluster level 3: run `pilgrimage cluster finalize`";
             return Err(not_permitted(message.into()));
         }
@@ -292,7 +292,7 @@ impl Registry<'_> {
         }
         // Under a GUID that was in use before, or that older nodes may use, records can have a length.
         if matches!(&candidate.compiled, Compiled::Avro(schema) if schema.is_bytes())
-            && 3 <= self.0.level()
+            && self.0.allows_extended_schemas()
             && self.tails(key!("guid", candidate.guid)).next().is_none()
         {
             edit.put(key!("bare", candidate.guid), "");

@@ -7,14 +7,8 @@ use crate::enforcement::{Checked, refusal};
 use crate::queues::dead_letters::{CUT, FIRST, is_letter_of, is_ours_or_due};
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
-use pilgrimage_core::types::{Code, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
 use pilgrimage_node::node::{Topic, TopicError};
-
-/// The cluster level from which a log may hold any headers.
-const ANY_HEADERS_LEVEL: u32 = 4;
-/// The cluster level from which every node's compaction keeps an original beside its copy. Below it, the copy must
-/// replace the original for all consumers.
-const KEEPS_ORIGINAL_LEVEL: u32 = 5;
 
 /// A letter that is being redriven. Clients can write letters too, so what it says of its origin may be wrong.
 pub(super) struct Letter {
@@ -176,12 +170,11 @@ impl Redrive<'_> {
         replaces: Vec<Offset>,
     ) -> Result<Checked, GroupError> {
         let topic = &letter.source.entry;
-        let level = self.queues.node.store().catalog().level();
-        let replaces = replaces
-            .into_iter()
-            .filter(|_| level < KEEPS_ORIGINAL_LEVEL);
+        let node = &self.queues.node;
+        let keeps_original = node.allows(Capability::KeptOriginals);
+        let replaces = replaces.into_iter().filter(|_| !keeps_original);
         let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
-        if level < ANY_HEADERS_LEVEL && copy.check(u32::MAX).is_err() {
+        if !node.allows(Capability::AnyHeaders) && copy.check(u32::MAX).is_err() {
             return Err(
                 letter.stays("its headers need cluster level 4; run `pilgrimage cluster finalize`")
             );

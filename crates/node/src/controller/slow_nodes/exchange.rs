@@ -13,13 +13,13 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use super::{INTERVAL, LEVEL, is_recent, millis, slow_flush_ms};
+use super::{INTERVAL, is_recent, millis, slow_flush_ms};
 use crate::controller::Controller;
 use crate::controller::peer_probe::{FEW, neighbours};
 use crate::node::Node;
 use crate::node::rpc::ask;
 use pilgrimage_core::replication::slow::{Delays, HUNG_MS, Window};
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 
 /// A peer that takes longer is unreachable, not slow.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -182,7 +182,7 @@ impl Peers {
     /// The peers that get a request now. The controller exchanges delays with every node.
     fn due(&mut self, local: &Node) -> Vec<NodeId> {
         let (view, controller) = (local.view(), *local.store().leader().borrow());
-        if view.catalog.level() < LEVEL {
+        if !view.catalog.allows(Capability::SlowNodes) {
             return Vec::new();
         }
         if self.near.0 != view.applied {

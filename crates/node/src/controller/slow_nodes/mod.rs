@@ -24,8 +24,6 @@ use pilgrimage_core::replication::slow::{Cause, Delays, HUNG_MS};
 use pilgrimage_core::telemetry::NODE_SLOW;
 use pilgrimage_core::types::NodeId;
 
-/// The cluster level from which nodes exchange their delays and apply holds.
-const LEVEL: u32 = 5;
 /// How often a node measures and sends its delays.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// For how long delays count, and for how long a node keeps measuring after a write or a peer's request.

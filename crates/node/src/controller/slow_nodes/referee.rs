@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{INTERVAL, LEVEL, millis};
+use super::{INTERVAL, millis};
 use crate::controller::Controller;
 use crate::controller::control_loop::begin;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::node::{Node, is_active};
 use pilgrimage_core::replication::slow::{self, Cause, Delays, HUNG_MS, Holds, Recovery, Slowness};
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_metadata::{CatalogEdit, View};
 
 /// How long a slow leader may take to hand over, before the hold is proposed without it.
@@ -74,7 +74,7 @@ impl Referee {
         let local = controller.node.clone();
         let (holds, delays) = (view.catalog.holds(), controller.slow_nodes.delays());
         self.held = holds.nodes();
-        if view.catalog.level() < LEVEL || holds.is_empty() && delays.len() < 2 {
+        if !view.catalog.allows(Capability::SlowNodes) || holds.is_empty() && delays.len() < 2 {
             return;
         }
         let verdicts = self.verdicts(&local, view, &delays);

@@ -19,11 +19,9 @@ use super::client::{AskError, Peering, REQUEST_TIMEOUT};
 use super::frames::{Messages, StreamError, body, frame};
 use super::{Append, Ask};
 use pilgrimage_cluster::Lane;
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 
 pub const APPEND_STREAM: &str = "/partition/append-stream";
-/// The cluster level from which every node serves the stream.
-const LEVEL: u32 = 3;
 /// Most bytes of an append on the stream. A larger one is a request of its own.
 const APPEND_BYTES: usize = 64 * 1024;
 /// Most appends or responses in a frame.
@@ -60,7 +58,7 @@ pub(super) struct AppendStreams(ArcSwap<BTreeMap<NodeId, mpsc::Sender<Queued>>>)
 impl Peering {
     pub(super) fn suits_stream(&self, batches: &[Bytes]) -> bool {
         batches.iter().map(Bytes::len).sum::<usize>() <= APPEND_BYTES
-            && LEVEL <= self.view.borrow().catalog.level()
+            && self.view.borrow().catalog.allows(Capability::AppendStream)
     }
 
     pub(super) async fn append_on_stream(

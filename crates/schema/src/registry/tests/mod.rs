@@ -38,8 +38,8 @@ impl Entries for Store {
         }
     }
 
-    fn level(&self) -> u32 {
-        self.1.0
+    fn allows_extended_schemas(&self) -> bool {
+        3 <= self.1.0
     }
 }
 

@@ -1,0 +1,50 @@
+//! What each cluster level allows (PROTOCOL 2.21).
+
+macro_rules! capabilities {
+    ($($level:literal $name:ident $doc:literal)*) => {
+        /// A stored format or peer message that nodes may use only once the cluster has reached its level.
+        #[derive(Debug, Clone, Copy)]
+        pub enum Capability { $(#[doc = $doc] $name),* }
+
+        impl Capability {
+            /// The lowest cluster level that allows it.
+            pub const fn level(self) -> u32 {
+                match self { $(Self::$name => $level),* }
+            }
+        }
+    };
+}
+
+capabilities! {
+    3 AnyRoleNames      "ACLs for roles that no local user could have. An older node may drop them and miss a deny."
+    3 AppendStream      "The stream of forwarded appends."
+    3 ExtendedSchemas   "Schemas that release 6db1ad5 cannot read, and Avro `bytes` without a length."
+    3 Kafka             "The roster of Kafka brokers, and Kafka members and the metadata of offsets in groups."
+    3 ObjectStorage     "The catalog entries of the object store, and backups of a running cluster."
+    3 Schedules         "Stored schedules."
+    3 Scram             "API keys that work with SCRAM. An older node would reject them."
+    3 SingleMessages    "The requests and the stored state of single queue messages."
+    3 SingleSignOn      "Sessions of OIDC identities, and their logouts."
+    3 UnderscoreTopics  "Ordinary topics that start with `__`. An older node takes them for internal ones."
+    3 WebhookSecrets    "`filter` and `earlier_signing` in a subscription's secrets. An older node would ignore both."
+
+    4 AnyHeaders        "Records with any headers in a log."
+    4 CommitDetails     "Separate records for the details of Kafka commits."
+    4 ConsumerHealth    "The request for another node's health reports."
+    4 DroppedRoles      "Sessions that leave roles out."
+    4 ExpiringTopics    "The request for the topics that lose records when a hold of cluster time ends."
+    4 ExtendedKafka     "Leader epochs, negative commits, stored configs and records beyond the limits of HTTP."
+    4 FallingTimes      "Append times that fall after a clock was ahead (C7)."
+    4 KafkaTransactions "Kafka transactions, and ACLs for their ids."
+    4 LatestPerKey      "`latest_per_key` with its requests, and a subscription's `give_up_after`."
+    4 NamedListeners    "Named Kafka listeners. An older node would drop them from the roster."
+    4 Sqs               "The catalog entries of SQS, access keys, deduplication and unlimited deliveries."
+
+    5 KeptOriginals     "Compaction keeps an original beside its redriven copy, and queues ask if a copy is redundant."
+    5 KeyConditions     "`AppendIfUnchanged`. Without it, a write of any key fails the condition."
+    5 QueueExits        "Stored counts of exits, and the requests that report and guard them."
+    5 QueueRetention    "The request for how much longer retention spares a queue's unfinished messages."
+    5 SaltedKeys        "Salted key hashes for `latest_per_key`."
+    5 SlowNodes         "Nodes exchange their delays and apply holds."
+    5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
+}
