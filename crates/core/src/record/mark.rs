@@ -185,13 +185,6 @@ pub fn is_marked(batch: &[u8]) -> bool {
     })
 }
 
-/// Whether a batch's bytes are of a producer that counts what it sends.
-pub fn has_sequence(batch: &[u8]) -> bool {
-    batch
-        .get(104..112)
-        .is_some_and(|id| id.iter().any(|byte| *byte != 0))
-}
-
 impl Header {
     /// Whether the batch has a [`Mark`].
     pub fn is_marked(&self) -> bool {

@@ -36,7 +36,6 @@ pub use gaps::count_records;
 pub use gaps::with_records;
 pub use header::{Codec, HEADER_LEN, Header, HeaderError, MAGIC, flags};
 pub use json::check_json;
-pub use mark::has_sequence;
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};

@@ -156,8 +156,6 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/metadata/src/raft/log.rs", 2),
     // A snapshot that is being written: of those that are made here and those that come, one at a time.
     ("crates/metadata/src/raft/snapshot.rs", 1),
-    // Appends that wait for the next message to their leader: each request adds its own, whoever sends takes all.
-    ("crates/node/src/node/rpc/append_batcher.rs", 1),
     // A leader's last append: its writer replaces it while followers and readers take it.
     ("crates/node/src/partition/recent.rs", 1),
     // The redriven copies at the end of a log: any reader that has searched for them caches the result.

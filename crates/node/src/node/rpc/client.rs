@@ -10,7 +10,6 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Ask;
-use super::append_batcher::Gathered;
 use super::append_stream::AppendStreams;
 use pilgrimage_cluster::{Peer, PeerError, Peers, body_of, decode};
 use pilgrimage_core::tasks::Tasks;
@@ -51,7 +50,6 @@ pub struct Peering {
     pub view: watch::Receiver<Arc<View>>,
     /// Where nodes were last heard to be; they may have moved since they registered.
     pub(crate) heard: Arc<ArcSwap<BTreeMap<NodeId, String>>>,
-    pub(super) gathered: Arc<Gathered>,
     pub(super) streams: Arc<AppendStreams>,
     pub(crate) tasks: Tasks,
 }
@@ -65,7 +63,6 @@ impl Peering {
             peers,
             view,
             heard: Arc::default(),
-            gathered: Arc::default(),
             streams: Arc::default(),
             tasks,
         }

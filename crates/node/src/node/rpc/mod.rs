@@ -3,7 +3,6 @@
 //! A message is a JSON part, followed by raw batches if it carries records.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-mod append_batcher;
 mod append_stream;
 mod client;
 mod frames;
@@ -125,13 +124,13 @@ impl Ask for Append {
         match peering.suits_stream(bytes) {
             true => peering.append_on_stream(node, self, bytes).await.map(bare),
             // Boxed, so that the future of a small append is small.
-            false => Box::pin(peering.append(node, self, bytes)).await,
+            false => Box::pin(peering.ask(node, self, bytes)).await,
         }
     }
 }
 
 /// Appends of several requests with `acks=all`, each with the lengths of its batches; all the batches follow. Each
-/// is appended or refused by itself.
+/// is appended or refused by itself. Only older binaries send it, below cluster level 3.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Appends {
     pub key: PartitionKey,
