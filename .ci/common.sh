@@ -58,8 +58,8 @@ run_tests() {
     filter+=" - test(/(^|::)$name\$/)"
   done < <(ignored_tests)
   if ((EUID != 0)) && ! unshare --user --map-root-user --mount true 2>/dev/null; then
-    echo "SKIP disk_full::* (needs root where unprivileged user namespaces are forbidden)"
-    filter+=' - (binary(it) & test(/^disk_full::/))'
+    echo "SKIP storage::disk_full::* (needs root where unprivileged user namespaces are forbidden)"
+    filter+=' - (binary(it) & test(/^storage::disk_full::/))'
   fi
   cargo nextest run --workspace --locked --run-ignored all -E "$filter" "$@" 9>&-
 }

@@ -7,8 +7,8 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::shell::{Ran, command};
 use crate::support::Node;
+use crate::support::shell::{Ran, command};
 
 const ADMIN_PASSWORD: &str = "correct horse ";
 const ADA_PASSWORD: &str = "battery staple";
@@ -94,7 +94,7 @@ async fn secured_with_tls(dir: &Path, options: &str) -> Node {
 
 /// The image's health check, for this node's port.
 fn health_check(node: &Node) -> String {
-    let docker = include_str!("../../Dockerfile");
+    let docker = include_str!("../../../Dockerfile");
     let line = docker
         .lines()
         .find_map(|line| line.strip_prefix("    CMD "));

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::shell::{Ran, Shell};
+use crate::support::shell::{Ran, Shell};
 use crate::support::wait_for;
 
 fn autoscaler(shell: &Shell, arguments: &str) -> Ran {

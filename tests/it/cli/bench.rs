@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, run};
+use crate::support::shell::{Shell, run};
 
 #[tokio::test]
 async fn every_benchmark_verifies_what_it_measured() {

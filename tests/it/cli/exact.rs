@@ -4,7 +4,7 @@ use pilgrimage::client::ProduceOptions;
 use pilgrimage::record::{BatchBuilder, Codec, Format, Record};
 use pilgrimage::types::{Clock, Partition, SystemClock};
 
-use crate::shell::{Ran, Shell};
+use crate::support::shell::{Ran, Shell};
 
 /// JSON values that a rendered record does not show exactly, and some that it does.
 const JSON_VALUES: [&str; 7] = [

@@ -1,6 +1,6 @@
 //! The command line takes files as people save them and options as people type them.
 
-use crate::shell::{Ran, Shell};
+use crate::support::shell::{Ran, Shell};
 
 const RECORDS: &str = "{\"id\":\"1\",\"city\":\"Zürich\"}\n{\"id\":\"2\",\"city\":\"Łódź 🦀\"}";
 

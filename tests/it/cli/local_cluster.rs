@@ -13,7 +13,7 @@ use pilgrimage::types::TopicName;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::shell::{Shell, run};
+use crate::support::shell::{Shell, run};
 use crate::support::{self, Node, wait_until};
 
 const IDS: [&str; 3] = ["broker1", "broker2", "broker3"];

@@ -1,12 +1,24 @@
 //! What people type, and what they get: output, exit code, and what is left behind.
 
+mod auth;
+mod autoscaler;
+mod bench;
+mod exact;
+mod guides;
+mod input;
+mod local_cluster;
+pub mod schemas;
+mod sharing;
+mod streams;
+pub mod subscriptions;
+
 use std::process::Stdio;
 
 use pilgrimage::api::v1::StartBroker;
 use pilgrimage::types::Code;
 use serde_json::Value;
 
-use crate::shell::{Shell, command, run};
+use crate::support::shell::{Shell, command, run};
 use crate::support::{self, Node};
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 use pilgrimage::api::v1::{RegistryError, SchemaDefinition, SchemaType};
 use serde_json::{Value, json};
 
-use crate::shell::{Ran, Shell};
 use crate::support::Node;
+use crate::support::shell::{Ran, Shell};
 
 /// An Avro record with an id and these further fields.
 pub(crate) fn order(fields: &str) -> String {

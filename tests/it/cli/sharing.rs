@@ -8,7 +8,7 @@ use pilgrimage::api::v1::{AcquireRequest, Message};
 use pilgrimage::client::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::shell::{Shell, command};
+use crate::support::shell::{Shell, command};
 use crate::support::wait_until;
 
 #[tokio::test(flavor = "multi_thread")]

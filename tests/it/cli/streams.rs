@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
-use crate::shell::{Shell, command};
+use crate::support::shell::{Shell, command};
 use crate::support::wait_until;
 
 #[tokio::test]

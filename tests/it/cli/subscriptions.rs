@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::push::receiver::{self, Receiver, Request};
-use crate::shell::{Ran, Shell};
+use crate::support::receiver::{self, Receiver, Request};
+use crate::support::shell::{Ran, Shell};
 use crate::support::wait_until;
 
 /// A receiver whose status a test can change.

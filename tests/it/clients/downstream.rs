@@ -8,15 +8,15 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::shell::{self, Ran};
 use crate::support::Node;
+use crate::support::shell::{self, Ran};
 
 // As modules, the programs are type-checked, linted and formatted with the workspace.
 #[expect(dead_code)]
-#[path = "../downstream/https_client/src/main.rs"]
+#[path = "../../downstream/https_client/src/main.rs"]
 mod https_client;
 #[expect(dead_code)]
-#[path = "../downstream/own_reqwest/src/main.rs"]
+#[path = "../../downstream/own_reqwest/src/main.rs"]
 mod own_reqwest;
 
 #[test]

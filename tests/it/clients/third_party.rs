@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use crate::support::{BINARY, Node, wait_for};
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use pilgrimage::api::v1::{
 use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{GroupName, Partition, TopicName, TopicPatch};
 
-use crate::console_cluster::Nodes;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, wait_for, wait_until};
 
 pub(crate) fn curl(arguments: &[&str]) -> String {

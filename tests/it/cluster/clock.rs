@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::nodes::{Cluster, NAMES, NODES, Seat, loopback};
 use super::run::{Run, rounds};
-use crate::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
+use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
 use crate::support::wait_until;
 
 /// On loopback, each with a clock that its file sets.

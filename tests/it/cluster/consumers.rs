@@ -13,7 +13,7 @@ use super::clock;
 use super::network::{self, CUTS};
 use super::nodes::Cluster;
 use super::run::rounds;
-use crate::consumers::{Pipeline, fill, topics};
+use crate::consumers::pipeline::{Pipeline, fill, topics};
 use crate::support::{Node, wait_until};
 
 async fn pipeline(cluster: &Cluster) -> Pipeline {

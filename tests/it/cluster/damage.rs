@@ -13,7 +13,7 @@ use super::PARTITIONS;
 use super::history::Dice;
 use super::nodes::{Cluster, NODES, loopback};
 use super::run::{Run, rounds};
-use crate::crash::read_all;
+use crate::storage::crash::read_all;
 use crate::support::wait_until;
 
 /// Nodes that read everything again all the time.

@@ -5,8 +5,8 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
 use pilgrimage::types::{Acks, Code, Offset, ReadReplica, TopicName};
 use rustix::process::Signal;
 
-use crate::any_node::curl;
-use crate::console_cluster::Nodes;
+use crate::cluster::any_node::curl;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, wait_for, wait_until};
 
 fn orders() -> TopicName {

@@ -7,8 +7,8 @@ use super::apart::{apart, done};
 use super::network::{TOOLS, cluster, cluster_with, host, others, whole};
 use super::nodes::{NAMES, NODES, PEERS, Seat};
 use super::run::{Run, rounds};
+use crate::support::trio::replicated;
 use crate::support::wait_until;
-use crate::trio::replicated;
 
 /// Drops the packets of other nodes that match `rule`.
 fn drop_at(node: usize, rule: &str) {

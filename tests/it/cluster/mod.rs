@@ -7,6 +7,7 @@
 //! Afterwards the copies of every partition must be the same, byte for byte, and hold what was
 //! promised.
 
+pub mod any_node;
 mod apart;
 mod clock;
 mod consumers;
@@ -14,6 +15,7 @@ mod copies;
 mod damage;
 mod delay;
 mod disk;
+mod followers;
 mod half_reachable;
 mod history;
 mod kill;
@@ -41,8 +43,8 @@ use std::process::Stdio;
 use pilgrimage::client::{ProduceOptions, Publish};
 use pilgrimage::types::{Partition, TopicName, TopicPatch};
 
-pub(crate) use crate::crash::PARTITIONS;
-use crate::crash::read_all;
+pub(crate) use crate::storage::crash::PARTITIONS;
+use crate::storage::crash::read_all;
 use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
 use nodes::Cluster;

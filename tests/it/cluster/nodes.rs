@@ -14,7 +14,7 @@ use rustix::process::Signal;
 
 use super::PARTITIONS;
 use super::load::REQUEST;
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
 use crate::support::{BINARY, Node, wait_for, wait_until};
 
 pub(super) const NAMES: [&str; 3] = ["one", "two", "three"];

@@ -7,8 +7,8 @@ use serde_json::json;
 use super::network::others;
 use super::nodes::{Cluster, loopback};
 use super::strict::{Producers, Sent};
+use crate::support::trio::replicated;
 use crate::support::wait_until;
-use crate::trio::replicated;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_task_panics_exits_with_an_error_and_the_others_take_over() {

@@ -8,11 +8,11 @@ use super::nodes::{Cluster, NAMES, NODES};
 use super::run::rounds;
 use super::strict::{Producers, Sent};
 use super::strict_consumers::{Consumers, QUIET, RESULTS};
-use crate::auth::caller::Caller;
-use crate::console_cluster::Nodes;
-use crate::crash::read_all;
+use crate::console::cluster::Nodes;
+use crate::storage::crash::read_all;
+use crate::support::caller::Caller;
+use crate::support::trio::replicated;
 use crate::support::wait_until;
-use crate::trio::replicated;
 
 fn topic() -> TopicName {
     "kept".parse().unwrap()

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::PARTITIONS;
 use super::nodes::{Cluster, NODES};
-use crate::auth::caller::Caller;
-use crate::crash::read_all;
+use crate::storage::crash::read_all;
+use crate::support::caller::Caller;
+use crate::support::trio::replicated;
 use crate::support::{Node, command, wait_until};
-use crate::trio::replicated;
 
 fn copy(from: &Path, to: &Path) {
     assert!(

@@ -118,7 +118,10 @@ impl Run {
             log.insert(partition, values);
         }
         for reader in self.cluster.clients() {
-            assert_eq!(crate::crash::read_all(reader, &self.topic).await, log);
+            assert_eq!(
+                crate::storage::crash::read_all(reader, &self.topic).await,
+                log
+            );
         }
         let mut broken = broken_promises(&history, &log);
         let count = broken.len();

@@ -16,10 +16,10 @@ use super::network::others;
 use super::nodes::{Cluster, NAMES, NODES, Seat, loopback};
 use super::run::Run;
 use super::strict::{Producers, Sent};
-use crate::auth::caller::Caller;
-use crate::kafka_wire::client::Connection;
+use crate::support::caller::Caller;
+use crate::support::kafka::Connection;
+use crate::support::trio::replicated;
 use crate::support::{Node, wait_until};
-use crate::trio::replicated;
 
 const SLOW_FLUSH: &str = "delay_exit=300000";
 const HUNG_FLUSH: &str = "delay_exit=600s";

@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
 use crate::support::wait_until;
 
 /// The topic that all transactions write to.

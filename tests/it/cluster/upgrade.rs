@@ -8,8 +8,8 @@ use serde_json::json;
 use super::network::others;
 use super::nodes::{Cluster, NAMES, NODES, loopback};
 use super::strict::{Producers, Sent};
+use crate::support::trio::replicated;
 use crate::support::{BINARY, command, wait_until};
-use crate::trio::replicated;
 
 /// The level of this version.
 const LEVEL: u32 = 5;

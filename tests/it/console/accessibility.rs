@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::auth::server::ADMIN_PASSWORD;
-use crate::console_team::{PAGES, Site};
-use crate::webdriver::{Browser, tools};
+use crate::console::team::{PAGES, Site};
+use crate::support::server::ADMIN_PASSWORD;
+use crate::support::webdriver::{Browser, tools};
 
 const VIOLATIONS: &str = "return axe.run({ resultTypes: ['violations'] }).then(({ violations }) =>
     violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`)))";

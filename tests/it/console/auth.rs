@@ -4,9 +4,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::console_cluster::shows;
+use crate::console::cluster::shows;
+use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_until};
-use crate::webdriver::Browser;
 
 const ADMIN_PASSWORD: &str = "admin's password";
 const ADA_PASSWORD: &str = "ada's password";

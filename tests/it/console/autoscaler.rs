@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::console_cluster::{says, shows};
-use crate::console_data::charts_have_lines;
-use crate::shell::Shell;
-use crate::webdriver::Browser;
+use crate::console::cluster::{says, shows};
+use crate::console::data::charts_have_lines;
+use crate::support::shell::Shell;
+use crate::support::webdriver::Browser;
 
 /// Replaces the text of a field in the open dialog.
 pub(crate) async fn fill(browser: &Browser, name: &str, text: &str) {

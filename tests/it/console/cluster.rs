@@ -4,10 +4,10 @@ use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::console::data::tiles;
 use crate::console::produce;
-use crate::console_data::tiles;
+use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_until};
-use crate::webdriver::Browser;
 
 /// Nodes that form one cluster; the first began it.
 pub(crate) struct Nodes {

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::compaction::Api;
-use crate::console_cluster::says;
+use crate::console::cluster::says;
+use crate::storage::compaction::Api;
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// It has everything that is special in a URL or in markup.
 const KEY: &str = "a/b?c#d&e+%2F <img src=x onerror=alert(1)> é";

@@ -5,11 +5,11 @@ use axum::extract::Request;
 use axum::response::Response;
 use serde_json::{Value, json};
 
+use crate::console::cluster::{says, shows};
 use crate::console::{produce, put};
-use crate::console_cluster::{says, shows};
+use crate::support::trio::{Cluster, NAMES};
+use crate::support::webdriver::Browser;
 use crate::support::{Node, http, wait_until};
-use crate::trio::{Cluster, NAMES};
-use crate::webdriver::Browser;
 
 async fn get(node: &Node, path: &str) -> Value {
     let response = http().get(node.url() + path).send().await.unwrap();

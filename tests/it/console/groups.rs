@@ -3,12 +3,12 @@
 use pilgrimage::types::GroupName;
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
+use crate::console::cluster::{nameless, says, shows};
 use crate::console::{produce, put, records};
-use crate::console_cluster::{nameless, says, shows};
-use crate::consumer_health::wait_for_health;
+use crate::consumers::health::wait_for_health;
+use crate::support::caller::Caller;
+use crate::support::webdriver::Browser;
 use crate::support::{Node, wait_until};
-use crate::webdriver::Browser;
 
 /// Runs something wherever it is taken for markup.
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";

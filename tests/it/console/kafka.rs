@@ -5,13 +5,13 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
-use crate::console_cluster::says;
-use crate::kafka_clients::LISTENER;
-use crate::kafka_wire::transactional::Transactional;
-use crate::shell::Shell;
+use crate::console::cluster::says;
+use crate::kafka::clients::LISTENER;
+use crate::support::caller::Caller;
+use crate::support::kafka_transactional::Transactional;
+use crate::support::shell::Shell;
+use crate::support::webdriver::Browser;
 use crate::support::{Node, http, wait_for};
-use crate::webdriver::Browser;
 
 /// An `ApiVersions` request of version 0 without a client id, after its length.
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
+use crate::console::cluster::shows;
 use crate::console::{produce, put};
-use crate::console_cluster::shows;
+use crate::support::caller::Caller;
+use crate::support::webdriver::Browser;
 use crate::support::{Node, wait_until};
-use crate::webdriver::Browser;
 
 async fn starts_with(browser: &Browser, selector: &str, text: &str) {
     let script = format!(

@@ -1,9 +1,26 @@
 //! The console, as people use it: Chromium on one side, the binary on the other.
 
+mod accessibility;
+mod auth;
+mod autoscaler;
+pub mod cluster;
+mod compaction;
+mod data;
+mod groups;
+mod kafka;
+mod lists;
+mod object_store;
+mod proxy;
+mod republish;
+mod schemas;
+mod sign_on;
+mod subscriptions;
+mod team;
+
 use serde_json::{Value, json};
 
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// Markup that runs something, wherever it is taken for markup.
 const PAYLOADS: [&str; 20] = [

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::compaction::Api;
-use crate::console_cluster::says;
+use crate::console::cluster::says;
+use crate::storage::compaction::Api;
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// Keeps the bodies of the page's `PATCH` requests in `window.patches`.
 const RECORD_PATCHES: &str = "window.patches = []; const send = window.fetch;

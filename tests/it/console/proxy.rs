@@ -5,14 +5,14 @@ use std::fs::File;
 use axum::extract::Request;
 use serde_json::json;
 
-use crate::auth::caller::Caller;
-use crate::auth::server::{ADMIN_PASSWORD, start_command};
+use crate::console::auth::log_in;
+use crate::console::cluster::says;
+use crate::console::data::forward;
 use crate::console::{produce, put};
-use crate::console_auth::log_in;
-use crate::console_cluster::says;
-use crate::console_data::forward;
+use crate::support::caller::Caller;
+use crate::support::server::{ADMIN_PASSWORD, start_command};
+use crate::support::webdriver::Browser;
 use crate::support::{Node, wait_until};
-use crate::webdriver::Browser;
 
 /// Opens the console through a proxy that sets a header, runs `visit`, and waits until the node has logged `warning`.
 async fn behind_proxy(

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::auth::caller::{Caller, Reply};
 use crate::console::put;
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::caller::{Caller, Reply};
+use crate::support::webdriver::Browser;
 
 /// Records that a careless copy would change.
 const RECORDS: [&str; 7] = [

@@ -3,10 +3,10 @@
 use pilgrimage::api::v1::{CompatibilityLevel, SchemaDefinition, SchemaType};
 use serde_json::json;
 
-use crate::cli_schemas::{OPTIONAL_NOTE, REQUIRED_NOTE, order};
+use crate::cli::schemas::{OPTIONAL_NOTE, REQUIRED_NOTE, order};
 use crate::console::{put, records};
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// It has everything that is special in a URL or in markup.
 const SUBJECT: &str = "a/b?c#d%2F <img src=x onerror=alert(1)> é";

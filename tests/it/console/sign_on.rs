@@ -6,16 +6,16 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use axum::extract::Request;
 use serde_json::json;
 
-use crate::auth::caller::Caller;
-use crate::auth::server::{Server, start_node};
-use crate::console_cluster::{says, shows};
-use crate::console_data::forward;
+use crate::console::cluster::{says, shows};
+use crate::console::data::forward;
+use crate::support::caller::Caller;
+use crate::support::server::{Server, start_node};
 use crate::support::wait_until;
-use crate::webdriver::{Browser, tools};
+use crate::support::webdriver::{Browser, tools};
 
 const SCRIPT: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../tests/it/console_tools/provider.mjs"
+    "/../tests/it/support/console_tools/provider.mjs"
 );
 const FAILURE: &str = ".login [role=alert] p";
 

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::cli_subscriptions::Endpoint;
+use crate::cli::subscriptions::Endpoint;
+use crate::console::autoscaler::fill;
+use crate::console::cluster::{says, shows};
 use crate::console::produce;
-use crate::console_autoscaler::fill;
-use crate::console_cluster::{says, shows};
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// Runs a script wherever it is taken for markup.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";

@@ -3,12 +3,12 @@
 
 use serde_json::{Value, json};
 
-use crate::auth::server::{ADMIN_PASSWORD, Server};
-use crate::cli_subscriptions::Endpoint;
-use crate::console_auth::log_in;
-use crate::console_cluster::{says, shows};
+use crate::cli::subscriptions::Endpoint;
+use crate::console::auth::log_in;
+use crate::console::cluster::{says, shows};
+use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::wait_until;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 const VERA_PASSWORD: &str = "vera's password";
 

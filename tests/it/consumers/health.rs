@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::auth::caller::Caller;
-use crate::auth::server::Server;
-use crate::cli_subscriptions::Endpoint;
+use crate::cli::subscriptions::Endpoint;
+use crate::support::caller::Caller;
+use crate::support::server::Server;
+use crate::support::trio::Cluster;
 use crate::support::wait_until;
-use crate::trio::Cluster;
 
 /// Waits until the whole list is `expected`, each as `KIND NAME STATE`.
 pub(crate) async fn wait_for_health(caller: &Caller, expected: &[&str]) {

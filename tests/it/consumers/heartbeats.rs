@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use pilgrimage::types::GroupName;
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
 use crate::support::{Node, wait_until};
 
 #[tokio::test]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use pilgrimage::api::v1::AcquireRequest;
 use serde_json::{Value, json};
 
-use crate::shell::{self, Shell};
+use crate::support::shell::{self, Shell};
+use crate::support::trio::{Cluster, NAMES};
 use crate::support::{Node, http, wait_until};
-use crate::trio::{Cluster, NAMES};
 
 async fn get(node: &Node, path: &str) -> (u16, Value) {
     let response = http().get(node.url() + path).send().await.unwrap();

@@ -17,9 +17,9 @@ use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use crate::crash::{PARTITIONS, read_all};
+use crate::storage::crash::{PARTITIONS, read_all};
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_for, wait_until};
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 
 pub(crate) const RECORDS: usize = 600;
 const WORKERS: usize = 4;

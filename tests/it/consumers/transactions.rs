@@ -16,9 +16,9 @@ use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use crate::consumers::{Nodes, clients, fill, may_pass, node, topics};
+use crate::consumers::pipeline::{Nodes, clients, fill, may_pass, node, topics};
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_until};
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 
 /// Where each transaction writes its number. It also commits it as the group's offset.
 const PLACES: [(&str, u32); 6] = [

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{TIMEOUT, eventually, require};
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
 
 pub const VALUE_BYTES: u64 = 4096;
 /// Records that fill more than one block, so that their object is not replaced by the next upload.

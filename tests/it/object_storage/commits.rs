@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::site::{Member, Site};
-use crate::kafka_wire::client::Connection;
-use crate::kafka_wire::kafka_address;
-use crate::kafka_wire::transactional::Transactional;
+use crate::kafka::wire::kafka_address;
+use crate::support::kafka::Connection;
+use crate::support::kafka_transactional::Transactional;
 
 const KAFKA: &str = "--kafka-listen 0";
 /// Flink continues after the first of these codes, and stops at the second.

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::api::{Api, OBJECT, assert_problem, assert_records, list, number, read_path, records};
 use super::site::Site;
 use super::{eventually, require};
-use crate::auth::caller::{Caller, Reply};
-use crate::push::receiver::{Receiver, status};
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status};
 
 /// The end of the topic `orders`.
 pub const ORDERS: u64 = OBJECT + 20;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::site::{KEY, Site};
-use crate::encryption::Stolen;
+use crate::security::encryption::Stolen;
 
 const TOPIC: &str = "classified-topic-name";
 const URL_PATH: &str = "classified-path-of-a-subscription";

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::api::{Api, assert_problem, read_path};
 use super::site::{Member, Site};
 use super::{eventually, require};
-use crate::kafka_wire::client::Connection;
-use crate::kafka_wire::kafka_address;
-use crate::kafka_wire::transactional::Transactional;
+use crate::kafka::wire::kafka_address;
+use crate::support::kafka::Connection;
+use crate::support::kafka_transactional::Transactional;
 
 const KAFKA: &str = "--kafka-listen 0";
 

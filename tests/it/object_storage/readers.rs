@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::api::{Api, OBJECT, VALUE_BYTES, assert_records, list, number, read_path, value};
 use super::site::Site;
 use super::{eventually, require};
-use crate::auth::caller::Reply;
-use crate::kafka_wire::client::{Connection, messages};
-use crate::kafka_wire::kafka_address;
-use crate::push::receiver::{Receiver, status};
+use crate::kafka::wire::kafka_address;
+use crate::support::caller::Reply;
+use crate::support::kafka::{Connection, messages};
+use crate::support::receiver::{Receiver, status};
 
 /// Two objects, of two blocks each.
 const COLD: u64 = 2 * OBJECT;

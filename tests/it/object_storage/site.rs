@@ -12,9 +12,9 @@ use serde_json::Value;
 use super::api::Api;
 use super::minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
 use super::{eventually, require};
-use crate::auth::caller::Caller;
 use crate::cluster::reserve_subnet;
-use crate::shell::{self, Ran};
+use crate::support::caller::Caller;
+use crate::support::shell::{self, Ran};
 use crate::support::{Node, wait_for};
 
 /// Each has a fixed address, which it keeps when it restarts.

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use super::api::{Api, list, read_path};
 use super::site::{KEY, Site};
 use super::{eventually, require};
-use crate::auth::caller::Reply;
-use crate::kafka_wire::client::Connection;
-use crate::kafka_wire::kafka_address;
-use crate::kafka_wire::transactional::Transactional;
-use crate::push::receiver::{Receiver, status};
+use crate::kafka::wire::kafka_address;
+use crate::support::caller::Reply;
+use crate::support::kafka::Connection;
+use crate::support::kafka_transactional::Transactional;
+use crate::support::receiver::{Receiver, status};
 use pilgrimage::api::v1::{BATCHES, NDJSON, SSE};
 use pilgrimage_kafka_wire::Batches;
 

@@ -9,7 +9,7 @@ use super::api::{OBJECT, assert_records, records};
 use super::proxy::Proxy;
 use super::site::Site;
 use super::{eventually, require, within};
-use crate::fake_clock::FakeClock;
+use crate::support::fake_clock::FakeClock;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn founding_offload_backup_shutdown_and_restore_outlast_throttling() {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::auth::caller::Caller;
-use crate::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
+use crate::support::caller::Caller;
+use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
+use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_for_within, wait_until};
-use crate::webdriver::Browser;
 
 const PASSWORD: &str = "correct horse battery";
 /// More than a slow test takes, and less than any wrong clock here.

@@ -9,8 +9,8 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Partition, TopicName};
 
 use crate::cluster::reserve_subnet;
+use crate::support::trio::{all_in_sync, replicated};
 use crate::support::{command, wait_until};
-use crate::trio::{all_in_sync, replicated};
 
 const EXPECT: &[&str] = &["--bootstrap-expect", "3"];
 const RECORDS: u32 = 12;
@@ -61,7 +61,7 @@ impl Trio {
         all_in_sync(&client, &topic).await;
         for number in 0..RECORDS {
             let options = ProduceOptions {
-                partition: Some(Partition(number % crate::crash::PARTITIONS)),
+                partition: Some(Partition(number % crate::storage::crash::PARTITIONS)),
                 ..ProduceOptions::default()
             };
             let value = Publish::new(number.to_string());

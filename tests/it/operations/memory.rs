@@ -6,10 +6,10 @@ use pilgrimage_kafka_wire::ErrorCode;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::auth::caller::Caller;
-use crate::kafka_wire::client::{Connection, batch, fetch, fetched, produce, text, values};
-use crate::kafka_wire::kafka_address;
-use crate::push::receiver::{Receiver, status};
+use crate::kafka::wire::kafka_address;
+use crate::support::caller::Caller;
+use crate::support::kafka::{Connection, batch, fetch, fetched, produce, text, values};
+use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, command};
 
 const CLIENTS: usize = 200;

@@ -8,8 +8,8 @@ use pilgrimage::types::{Code, Offset, Partition, TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::any_node::curl;
-use crate::console_cluster::Nodes;
+use crate::cluster::any_node::curl;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, wait_for, wait_until};
 
 /// Moves the only copy of a topic's partition to `node`, and waits until that leads it.

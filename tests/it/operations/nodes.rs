@@ -7,7 +7,7 @@ use pilgrimage::api::v1::{PollRequest, StartBroker};
 use pilgrimage::client::{Client, ClientError, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, Partition, TopicName, TopicPatch};
 
-use crate::console_cluster::Nodes;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, command, wait_until};
 
 /// The first words of each line but the heading.

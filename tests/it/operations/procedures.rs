@@ -220,7 +220,7 @@ async fn probes_pass_with_any_address_as_host_but_not_with_any_name() {
         ("[2001:db8::7]:8080", [200, 200, 403]),
         ("other.example.org", [403; 3]),
     ] {
-        let caller = crate::auth::caller::Caller::anonymous(&node).with_header("host", host);
+        let caller = crate::support::caller::Caller::anonymous(&node).with_header("host", host);
         for (path, status) in std::iter::zip(["/healthz", "/readyz", "/v1/topics"], expected) {
             assert_eq!(caller.get(path).await.status, status, "{host}{path}");
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Partition, TopicName};
 
-use crate::console_cluster::Nodes;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, command, wait_until};
 
 /// Whether it went well, and what was said.

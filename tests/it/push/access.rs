@@ -5,12 +5,12 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::receiver::{Receiver, status};
 use super::{bodies, path};
-use crate::auth::audit::records_through;
-use crate::auth::caller::Caller;
-use crate::auth::server::{ADMIN_PASSWORD, NODE_ID, start_command, start_node};
-use crate::shell;
+use crate::security::auth::audit::records_through;
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, start_command, start_node};
+use crate::support::shell;
 use crate::support::{Node, wait_until};
 
 pub(super) async fn admin_of(node: &Node) -> Caller {

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use reqwest::Method;
 use serde_json::json;
 
-use super::receiver::{Receiver, Request, status};
 use super::{bodies, path};
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, Request, status};
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{wait_for, wait_until};
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 
 const KEYS: u32 = 20;
 

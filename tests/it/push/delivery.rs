@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::receiver::{Receiver, status};
 use super::{bodies, numbered, path};
-use crate::auth::caller::{Caller, Reply};
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status};
 
 async fn publish_event(caller: &Caller, topic: &str) -> Value {
     let event = json!({"specversion": "1.0", "id": "7", "source": "/shop é", "type": "paid",

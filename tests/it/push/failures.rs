@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::receiver::{Receiver, status, status_with};
 use super::{bodies, numbered, path};
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status, status_with};
 use crate::support::{Node, wait_for, wait_until};
 
 #[tokio::test]

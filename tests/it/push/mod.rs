@@ -7,14 +7,13 @@ mod failures;
 mod outages;
 mod pausing;
 mod policy;
-pub(crate) mod receiver;
 mod secrecy;
 mod uncopied_letters;
 
 use serde_json::{Value, json};
 
-use self::receiver::{Receiver, Request};
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, Request};
 use crate::support::wait_for;
 
 fn path(name: &str) -> String {

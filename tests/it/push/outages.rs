@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use serde_json::json;
 
 use super::cluster::runner_of;
-use super::receiver::{Receiver, status, status_with};
 use super::{bodies, numbered, path};
-use crate::auth::caller::Caller;
+use crate::queues::timers::fully_replicated;
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status, status_with};
+use crate::support::trio::{Cluster, replicated};
 use crate::support::{Node, wait_until};
-use crate::timers::fully_replicated;
-use crate::trio::{Cluster, replicated};
 
 /// Subscribes to 40 records, each with one attempt, and waits until the endpoint is probed. It responds with the
 /// returned status. With 500, every request but a probe would make a dead letter.

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use serde_json::json;
 
 use super::access::admin_of;
-use super::receiver::{Receiver, status};
-use crate::auth::caller::Caller;
-use crate::auth::server::{NODE_ID, start_node};
-use crate::shell;
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::{NODE_ID, start_node};
+use crate::support::shell;
 use crate::support::{Node, wait_for, wait_until};
 
 #[tokio::test]

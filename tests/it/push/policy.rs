@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use super::access::admin_of;
-use super::receiver::{Receiver, status};
 use super::{bodies, path};
-use crate::auth::caller::Caller;
-use crate::auth::oidc::{AUDIENCE, Provider};
-use crate::auth::server::{NODE_ID, start_node};
+use crate::security::auth::oidc::{AUDIENCE, Provider};
 use crate::support::Node;
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::{NODE_ID, start_node};
 
 /// The subscription `t` pauses with a reason that `says` so, and cannot be resumed.
 async fn assert_pauses(caller: &Caller, says: &str) {

@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::path;
-use super::receiver::{Receiver, status};
-use crate::auth::audit::records_through;
-use crate::auth::server::Server;
+use crate::security::auth::audit::records_through;
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::Server;
 
 #[tokio::test]
 async fn only_those_who_may_change_a_subscription_see_its_path_and_filter() {

@@ -2,8 +2,8 @@
 
 use reqwest::Method;
 
-use super::receiver::status;
 use super::*;
+use crate::support::receiver::status;
 use crate::support::{Node, wait_until};
 
 #[tokio::test]

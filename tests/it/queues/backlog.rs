@@ -5,9 +5,9 @@ use std::time::Duration;
 use pilgrimage::api::v1::{AcquireRequest, QueueCounts};
 use pilgrimage::types::{GroupName, Offset, Partition};
 
-use crate::shell::{self, Ran};
+use crate::support::shell::{self, Ran};
+use crate::support::trio::Cluster;
 use crate::support::wait_until;
-use crate::trio::Cluster;
 
 /// The command line, against one node.
 fn run(cluster: &Cluster, line: &str) -> Ran {

@@ -3,11 +3,11 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::shell;
 use crate::sqs::AccessKey;
+use crate::support::caller::{Caller, Reply};
+use crate::support::shell;
+use crate::support::trio::Cluster;
 use crate::support::{Node, wait_until};
-use crate::trio::Cluster;
 
 /// A queue and the topic of its name.
 struct Queue {

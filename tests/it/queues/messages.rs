@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::auth::server::Server;
-use crate::console_cluster::shows;
-use crate::push::receiver::{Receiver, status};
-use crate::shell::Shell;
+use crate::console::cluster::shows;
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::Server;
+use crate::support::shell::Shell;
+use crate::support::trio::{Cluster, all_in_sync, replicated};
+use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_for, wait_until};
-use crate::trio::{Cluster, all_in_sync, replicated};
-use crate::webdriver::Browser;
 
 const QUEUE: &str = "/v1/queues/jobs";
 const HOOK: &str = "/v1/subscriptions/hook";
@@ -192,7 +192,7 @@ async fn a_cancellation_survives_the_loss_of_each_node() {
     for value in ["a", "b", "c", "kept"] {
         write(&api, value, "1h").await;
     }
-    for (lost, name) in crate::trio::NAMES.into_iter().enumerate() {
+    for (lost, name) in crate::support::trio::NAMES.into_iter().enumerate() {
         let api = api.at(&cluster.nodes[(lost + 1) % 3]);
         all_in_sync(&cluster.nodes[lost].client(), &"jobs".parse().unwrap()).await;
         wait_until("three copies of the queue", || async {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::shell::Shell;
+use crate::support::caller::{Caller, Reply};
+use crate::support::shell::Shell;
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::{Node, wait_for, wait_until};
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated};
 
 const QUEUE: &str = "/v1/queues/t";
 const RECORDS: &str = "/v1/topics/t/records";

@@ -4,8 +4,8 @@ use pilgrimage::api::v1::{BATCHES, NDJSON};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::compaction::Api;
-use crate::shell::{Ran, Shell};
+use crate::storage::compaction::Api;
+use crate::support::shell::{Ran, Shell};
 use crate::support::{Node, http};
 
 const JSON: &str = "application/json";

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use crate::support::wait_until;
 
 async fn post(shell: &Shell, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, Value) {

@@ -12,9 +12,9 @@ use pilgrimage::record::Record;
 use pilgrimage::types::{Code, Outcome, Partition, TopicName, TopicPatch};
 use tokio::sync::watch;
 
-use crate::crash::{PARTITIONS, read_all};
+use crate::storage::crash::{PARTITIONS, read_all};
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_until};
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 
 /// Senders of each kind.
 const SENDERS: usize = 4;

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::any_node::curl;
-use crate::console_cluster::Nodes;
+use crate::cluster::any_node::curl;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, wait_until};
 
 pub(crate) const MIB: usize = 1024 * 1024;

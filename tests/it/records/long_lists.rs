@@ -6,8 +6,8 @@ use pilgrimage::client::Read;
 use pilgrimage::types::{TopicName, TopicPatch};
 use serde_json::{Value, json};
 
-use crate::console_cluster::Nodes;
-use crate::long_bodies::{Begun, MIB, leaders, name_of};
+use crate::console::cluster::Nodes;
+use crate::records::long_bodies::{Begun, MIB, leaders, name_of};
 use crate::support::{Node, wait_for};
 
 const TARGET: &str = "/v1/topics/films/records";

@@ -3,9 +3,9 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::auth::server::Server;
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::Server;
 
 #[tokio::test]
 async fn a_problem_says_whether_credentials_or_rights_are_missing() {

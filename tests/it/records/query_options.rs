@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
 
 /// The fields of a schema, through references and compositions.
 fn fields(document: &Value, schema: &Value) -> Vec<String> {
@@ -26,7 +26,8 @@ fn fields(document: &Value, schema: &Value) -> Vec<String> {
 async fn every_option_of_every_route_is_read_from_the_query_or_refused_there() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);
-    let document: Value = serde_json::from_str(include_str!("../../openapi/openapi.json")).unwrap();
+    let document: Value =
+        serde_json::from_str(include_str!("../../../openapi/openapi.json")).unwrap();
     let mut tried = 0;
     for (route, methods) in document["paths"].as_object().unwrap() {
         let path = Vec::from_iter(

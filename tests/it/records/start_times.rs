@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::auth::caller::Caller;
 use crate::support::Node;
+use crate::support::caller::Caller;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_that_starts_in_the_past_skips_no_record_that_is_written_meanwhile() {

@@ -3,9 +3,9 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::push::receiver::{Receiver, status};
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status};
 
 const FIRST: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const SECOND: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";

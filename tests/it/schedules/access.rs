@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::{assert_each_once, path};
-use crate::auth::caller::Caller;
-use crate::auth::server::Server;
-use crate::encryption::Stolen;
-use crate::shell;
+use crate::security::encryption::Stolen;
+use crate::support::caller::Caller;
+use crate::support::server::Server;
+use crate::support::shell;
 use crate::support::{Node, wait_until};
 
 /// Waits until the metric and the health findings agree on whether the schedule `t` fails.

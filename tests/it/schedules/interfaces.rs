@@ -4,11 +4,11 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{header, path};
-use crate::auth::caller::{Caller, Reply};
-use crate::console_cluster::{says, shows};
-use crate::shell::Shell;
+use crate::console::cluster::{says, shows};
 use crate::support::Node;
-use crate::webdriver::Browser;
+use crate::support::caller::{Caller, Reply};
+use crate::support::shell::Shell;
+use crate::support::webdriver::Browser;
 
 #[tokio::test]
 async fn a_bad_schedule_is_refused_with_its_cause_and_creates_nothing() {

@@ -6,7 +6,7 @@ mod outages;
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
 use crate::support::wait_for;
 
 fn path(name: &str) -> String {

@@ -5,9 +5,9 @@ use std::future::ready;
 use serde_json::json;
 
 use super::{assert_each_once, now, path, second};
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::trio::{Cluster, NAMES, rounds};
 use crate::support::{Node, wait_for, wait_until};
-use crate::trio::{Cluster, NAMES, rounds};
 
 /// Waits for the start of a later second, which is when schedules write.
 async fn pass(seconds: i64) {

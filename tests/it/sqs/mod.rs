@@ -1,4 +1,6 @@
-//! SQS beside encryption, the passing of time and our own API. `sqs_clients` has the real SDKs.
+//! SQS beside encryption, the passing of time and our own API. `clients` has the real SDKs.
+
+mod clients;
 
 use std::time::SystemTime;
 
@@ -8,11 +10,11 @@ use aws_sigv4::sign::v4::SigningParams;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
-use crate::auth::server::{ADMIN_PASSWORD, NODE_ID, Server, start_node};
-use crate::fake_clock::FakeClock;
 use crate::push::access::metadata_has;
-use crate::shell;
+use crate::support::caller::{Caller, Reply};
+use crate::support::fake_clock::FakeClock;
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, Server, start_node};
+use crate::support::shell;
 use crate::support::{Node, command, wait_until};
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
 use crate::support::{Node, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]

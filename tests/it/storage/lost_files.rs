@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, TopicName, TopicPatch};
 
-use crate::console_cluster::Nodes;
+use crate::console::cluster::Nodes;
 use crate::support::{Node, wait_until};
 
 fn orders() -> TopicName {

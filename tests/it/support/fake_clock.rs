@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
 use crate::support::wait_until;
 
 pub struct FakeClock(PathBuf);

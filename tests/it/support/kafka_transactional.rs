@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{BatchWriter, ErrorCode, Producer, Record, RequestBody, TimestampType};
 
-use super::client::{Connection, produce, produced};
-use super::kafka_address;
-use crate::auth::caller::Caller;
+use super::kafka::{Connection, produce, produced};
+use crate::kafka::wire::kafka_address;
+use crate::support::caller::Caller;
 use crate::support::wait_for;
 
 pub struct Transactional {

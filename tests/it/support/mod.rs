@@ -1,4 +1,15 @@
-//! Starts the real binary and waits for conditions.
+//! What the tests share. This file starts the real binary and waits for conditions.
+
+pub mod caller;
+pub mod fake_clock;
+pub mod kafka;
+pub mod kafka_transactional;
+pub mod receiver;
+pub mod server;
+pub mod shell;
+pub mod tls_site;
+pub mod trio;
+pub mod webdriver;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

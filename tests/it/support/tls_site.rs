@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::shell::{self, Ran};
+use crate::support::shell::{self, Ran};
 use crate::support::wait_until;
 
 /// The flags for the certificate that [`Site::new`] makes.

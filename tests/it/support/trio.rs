@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use pilgrimage::client::Client;
 use pilgrimage::types::{TopicName, TopicPatch};
 
-use crate::crash::PARTITIONS;
+use crate::storage::crash::PARTITIONS;
 use crate::support::{Node, wait_until};
 
 pub(crate) const NAMES: [&str; 3] = ["one", "two", "three"];

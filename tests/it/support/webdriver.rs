@@ -30,7 +30,7 @@ pub(crate) fn tools() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut install = Command::new(root.join(".ci/install-tools"));
     let output = install
-        .arg(root.join("tests/it/console_tools"))
+        .arg(root.join("tests/it/support/console_tools"))
         .output()
         .unwrap();
     assert!(

@@ -172,7 +172,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
         &[
             ("tests/x.rs", "tokio::time::sleep(t).await;", 1),
             (
-                "tests/it/support.rs",
+                "tests/it/support/mod.rs",
                 "fn f() { sleep(t); sleep(t); } fn g() { sleep(t) }",
                 1,
             ),

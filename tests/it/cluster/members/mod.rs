@@ -18,7 +18,7 @@ use super::PARTITIONS;
 use super::history::Dice;
 use super::nodes::{Cluster, NODES};
 use super::run::rounds;
-use crate::consumers::{RECORDS, fill, may_pass};
+use crate::consumers::pipeline::{RECORDS, fill, may_pass};
 use crate::support::wait_until;
 use history::{Commit, History, Look, Polled, broken_promises};
 
@@ -374,7 +374,7 @@ impl Run {
         let count = broken.len();
         broken.truncate(20);
         assert_eq!(broken, [""; 0], "the first of {count}");
-        crate::consumers::audited(self.cluster.clients()).await;
+        crate::consumers::pipeline::audited(self.cluster.clients()).await;
     }
 }
 

@@ -5,7 +5,7 @@ use pilgrimage::client::{ProduceOptions, Publish};
 use serde_json::{Value, json};
 
 use super::changes;
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use crate::support::{self, Node, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]

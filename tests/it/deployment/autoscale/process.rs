@@ -7,7 +7,7 @@ use pilgrimage::client::{
 };
 
 use super::{is_running, set_bounds, wait_for_size, wait_for_status};
-use crate::shell::{self, Shell};
+use crate::support::shell::{self, Shell};
 use crate::support::{Node, wait_until};
 
 const PASSWORD: &str = "correct horse";

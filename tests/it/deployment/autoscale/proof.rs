@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
 use super::{changes, wait_for_size, wait_for_status};
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use crate::support::wait_until;
 
 const NEW_NODES: [&str; 2] = ["broker4", "broker5"];

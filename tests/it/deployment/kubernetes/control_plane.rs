@@ -8,7 +8,7 @@ use reqwest::{Certificate, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::shell::{self, Ran};
+use crate::support::shell::{self, Ran};
 use crate::support::{free_port, wait_until};
 
 pub const NAMESPACE: &str = "logs";

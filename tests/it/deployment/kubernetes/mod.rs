@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use self::control_plane::{ControlPlane, NAMESPACE};
 use self::kubelet::{MAX_PODS, claim_dir, pod_name, secret};
 use self::release::Release;
-use crate::shell::{self, Ran};
+use crate::support::shell::{self, Ran};
 use crate::support::wait_until;
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::control_plane::{ControlPlane, packaging};
-use crate::shell::{self, Ran};
+use crate::support::shell::{self, Ran};
 
 #[test]
 fn the_chart_lists_exactly_the_settings_of_the_binary() {

@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::{ADMIN_PASSWORD, LISTENER, script};
-use crate::auth::oidc::{AUDIENCE, Provider};
-use crate::shell;
+use crate::security::auth::oidc::{AUDIENCE, Provider};
 use crate::support::Node;
+use crate::support::shell;
 
 #[tokio::test]
 async fn kafka_clients_log_in_with_scram_oidc_tokens_and_certificates() {

@@ -8,9 +8,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::shell::{self, Shell};
+use crate::support::shell::{self, Shell};
+use crate::support::trio::{Cluster, NAMES};
 use crate::support::{BINARY, Node};
-use crate::trio::{Cluster, NAMES};
 
 pub(crate) const LISTENER: &[&str] = &["--kafka-listen", "127.0.0.1:0"];
 const ADMIN_PASSWORD: &str = "admin's password";

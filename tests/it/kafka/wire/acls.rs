@@ -4,11 +4,11 @@ use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
 use super::alter::delete_records;
-use super::client::Connection;
 use super::consumer_groups::as_user;
 use super::kafka_address;
-use crate::auth::audit::records_through;
-use crate::auth::server::{ADMIN_PASSWORD, Server};
+use crate::security::auth::audit::records_through;
+use crate::support::kafka::Connection;
+use crate::support::server::{ADMIN_PASSWORD, Server};
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;

@@ -4,10 +4,10 @@ use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 use serde_json::json;
 
-use super::client::Connection;
 use super::consumer_groups::{as_user, commit, committed, join, joined, leave};
 use super::{Server, kafka_address};
-use crate::auth::audit::records_through;
+use crate::security::auth::audit::records_through;
+use crate::support::kafka::Connection;
 
 type Edit = IncrementalAlterConfigsRequestConfig;
 
@@ -269,7 +269,7 @@ async fn offsets_and_groups_are_deleted_once_no_member_uses_them() {
 
 #[tokio::test]
 async fn admin_calls_need_their_rights_and_are_audited() {
-    let server = crate::auth::server::Server::start_with(&["--kafka-listen", "0"]).await;
+    let server = crate::support::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
     admin.topic("t", &["a"]).await;
     let mut kafka = as_user(
@@ -327,7 +327,7 @@ async fn deletions_that_wait_for_dead_letters_fail_retryably() {
 
 #[tokio::test]
 async fn only_debeziums_heartbeat_topics_may_start_with_two_underscores() {
-    let server = crate::auth::server::Server::start_with(&["--kafka-listen", "0"]).await;
+    let server = crate::support::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
     let mut kafka = as_user(&address, "ada", admin.user("ada", &[]).await.token()).await;
     admin

@@ -5,11 +5,11 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::Server;
-use super::client::{Connection, batch, produce, produced, text};
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::kafka::{Connection, batch, produce, produced, text};
+use crate::support::tls_site::Site;
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::{Node, http, wait_for, wait_until};
-use crate::tls::site::Site;
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated};
 
 #[tokio::test]
 async fn every_local_node_has_a_port_and_only_the_leader_serves_a_partition() {

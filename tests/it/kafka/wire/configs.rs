@@ -6,8 +6,8 @@ use serde_json::json;
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
-use super::client::Connection;
-use crate::auth::caller::Reply;
+use crate::support::caller::Reply;
+use crate::support::kafka::Connection;
 
 /// The configs whose source is the topic, as `NAME=VALUE ...`.
 async fn overrides(kafka: &mut Connection, topic: &str) -> String {

@@ -4,8 +4,8 @@ use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 use serde_json::json;
 
-use super::client::Connection;
 use super::{Server, kafka_address};
+use crate::support::kafka::Connection;
 use crate::support::wait_for;
 
 type Heartbeat = ConsumerGroupHeartbeatRequest;
@@ -209,7 +209,7 @@ async fn a_bad_heartbeat_is_refused_with_its_cause() {
 
 #[tokio::test]
 async fn a_member_gets_only_topics_that_it_may_read() {
-    let server = crate::auth::server::Server::start_with(&["--kafka-listen", "0"]).await;
+    let server = crate::support::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
     for topic in ["t", "u"] {
         admin.topic(topic, &[]).await;

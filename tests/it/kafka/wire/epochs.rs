@@ -5,7 +5,7 @@ use std::process::Command;
 use pilgrimage_kafka_wire::messages::*;
 
 use super::Server;
-use super::client::{Connection, fetch, fetched};
+use crate::support::kafka::{Connection, fetch, fetched};
 use crate::support::wait_for;
 
 async fn current(kafka: &mut Connection) -> i32 {

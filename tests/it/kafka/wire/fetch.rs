@@ -5,8 +5,8 @@ use pilgrimage_kafka_wire::{Batches, ErrorCode};
 use serde_json::json;
 
 use super::Server;
-use super::client::{Message, batch, fetch, fetched, messages, text, values};
-use crate::compaction::Api;
+use crate::storage::compaction::Api;
+use crate::support::kafka::{Message, batch, fetch, fetched, messages, text, values};
 use crate::support::wait_until;
 
 const FETCHES: &str = "pilgrimage_kafka_requests_total{api=\"Fetch\"}";

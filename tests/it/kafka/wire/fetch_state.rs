@@ -6,7 +6,9 @@ use serde_json::json;
 
 use super::Server;
 use super::alter::delete_records;
-use super::client::{Connection, batch, fetch, fetched, messages, produce, produced, text, values};
+use crate::support::kafka::{
+    Connection, batch, fetch, fetched, messages, produce, produced, text, values,
+};
 
 async fn create(server: &Server, partitions: u32) {
     server

@@ -4,8 +4,8 @@ use pilgrimage_kafka_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use pilgrimage_kafka_wire::{ErrorCode, decode_response};
 
 use super::Server;
-use super::client::{Connection, batch, text};
-use crate::tls::site::{Site, TLS};
+use crate::support::kafka::{Connection, batch, text};
+use crate::support::tls_site::{Site, TLS};
 
 #[tokio::test]
 async fn a_frame_that_is_no_request_closes_only_its_connection() {

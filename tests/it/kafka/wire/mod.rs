@@ -3,7 +3,6 @@
 mod acls;
 mod admin;
 mod alter;
-pub(crate) mod client;
 mod cluster;
 mod configs;
 pub(crate) mod consumer_groups;
@@ -18,7 +17,6 @@ mod resends;
 pub(crate) mod security;
 mod starts;
 mod tiering;
-pub(crate) mod transactional;
 mod transactions;
 
 use std::fs::File;
@@ -28,8 +26,8 @@ use pilgrimage_kafka_wire::messages::{
 };
 use tempfile::TempDir;
 
-use self::client::Connection;
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::kafka::Connection;
 use crate::support::{Node, command, wait_for, wait_until};
 
 /// A node with a Kafka listener, whose log is kept.

@@ -11,7 +11,7 @@ use pilgrimage_kafka_wire::{ErrorCode, Producer};
 use serde_json::json;
 
 use super::Server;
-use super::client::{Message, batch, produce, produced, text, values};
+use crate::support::kafka::{Message, batch, produce, produced, text, values};
 use crate::support::wait_until;
 
 #[tokio::test]
@@ -263,7 +263,9 @@ async fn a_record_that_breaks_a_rule_is_named_and_its_batch_is_not_stored() {
         0
     );
     assert_eq!(
-        super::client::messages(&kafka.fetch("t", 0).await)[0].1.key,
+        crate::support::kafka::messages(&kafka.fetch("t", 0).await)[0]
+            .1
+            .key,
         good.key
     );
     let errors = r#"pilgrimage_kafka_errors_total{api="Produce",error="INVALID_RECORD"}"#;

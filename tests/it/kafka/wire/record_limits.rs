@@ -6,7 +6,7 @@ use pilgrimage_kafka_wire::{Batches, ErrorCode, TimestampType};
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
-use super::client::{Message, batch, messages, text};
+use crate::support::kafka::{Message, batch, messages, text};
 
 #[tokio::test]
 async fn any_headers_are_stored_and_http_clients_still_read_the_record() {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Server;
-use super::transactional::Transactional;
+use crate::support::kafka_transactional::Transactional;
 use crate::support::wait_for;
 
 #[tokio::test]

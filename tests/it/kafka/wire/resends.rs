@@ -3,12 +3,12 @@
 use pilgrimage_kafka_wire::messages::FindCoordinatorRequest;
 use serde_json::json;
 
-use super::client::Connection;
-use super::transactional::Transactional;
 use super::{Server, kafka_address};
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::kafka::Connection;
+use crate::support::kafka_transactional::Transactional;
+use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::wait_for;
-use crate::trio::{Cluster, NAMES, all_in_sync, replicated};
 
 /// `UNKNOWN_PRODUCER_ID`, from which librdkafka recovers.
 const MUST_ABORT: i16 = 59;

@@ -4,11 +4,11 @@ use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 use serde_json::json;
 
-use super::client::{Connection, batch, fetch, fetched, produce, produced, text, values};
 use super::kafka_address;
-use crate::auth::audit::records_through;
-use crate::auth::server::{ADMIN_PASSWORD, Server};
-use crate::encryption::Stolen;
+use crate::security::auth::audit::records_through;
+use crate::security::encryption::Stolen;
+use crate::support::kafka::{Connection, batch, fetch, fetched, produce, produced, text, values};
+use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::wait_until;
 
 async fn start() -> (Server, String) {
@@ -284,7 +284,7 @@ async fn a_user_beyond_a_quota_is_told_to_pause_and_is_made_to() {
 #[tokio::test]
 async fn a_master_key_encrypts_the_metadata_of_offsets() {
     let dir = tempfile::tempdir().unwrap();
-    crate::shell::run(dir.path(), &["keys", "generate", "master.key"]).ok();
+    crate::support::shell::run(dir.path(), &["keys", "generate", "master.key"]).ok();
     let key = dir.path().join("master.key");
     let server = super::Server::start_in(dir, &["--master-key-file", key.to_str().unwrap()]).await;
     server.http.topic("t", &[]).await;

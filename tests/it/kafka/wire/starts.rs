@@ -4,10 +4,10 @@ use pilgrimage_kafka_wire::messages::ListOffsetsRequestPartition as Lookup;
 use serde_json::json;
 
 use super::Server;
-use super::transactional::Transactional;
-use crate::push::receiver::{Receiver, status};
-use crate::shell;
 use crate::sqs::AccessKey;
+use crate::support::kafka_transactional::Transactional;
+use crate::support::receiver::{Receiver, status};
+use crate::support::shell;
 
 /// Appends one batch to `t`, with a record for each time.
 async fn append_at(server: &Server, times: &[i64]) {

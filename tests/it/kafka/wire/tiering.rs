@@ -6,7 +6,7 @@ use pilgrimage_kafka_wire::messages::*;
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
-use super::client::Connection;
+use crate::support::kafka::Connection;
 use crate::support::wait_until;
 
 type Edit = IncrementalAlterConfigsRequestConfig;

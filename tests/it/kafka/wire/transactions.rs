@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::security::login;
-use super::transactional::Transactional;
 use super::{Server, kafka_address};
-use crate::shell;
+use crate::support::kafka_transactional::Transactional;
+use crate::support::shell;
 use crate::support::{wait_for, wait_until};
 
 async fn shows(server: &Server, values: &[&str]) {
@@ -124,7 +124,7 @@ async fn a_timeout_is_bounded_by_its_setting_and_frees_readers() {
 
 #[tokio::test]
 async fn a_transactional_id_needs_its_own_right_for_every_request() {
-    let server = crate::auth::server::Server::start_with(&["--kafka-listen", "0"]).await;
+    let server = crate::support::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
     admin.topic("t", &[]).await;
     let ada = admin.user("ada", &["producer"]).await;

@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use pilgrimage_kafka_wire::ErrorCode;
 
 use super::{Api, extract, reserve_peers};
-use crate::auth::caller::Caller;
-use crate::kafka_wire::client::{Connection, Message, batch, text};
-use crate::kafka_wire::kafka_address;
+use crate::kafka::wire::kafka_address;
+use crate::support::caller::Caller;
+use crate::support::kafka::{Connection, Message, batch, text};
 use crate::support::{Node, command, free_port, wait_for, wait_until};
 use pilgrimage_kafka_wire::messages::FindCoordinatorRequest;
 

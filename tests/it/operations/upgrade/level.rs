@@ -5,10 +5,10 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{Api, extract, reserve_peers};
-use crate::auth::caller::{Caller, Reply};
-use crate::console_cluster::shows;
+use crate::console::cluster::shows;
+use crate::support::caller::{Caller, Reply};
+use crate::support::webdriver::Browser;
 use crate::support::{Node, command, free_port};
-use crate::webdriver::Browser;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {

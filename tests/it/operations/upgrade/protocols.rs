@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use super::{
     Api, assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, list, text,
 };
-use crate::auth::caller::Caller;
-use crate::kafka_wire::client::Connection;
-use crate::kafka_wire::kafka_address;
-use crate::kafka_wire::transactional::Transactional;
+use crate::kafka::wire::kafka_address;
 use crate::sqs::AccessKey;
 use crate::support::Node;
+use crate::support::caller::Caller;
+use crate::support::kafka::Connection;
+use crate::support::kafka_transactional::Transactional;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_transactions_and_sqs_queues_of_0a894cf_continue() {

@@ -8,8 +8,8 @@ use super::{
     Api, assert_fields, assert_logs_valid, assert_partitions, assert_records, assert_topics,
     expect_appended, extract, is_younger, list, text,
 };
-use crate::auth::caller::Caller;
-use crate::push::receiver::{Receiver, status};
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_for, wait_until};
 
 const SUBSCRIPTION: &str = "/v1/subscriptions/billing";

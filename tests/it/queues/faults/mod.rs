@@ -18,10 +18,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Dice;
-use crate::consumers::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
-use crate::crash::PARTITIONS;
+use crate::consumers::pipeline::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
+use crate::storage::crash::PARTITIONS;
+use crate::support::trio::rounds;
 use crate::support::{Node, wait_until};
-use crate::trio::rounds;
 use history::{Letter, Seen, broken_promises};
 
 const WORKERS: usize = 4;

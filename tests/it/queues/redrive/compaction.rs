@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::*;
-use crate::auth::caller::Reply;
+use crate::support::caller::Reply;
 
 const PATH: &str = "/v1/topics/orders";
 

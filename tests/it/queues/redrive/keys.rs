@@ -3,8 +3,8 @@
 use reqwest::Method;
 
 use super::*;
-use crate::auth::caller::Reply;
-use crate::trio::Cluster;
+use crate::support::caller::Reply;
+use crate::support::trio::Cluster;
 
 async fn create(api: &Caller, settings: Value, queues: &[&str]) {
     api.put("/v1/topics/orders", settings).await.success();

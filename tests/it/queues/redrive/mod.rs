@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use pilgrimage::broker::MasterKeys;
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
-use crate::push::receiver::{Receiver, status};
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_until};
 
 const TOPIC: &str = "orders";

@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{avro, typed};
-use crate::auth::caller::Caller;
+use crate::support::caller::Caller;
+use crate::support::trio::{Cluster, NAMES};
 use crate::support::wait_until;
-use crate::trio::{Cluster, NAMES};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_agree_on_schemas_through_races_and_kills() {

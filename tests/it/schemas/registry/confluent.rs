@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::avro;
-use crate::auth::caller::Caller;
 use crate::support::Node;
+use crate::support::caller::Caller;
 
 const GUID: &str = "01010101-0101-0101-0101-010101010101";
 

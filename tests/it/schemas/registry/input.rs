@@ -5,8 +5,8 @@ use std::net::TcpListener;
 use serde_json::json;
 
 use super::typed;
-use crate::auth::caller::Caller;
 use crate::support::Node;
+use crate::support::caller::Caller;
 
 #[tokio::test]
 async fn a_file_with_a_byte_order_mark_and_crlf_is_the_same_schema() {

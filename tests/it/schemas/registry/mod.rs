@@ -7,7 +7,7 @@ mod routes;
 
 use serde_json::{Value, json};
 
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
 
 /// The body that registers an Avro record with these fields, each `name:type`.
 pub(crate) fn avro(fields: &[&str]) -> Value {

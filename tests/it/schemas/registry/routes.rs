@@ -4,8 +4,8 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{avro, typed};
-use crate::auth::caller::{Caller, Reply};
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
 
 #[tokio::test]
 async fn a_subject_is_registered_read_and_deleted() {

@@ -4,8 +4,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{Api, RECORDS, base64, each, framed, order};
-use crate::console_cluster::Nodes;
-use crate::long_bodies::{Begun, MIB};
+use crate::console::cluster::Nodes;
+use crate::records::long_bodies::{Begun, MIB};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_enforces_a_binding_and_knows_a_new_schema_at_once() {

@@ -7,8 +7,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Api, avro, base64, each, framed, note_field, order};
-use crate::shell::Shell;
 use crate::support::Node;
+use crate::support::shell::Shell;
 
 const KEY: &str = r#"{"id":1}"#;
 

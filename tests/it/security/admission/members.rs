@@ -9,10 +9,10 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{debt, set_limits, start};
-use crate::auth::caller::Caller;
-use crate::kafka_wire::client::{Connection, batch, fetch, produce, text, values};
-use crate::kafka_wire::consumer_groups::{beat, commit, join};
-use crate::kafka_wire::security::login;
+use crate::kafka::wire::consumer_groups::{beat, commit, join};
+use crate::kafka::wire::security::login;
+use crate::support::caller::Caller;
+use crate::support::kafka::{Connection, batch, fetch, produce, text, values};
 use crate::support::{wait_for, wait_until};
 
 async fn member(
@@ -242,7 +242,7 @@ async fn the_command_line_consumes_to_the_end_under_a_quota() {
     let (admin, ada) = (&server.admin, server.admin.user("ada", &["consumer"]).await);
     admin.topic("t", &[&"x".repeat(750_000)]).await;
     set_limits(admin, "ada", json!({"bytes_per_second": 50_000})).await;
-    let mut consume = crate::shell::command(server.dir.path());
+    let mut consume = crate::support::shell::command(server.dir.path());
     consume.args([
         "consume",
         "--topic",

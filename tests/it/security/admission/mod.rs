@@ -9,13 +9,13 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::auth::caller::Caller;
-use crate::auth::server::Server;
-use crate::kafka_wire::client::{Connection, batch, produce, text};
-use crate::kafka_wire::kafka_address;
-use crate::kafka_wire::security::login;
-use crate::push::receiver::{Receiver, status};
+use crate::kafka::wire::kafka_address;
+use crate::kafka::wire::security::login;
 use crate::sqs::AccessKey;
+use crate::support::caller::Caller;
+use crate::support::kafka::{Connection, batch, produce, text};
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::Server;
 use crate::support::wait_until;
 
 #[derive(Debug, Clone, Copy)]

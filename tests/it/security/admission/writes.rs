@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{debt, set_limits, start};
-use crate::auth::caller::{Caller, Reply};
+use crate::support::caller::{Caller, Reply};
 use crate::support::wait_until;
 
 #[tokio::test]

@@ -4,8 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use reqwest::Method;
 use serde_json::json;
 
-use super::caller::{Caller, Reply};
-use super::server::{NODE_ID, Server, start_node};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{NODE_ID, Server, start_node};
 use crate::support::wait_until;
 
 const PASSWORD: &str = "correct: hörse battery";

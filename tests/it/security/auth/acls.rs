@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::caller::{Caller, acl_rule};
-use super::server::{NODE_ID, Server};
+use crate::support::caller::{Caller, acl_rule};
+use crate::support::server::{NODE_ID, Server};
 use crate::support::wait_for;
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::caller::Caller;
-use super::server::{NODE_ID, Server};
+use crate::support::caller::Caller;
+use crate::support::server::{NODE_ID, Server};
 use crate::support::wait_for;
 
 /// The audit records, once one with this `action` has been written.

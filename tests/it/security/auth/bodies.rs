@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::caller::{Caller, Reply};
 use super::idempotency::Format;
-use super::server::{NODE_ID, Server};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{NODE_ID, Server};
 use crate::support::wait_until;
 
 /// A node with the topics `open` and `secret`, and a user who may use only `open*` and the groups `ada-*`.

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::caller::{Caller, Reply, STREAM_REVOCATION, Stream};
 use super::idempotency::{Format, new_producer};
-use super::server::{ADMIN_PASSWORD, NODE_ID, start_node};
+use crate::support::caller::{Caller, Reply, STREAM_REVOCATION, Stream};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, start_node};
+use crate::support::trio::NAMES;
 use crate::support::{Node, wait_for, wait_until};
-use crate::trio::NAMES;
 
 /// How long another node may accept a revoked credential.
 const REVOCATION: Duration = Duration::from_secs(1);

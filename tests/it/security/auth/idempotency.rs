@@ -9,8 +9,8 @@ use pilgrimage::types::{Clock, SystemClock, Timestamp};
 use reqwest::{Method, RequestBuilder};
 use serde_json::json;
 
-use super::caller::{Caller, Reply};
-use super::server::{NODE_ID, Server};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{NODE_ID, Server};
 
 /// The timestamp of every batch, so that a retry has the same bytes.
 static NOW: LazyLock<Timestamp> = LazyLock::new(|| SystemClock.now());

@@ -8,10 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use pilgrimage::cluster::ClusterSecret;
 use serde_json::json;
 
-use super::caller::acl_rule;
-use super::server::Server;
-use crate::shell::{self, Ran, Shell};
 use crate::support::Node;
+use crate::support::caller::acl_rule;
+use crate::support::server::Server;
+use crate::support::shell::{self, Ran, Shell};
 
 const PASSWORD: &str = "Grüße aus Köln";
 

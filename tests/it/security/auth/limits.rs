@@ -6,8 +6,8 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::caller::{Caller, Reply};
-use super::server::{ADMIN_PASSWORD, NODE_ID, Server};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, Server};
 use crate::support::wait_until;
 
 const MIB: u64 = 1024 * 1024;

@@ -9,8 +9,8 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::caller::{Caller, Reply};
-use super::server::{ADMIN_PASSWORD, NODE_ID, Server};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, Server};
 use crate::support::{Node, command, wait_until};
 
 /// A request whose body is what is sent into the channel.

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::caller::{Caller, Reply};
-use super::server::{NODE_ID, Server};
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{NODE_ID, Server};
 
 /// The only operations that need no credentials.
 const PUBLIC: [&str; 7] = [
@@ -353,7 +353,7 @@ fn body(route: &str) -> Value {
         (_, "replicas") => json!({"nodes": [NODE_ID]}),
         (_, "recover") => json!({"accept_data_loss": true}),
         (_, "api-keys") => json!({"user": "no-role", "name": "matrix"}),
-        (_, "acls") => super::caller::acl_rule("other allow read topic other"),
+        (_, "acls") => crate::support::caller::acl_rule("other allow read topic other"),
         _ => json!({}),
     }
 }

@@ -8,13 +8,16 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::caller::{Caller, acl_rule};
 use super::secrets::LoggedServer;
-use super::server::Server;
 use super::tokens::modified_tokens_are_refused;
+use crate::support::caller::{Caller, acl_rule};
+use crate::support::server::Server;
 use crate::support::wait_until;
 
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/it/auth/provider/run");
+const RUN: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tests/it/security/auth/provider/run"
+);
 pub const AUDIENCE: &str = "pilgrimage-tests";
 
 /// The provider's process. Killed when dropped.

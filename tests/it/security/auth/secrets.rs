@@ -7,9 +7,9 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::audit::records_through;
-use super::caller::{Caller, Reply};
-use super::server::{ADMIN_PASSWORD, NODE_ID, Server, start_command};
 use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, Server, start_command};
 
 /// Not a secret. It proves that a search looks at what the node writes.
 const CONTROL: &str = "planted-control";

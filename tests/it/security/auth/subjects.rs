@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::server::Server;
-use crate::registry::avro;
+use crate::schemas::registry::avro;
+use crate::support::server::Server;
 
 #[tokio::test]
 async fn a_subject_is_hidden_from_every_route_without_the_right_to_it() {

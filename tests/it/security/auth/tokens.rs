@@ -5,8 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::caller::Caller;
-use super::server::{ADMIN_PASSWORD, NODE_ID, Server, start_node};
+use crate::support::caller::Caller;
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID, Server, start_node};
 use crate::support::wait_until;
 
 /// Sets one field of a JWT's encoded header or claims.

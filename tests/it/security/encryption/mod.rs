@@ -15,8 +15,8 @@ use pilgrimage::record::Header;
 use pilgrimage::storage::{StdDisk, inspect};
 use serde_json::{Value, json};
 
-use crate::auth::caller::Caller;
-use crate::shell::{self, Ran};
+use crate::support::caller::Caller;
+use crate::support::shell::{self, Ran};
 use crate::support::{Node, wait_for, wait_until};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];

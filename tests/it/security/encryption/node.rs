@@ -8,7 +8,7 @@ use pilgrimage::types::{Offset, Partition, Timestamp};
 use reqwest::Method;
 
 use super::*;
-use crate::webdriver::Browser;
+use crate::support::webdriver::Browser;
 
 /// Publishes to `t` under an idempotency key; returns the status, and whether it was a replay.
 async fn publish_once(node: &Node, key: &str, value: &str) -> (u16, bool) {

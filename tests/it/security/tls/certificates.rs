@@ -5,7 +5,7 @@ use std::future::ready;
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
-use super::site::{Process, Site, TLS};
+use crate::support::tls_site::{Process, Site, TLS};
 use crate::support::wait_until;
 
 /// Writes a certificate as `openssl req -x509` makes it, with its key, to `file`. Returns when it expires.

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::path::Path;
 use std::process::Command;
 
-use super::site::{Process, Site};
+use crate::support::tls_site::{Process, Site};
 use crate::support::{BINARY, free_port, wait_until};
 
 const PASSWORD: &str = "compose-password";

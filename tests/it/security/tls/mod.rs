@@ -3,7 +3,6 @@
 mod certificates;
 mod compose;
 mod push;
-pub mod site;
 mod start;
 
 use std::future::ready;
@@ -13,7 +12,7 @@ use std::process::Command;
 
 use pilgrimage::cluster::ClusterSecret;
 
-use self::site::{Process, Site, TLS};
+use crate::support::tls_site::{Process, Site, TLS};
 use crate::support::{BINARY, free_port, wait_until};
 
 /// curl's exit code for a certificate that it does not trust.

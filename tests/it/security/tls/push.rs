@@ -2,7 +2,7 @@
 
 use reqwest::Url;
 
-use super::site::{Process, Site, TLS};
+use crate::support::tls_site::{Process, Site, TLS};
 use crate::support::wait_until;
 
 #[tokio::test]

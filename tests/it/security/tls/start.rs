@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::site::{Process, Site, TLS};
+use crate::support::tls_site::{Process, Site, TLS};
 use crate::support::wait_until;
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{Api, JSON};
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 
 #[tokio::test]
 async fn a_copy_into_a_wider_topic_keeps_every_key() {

@@ -8,8 +8,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Api;
-use crate::console_cluster::Nodes;
-use crate::shell::Shell;
+use crate::console::cluster::Nodes;
+use crate::support::shell::Shell;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_compacts_every_partition_and_reports_the_saving() {

@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Api;
-use crate::shell::{self, Shell};
+use crate::support::shell::{self, Shell};
 use crate::support::{Node, http};
 
 /// The value of a key of the topic `t`; none after a 404.

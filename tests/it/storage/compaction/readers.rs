@@ -10,9 +10,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Api, Reply};
-use crate::shell::Shell;
+use crate::support::shell::Shell;
+use crate::support::trio::Cluster;
 use crate::support::{Node, http, wait_for, wait_until};
-use crate::trio::Cluster;
 
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 /// The offsets that [`write_sparse`] leaves, and the end of its log.
@@ -386,7 +386,9 @@ async fn every_node_of_a_cluster_reads_past_gaps_and_finds_keys() {
         .get("/v1/topics/t/partitions")
         .await;
     let leader = &listed.ok()["partitions"][0]["leader"];
-    let leader = crate::trio::NAMES.iter().position(|name| leader == name);
+    let leader = crate::support::trio::NAMES
+        .iter()
+        .position(|name| leader == name);
     cluster.nodes.remove(leader.unwrap()).terminate();
     let api = Api::of(&cluster.nodes[0]);
     wait_until("the new leader finds the key", || async {

@@ -7,8 +7,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Api, JSON};
-use crate::console_cluster::Nodes;
-use crate::long_bodies::{Begun, MIB};
+use crate::console::cluster::Nodes;
+use crate::records::long_bodies::{Begun, MIB};
 use crate::support::Node;
 
 const RECORDS: &str = "/v1/topics/t/records";

@@ -213,12 +213,12 @@ pub(super) const POLLS: &[(&str, usize)] = &[
     // The pace of a consumer that runs through restarts.
     ("tests/it/cluster/strict_consumers.rs", 1),
     // Readiness of a node, with an eye on its process; and everything else.
-    ("tests/it/support.rs", 2),
+    ("tests/it/support/mod.rs", 2),
     // How long a fault lasts.
     ("tests/it/cluster/run.rs", 1),
     // How long bytes are under way.
     ("tests/it/cluster/delay.rs", 1),
-    ("tests/it/object_store/proxy.rs", 1),
+    ("tests/it/object_storage/proxy.rs", 1),
     // What becomes of a cluster whose members see each other through cut wires; how long a narrow one takes.
     ("crates/metadata/src/raft/tests/cluster.rs", 2),
 ];

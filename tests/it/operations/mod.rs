@@ -1,0 +1,11 @@
+//! Running a cluster: replacing nodes, recovery, upgrades, wrong clocks and resource limits.
+
+mod clocks;
+mod lost_volumes;
+mod memory;
+mod moves;
+mod nodes;
+mod passing_conditions;
+mod procedures;
+mod recover;
+mod upgrade;

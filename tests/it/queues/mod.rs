@@ -1,0 +1,8 @@
+//! Queues: locks, delayed messages, dead letters and redrive.
+
+mod backlog;
+mod exits;
+pub mod faults;
+mod messages;
+mod redrive;
+pub mod timers;

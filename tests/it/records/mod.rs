@@ -1,0 +1,13 @@
+//! Producing and reading records over HTTP, and the input that is accepted.
+
+mod conservation;
+mod exact_input;
+mod faces;
+mod idempotence;
+pub mod long_bodies;
+mod long_lists;
+mod problems;
+mod query_options;
+mod real_input;
+mod start_times;
+mod trace_context;

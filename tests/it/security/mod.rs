@@ -1,0 +1,6 @@
+//! Authentication, authorisation, TLS and encryption at rest.
+
+mod admission;
+pub mod auth;
+pub mod encryption;
+mod tls;
