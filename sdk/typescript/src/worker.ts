@@ -3,7 +3,7 @@ import { PilgrimageError, shareClasses } from "./errors.js";
 import { integer, onlyOptions } from "./options.js";
 import { longPoll } from "./polls.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
-import { Condition, type Duration, durationText, milliseconds } from "./time.js";
+import { Condition, type Duration, durationText, isDate, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -33,17 +33,21 @@ export class Reject extends Error {
   override name = "Reject";
 }
 
-/** Thrown by a handler to get its message again after `delay` (up to 7 days), or else after the queue's backoff. */
+/**
+ * Thrown by a handler to get its message again after `delay` (up to 7 days), or else after the queue's backoff.
+ * A `Date` is the time of that delivery, by this machine's clock.
+ */
 export class Retry extends Error {
   override name = "Retry";
   readonly delay: number | undefined;
   /** What the dead letter shows if this was the last delivery. */
   readonly reason?: string | undefined;
 
-  constructor(delay?: Duration, options: { reason?: string | undefined } = {}) {
+  constructor(delay?: Duration | Date, options: { reason?: string | undefined } = {}) {
     super("deliver the message again");
     onlyOptions(options, ["reason"]);
     this.reason = options.reason?.toString();
+    if (isDate(delay)) delay = Math.max(delay.getTime() - Date.now(), 0);
     // The node would refuse all acknowledgements of a request for one invalid delay.
     this.delay = delay === undefined ? undefined : integer("delay", milliseconds("delay", delay), 0, 7 * 864e5);
   }

@@ -80,6 +80,34 @@ describe("queues and groups", { concurrency: 4 }, () => {
     await until("three delayed messages", async () => (await client.queue("delays").describe()).counts.delayed === 3);
   });
 
+  test("a Date sets the time of a retry", async () => {
+    const [queue, stop, time] = [client.queue("retry-at"), new AbortController(), new Date(Date.now() + 3_600_000)];
+    await client.publish("retry-at", "a");
+    const handler = ({ attempt }) => {
+      if (attempt === 1) throw new Retry(new Date(0));
+      stop.abort();
+      throw new Retry(time);
+    };
+    await queue.work(handler, { signal: stop.signal });
+    const [{ due, attempts }] = await queue.delayed();
+    assert.equal(attempts, 2);
+    assert.ok(Math.abs(due - time) < 120_000, `${due - time} ms late`);
+    for (const invalid of [new Date(NaN), new Date(Date.now() + 8 * 864e5)]) assert.throws(() => new Retry(invalid), RangeError);
+  });
+
+  test("a Date sets where a queue, a subscription and a group start", async () => {
+    const [start, stop, seen] = [new Date(Date.now() - 3_600_000), new AbortController(), []];
+    await client.publish("since", "old", { timestamp: new Date(start - 1) });
+    await client.publish("since", "new", { timestamp: start });
+    assert.equal((await client.queue("since").configure({ start })).counts.ready, 1);
+    const hook = client.subscription("since");
+    await hook.configure({ topics: ["since"], url: `${node.url}/v1/topics/since-pushed/publish`, start });
+    await until("the deliveries", async () => (await hook.describe()).backlog === 0);
+    assert.deepEqual(await values(client, "since-pushed"), ["new"]);
+    await client.group("since-group", "since").consume(({ value }) => seen.push(value) && stop.abort(), { start, signal: stop.signal });
+    assert.deepEqual(seen, ["new"]);
+  });
+
   test("a handler learns that its lock is lost", async () => {
     await client.publish("lost", "a");
     const [stop, errors] = [new AbortController(), []];

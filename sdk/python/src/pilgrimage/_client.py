@@ -2,6 +2,7 @@
 
 import ssl
 from collections.abc import AsyncIterator, Sequence
+from datetime import timedelta
 from typing import Self, Unpack
 
 from . import _reading, _wire
@@ -13,8 +14,13 @@ from ._queue import AsyncQueue
 from ._records import Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
 from ._subscription import AsyncSubscription
-from ._time import Duration, Start
+from ._time import Duration, Start, duration_text
 from ._transport import Transport, cluster_of, path
+
+
+def _topic_body(settings: _wire.TopicPatch) -> dict[str, object]:
+    """Numbers stay as they are, because the settings count in milliseconds."""
+    return {name: duration_text(value) if isinstance(value, timedelta) else value for name, value in settings.items()}
 
 
 class AsyncTopics:
@@ -25,7 +31,7 @@ class AsyncTopics:
 
     async def create(self, name: str, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
         """Creates a topic. Raises `ConflictError` if it exists with other settings."""
-        topic: _wire.Topic = await self._transport.json("PUT", path("topics", name), settings)
+        topic: _wire.Topic = await self._transport.json("PUT", path("topics", name), _topic_body(settings))
         return topic
 
     async def describe(self, name: str) -> _wire.Topic:
@@ -35,7 +41,7 @@ class AsyncTopics:
 
     async def alter(self, name: str, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
         """Changes the given settings."""
-        topic: _wire.Topic = await self._transport.json("PATCH", path("topics", name), settings)
+        topic: _wire.Topic = await self._transport.json("PATCH", path("topics", name), _topic_body(settings))
         return topic
 
     async def delete(self, name: str) -> None:

@@ -1,10 +1,11 @@
 """The rules of a worker's locks and acknowledgements. No I/O: the time comes in as a value."""
 
 from dataclasses import dataclass
+from datetime import datetime
 from itertools import islice
 
 from . import _wire
-from ._time import Duration, duration_text, seconds
+from ._time import Duration, duration_text, seconds, seconds_until
 
 _MAX_ACKNOWLEDGEMENTS = 1_000
 # The node refuses a whole acknowledgement for one value beyond these.
@@ -15,12 +16,15 @@ _MAX_REASON_BYTES = 1024
 class Retry(Exception):
     """Raised by a handler to have its message delivered again after `delay`, or else after the queue's backoff.
 
+    A `datetime` is the time of that delivery, by this machine's clock.
     If that was its last delivery, its dead letter shows the first 1,024 bytes of `reason`.
     """
 
-    def __init__(self, delay: Duration | None = None, *, reason: str | None = None) -> None:
+    def __init__(self, delay: Duration | datetime | None = None, *, reason: str | None = None) -> None:
         super().__init__(delay)
         self.reason = reason
+        if isinstance(delay, datetime):
+            delay = seconds_until(delay)
         self.delay = None if delay is None else seconds(delay)
         if self.delay is not None and self.delay > _MAX_DELAY:
             raise ValueError("a message can be delayed for at most 7 days")

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypedDict
 
 from . import _wire
-from ._time import Duration, duration_text, epoch_ms
+from ._time import Duration, duration_text, epoch_ms, time_text
 from ._trace import current_trace
 
 
@@ -33,8 +33,8 @@ class RecordOptions(TypedDict, total=False):
 
     key: str | bytes | None
     headers: Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]] | None
-    delay: Duration | None
-    """How long queues and push subscriptions wait before they deliver the record."""
+    delay: Duration | datetime | None
+    """How long queues and push subscriptions wait before they deliver the record, or until when."""
     partition: int | None
     timestamp: datetime | int | None
     """A time, or milliseconds since the epoch."""
@@ -132,7 +132,8 @@ def _add_options(record: _wire.NewRecord, options: RecordOptions) -> None:
     if headers := options.get("headers"):
         record["headers"] = [_encode_header(*pair) for pair in (headers.items() if isinstance(headers, Mapping) else headers)]
     if (delay := options.get("delay")) is not None:
-        record.setdefault("headers", []).append(["deliver-after", duration_text(delay)])
+        due = ["deliver-at", time_text(delay)] if isinstance(delay, datetime) else ["deliver-after", duration_text(delay)]
+        record.setdefault("headers", []).append(due)
     if (partition := options.get("partition")) is not None:
         record["partition"] = partition
     if (timestamp := options.get("timestamp")) is not None:

@@ -1,5 +1,6 @@
 """JSON bodies of the API. Each has the name of its schema in the OpenAPI document, and a test compares them."""
 
+from datetime import timedelta
 from typing import Any, Literal, NotRequired, TypedDict
 
 from ._time import Duration, Start
@@ -280,7 +281,10 @@ class Subscription(TypedDict):
 
 
 class TopicPatch(TypedDict, total=False):
-    """Settings of a topic to change. Times and sizes may be text with a unit, and `None` lifts a retention limit."""
+    """Settings of a topic to change. A duration is milliseconds, a `timedelta` or text with a unit, and a size is bytes or such text.
+
+    `None` lifts a retention limit.
+    """
 
     partitions: int
     replication_factor: int
@@ -291,16 +295,16 @@ class TopicPatch(TypedDict, total=False):
     compression: Literal["producer", "zstd"]
     timestamp_type: Literal["create", "append"]
     unclean_election: Literal["manual", "balanced", "aggressive"]
-    retention_ms: int | str | None
+    retention_ms: int | timedelta | str | None
     retention_bytes: int | str | None
     tiered: bool
-    local_retention_ms: int | str | None
+    local_retention_ms: int | timedelta | str | None
     local_retention_bytes: int | str | None
-    segment_ms: int | str
+    segment_ms: int | timedelta | str
     segment_bytes: int | str
     max_record_bytes: int | str
-    min_compaction_lag_ms: int | str
-    tombstone_retention_ms: int | str
+    min_compaction_lag_ms: int | timedelta | str
+    tombstone_retention_ms: int | timedelta | str
 
 
 class Topic(TypedDict):
