@@ -8,6 +8,7 @@ use openraft::alias::InstantOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::impls::BasicNode;
+use openraft::metrics::{RaftMetrics, WaitError};
 use openraft::raft::TransferLeaderRequest;
 use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -154,7 +155,7 @@ impl Store {
                 .filter(|id| configs.iter().all(|config| config.contains(id)))
                 .map(node)
                 .collect(),
-            learners: membership.learner_ids().map(node).collect(),
+            learners: membership.non_write_voter_ids().map(node).collect(),
             addresses: membership
                 .nodes()
                 .map(|(id, at)| (node(*id), at.addr.clone()))
@@ -384,7 +385,16 @@ impl Store {
 
     #[boxed]
     async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), MembershipError> {
-        let raft = self.inner.raft.clone();
+        let (raft, own) = (self.inner.raft.clone(), u64::from(self.inner.node.0));
+        // openraft refuses a change until a new leader has committed an entry of its term.
+        let is_settled = |metrics: &RaftMetrics<Types>| {
+            let term = metrics.last_applied.map(|id| id.leader_id.term);
+            metrics.current_leader != Some(own) || term == Some(metrics.current_term)
+        };
+        let wait = raft.wait(Some(self.inner.options.deadline));
+        if let Err(WaitError::Timeout(..)) = wait.metrics(is_settled, "a first entry").await {
+            return Err(MembershipError::InProgress);
+        }
         // Its two steps are driven from here: giving up the wait must not stop it half way.
         let changing = tokio::spawn(async move { raft.change_membership(change, true).await });
         let changed = timeout(self.inner.options.deadline, changing)
@@ -404,7 +414,8 @@ fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> MembershipError 
             MembershipError::NotLeader(forward.leader_id.map(node))
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-            ChangeMembershipError::InProgress(_) => MembershipError::InProgress,
+            ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_) => MembershipError::InProgress,
             ChangeMembershipError::LearnerNotFound(missing) => {
                 MembershipError::NotMember(node(missing.node_id))
             }

@@ -171,6 +171,7 @@ pub(super) struct Inner {
     pub(super) sound: watch::Receiver<bool>,
     /// Whether the log lacks what this node had acknowledged.
     pub(super) reverted: AtomicBool,
+    is_closing: AtomicBool,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     pub(super) options: StoreOptions,
     /// Where the Raft log is.
@@ -311,6 +312,7 @@ impl Store {
             view: news.view,
             sound: news.sound,
             reverted: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
             leader,
             options,
             dir,
@@ -451,6 +453,7 @@ impl Store {
     /// all handles. What comes later is refused with [`Closed`].
     #[boxed]
     pub async fn close(self) {
+        self.inner.is_closing.store(true, Ordering::Relaxed);
         // It reports no error that would change what is to be done. On a full disk its log waits for room.
         let ended = self.inner.raft.shutdown();
         if tokio::time::timeout(CLOSING, ended).await.is_err() {
@@ -543,33 +546,19 @@ async fn supervise(
     let Some(mut metrics) = store.upgrade().map(|inner| inner.raft.metrics()) else {
         return;
     };
-    let mut bridged = None;
     loop {
         // Copied out: holding the borrow would hold up Raft.
-        let (leader, state, snapshot, purged) = {
+        let (leader, state) = {
             let metrics = metrics.borrow_watched();
-            let state = metrics.running_state.clone();
-            (
-                metrics.current_leader,
-                state,
-                metrics.snapshot,
-                metrics.purged,
-            )
+            (metrics.current_leader, metrics.running_state.clone())
         };
-        // A log that lost its end in a crash begins behind the state's; who lacks what is between could be sent
-        // neither entries nor a snapshot.
-        if snapshot < purged
-            && bridged != purged
-            && let Some(inner) = store.upgrade()
-        {
-            bridged = purged;
-            inner.raft.trigger().snapshot().await.ok();
-        }
         let leader = leader.and_then(|id| u32::try_from(id).ok()).map(NodeId);
         lead.send_if_modified(|known| std::mem::replace(known, leader) != leader);
         if let Err(fatal) = state {
             lead.send_replace(None);
-            if !matches!(fatal, Fatal::Stopped) {
+            // openraft also reports `Stopped` when the task that applies entries has failed.
+            let is_open = |inner: Arc<Inner>| !inner.is_closing.load(Ordering::Relaxed);
+            if !matches!(fatal, Fatal::Stopped) || store.upgrade().is_some_and(is_open) {
                 tracing::error!(error = %fatal, "Raft has failed; the metadata store stops");
                 let (reply, closed) = oneshot::channel();
                 drop(store);

@@ -224,7 +224,12 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn get_log_reader(&mut self) -> Self {
-        self.clone()
+        // It gets no way to the writer. After a shutdown, openraft keeps a reader until its follower responds, and
+        // closing the store waits for the writer to end.
+        Self {
+            memory: self.memory.clone(),
+            queue: mpsc::channel(1).0,
+        }
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {

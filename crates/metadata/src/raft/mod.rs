@@ -3,7 +3,7 @@
 //! openraft decides; what it decides on is kept here, in a log of our own: `record` is the format
 //! of the files, `recovery` reads them, `writer` writes them, `guard` tells whether they are all
 //! there, and `log` is what openraft sees of them. `machine`, `snapshot` and `rows` are its way to
-//! the state, `network` that to other nodes.
+//! the state, `network` that to other nodes, and `wire` keeps their messages in the released format.
 
 mod guard;
 mod log;
@@ -15,6 +15,7 @@ mod rows;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod wire;
 mod writer;
 
 use std::collections::BTreeMap;

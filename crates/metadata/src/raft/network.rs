@@ -2,18 +2,20 @@
 //! implements, and the answering side.
 
 use std::future::Future;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::{BoxFuture, Either, select};
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::errors::{Timeout, Unreachable as OpenraftUnreachable};
 use openraft::impls::BasicNode;
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2, Snapshot};
@@ -22,6 +24,7 @@ use serde::de::DeserializeOwned;
 
 use super::machine::Machine;
 use super::snapshot::Meta;
+use super::wire::{AppendResponse, Candidacy};
 use super::{Types, Vote};
 use pilgrimage_core::types::NodeId;
 
@@ -184,25 +187,31 @@ pub(crate) async fn handle(
     body: &Bytes,
 ) -> Result<Bytes, HandleError> {
     let stopped = |error: &dyn std::error::Error| HandleError::Stopped(error.to_string());
+    let vote_request = || {
+        let own = raft.metrics().borrow_watched().vote;
+        decode(rpc, body).map(|candidacy: Candidacy| candidacy.into_request(own))
+    };
     match rpc {
         RaftRpc::AppendEntries => {
             let answer = raft.append_entries(decode(rpc, body)?).await;
-            encode(&answer.map_err(|error| stopped(&error))?)
+            encode(&AppendResponse::from(
+                answer.map_err(|error| stopped(&error))?,
+            ))
         }
         RaftRpc::Heartbeat => {
             // It names the last entry of which this node has said that it is on its disk.
             let answer = raft.append_entries(decode(rpc, body)?).await;
-            match answer.map_err(|error| stopped(&error))? {
-                AppendEntriesResponse::Conflict => Err(HandleError::Reverted),
+            match AppendResponse::from(answer.map_err(|error| stopped(&error))?) {
+                AppendResponse::Conflict => Err(HandleError::Reverted),
                 answer => encode(&answer),
             }
         }
         RaftRpc::Vote => {
-            let answer = raft.vote(decode(rpc, body)?).await;
+            let answer = raft.vote(vote_request()?).await;
             encode(&answer.map_err(|error| stopped(&error))?)
         }
         RaftRpc::PreVote => {
-            let answer = raft.pre_vote(decode(rpc, body)?).await;
+            let answer = raft.pre_vote(vote_request()?).await;
             encode(&answer.map_err(|error| stopped(&error))?)
         }
         RaftRpc::Snapshot => {
@@ -312,13 +321,16 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let option = match self.append {
             RaftRpc::AppendEntries => RPCOption::new(ENTRIES_PATIENCE),
             _ => option,
         };
-        self.call(self.append, RPCTypes::AppendEntries, &request, &option)
-            .await
+        let call = self.call(self.append, RPCTypes::AppendEntries, &request, &option);
+        let response: AppendResponse = call.await?;
+        let impossible =
+            || unreachable(&io::Error::other("a conflict before the first entry")).into();
+        response.into_result(&request).ok_or_else(impossible)
     }
 
     async fn vote(
@@ -326,6 +338,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let request = Candidacy::from(request);
         self.call(RaftRpc::Vote, RPCTypes::Vote, &request, &option)
             .await
     }
@@ -336,7 +349,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(RaftRpc::PreVote, RPCTypes::Vote, &request, &option)
+        let request = Candidacy::from(request);
+        self.call(RaftRpc::PreVote, RPCTypes::PreVote, &request, &option)
             .await
     }
 

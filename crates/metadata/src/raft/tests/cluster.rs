@@ -562,3 +562,11 @@ async fn entries_that_take_longer_than_a_heartbeat_to_arrive_are_agreed_on() {
     let leader = cluster.store(cluster.leader().await);
     leader.apply(Command::RegisterProducer).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_store_stops_when_its_raft_does() {
+    let cluster = Cluster::of_voters(1).await;
+    let store = cluster.members[0].store();
+    store.inner.raft.shutdown().await.unwrap();
+    timeout(PATIENCE, store.stopped()).await.unwrap();
+}

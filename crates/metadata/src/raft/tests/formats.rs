@@ -2,7 +2,7 @@
 //! must read and write the same, or these files and messages need a translation.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::raft::snapshot::Meta;
+use crate::raft::wire::{AppendResponse, Candidacy};
 use crate::raft::{Entry, LogId, Membership, Types, Vote};
 
 /// Checks both directions: reading alone would accept a renamed field that has a default.
@@ -56,19 +57,14 @@ fn peer_messages_keep_their_released_format() {
     unchanged::<AppendEntriesRequest<Types>>(
         json!({"vote": vote, "prev_log_id": id, "entries": entries, "leader_commit": id}),
     );
-    // openraft 0.10.2 replaces this type with `AppendResult`.
     for response in [
         json!("Success"),
         json!("Conflict"),
         json!({"HigherVote": vote}),
     ] {
-        unchanged::<AppendEntriesResponse<Types>>(response);
+        unchanged::<AppendResponse>(response);
     }
-    // openraft 0.10.2 replaces the flag with `leadership_transfer_from`, and each version ignores
-    // the other's field.
-    unchanged::<VoteRequest<Types>>(
-        json!({"vote": vote, "last_log_id": id, "leadership_transfer": true}),
-    );
+    unchanged::<Candidacy>(json!({"vote": vote, "last_log_id": id, "leadership_transfer": true}));
     unchanged::<VoteResponse<Types>>(
         json!({"vote": vote, "vote_granted": true, "last_log_id": id}),
     );
@@ -82,5 +78,47 @@ fn peer_messages_keep_their_released_format() {
         json!({"Err": {"LogNotFlushed": {"expected": id, "actual": null}}}),
     ] {
         unchanged::<TransferLeaderResponse<Types>>(response);
+    }
+}
+
+#[test]
+fn an_append_response_gets_its_log_ids_from_the_request() {
+    let entries = json!([{"log_id": {"leader_id": 3, "index": 8}, "payload": "Blank"}]);
+    let request = json!({"vote": vote(), "prev_log_id": log_id(), "entries": entries});
+    let mut request: AppendEntriesRequest<Types> = serde_json::from_value(request).unwrap();
+    let (log_id, hint) = (LogId::new_term_index(3, 7), None);
+    for result in [
+        Ok(Some(LogId::new_term_index(3, 8))),
+        Err(AppendError::Conflict { log_id, hint }),
+        Err(AppendError::HigherVote(Vote::new(4, 2))),
+    ] {
+        let sent = AppendResponse::from(result.clone());
+        assert_eq!(sent.into_result(&request), Some(result));
+    }
+    request.entries.clear();
+    let heartbeat = AppendResponse::Success.into_result(&request);
+    assert_eq!(heartbeat, Some(Ok(Some(log_id))));
+    request.prev_log_id = None;
+    assert_eq!(AppendResponse::Conflict.into_result(&request), None);
+}
+
+#[test]
+fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
+    let leader = Vote::new_committed(3, 1);
+    let received = |leadership_transfer_from, own| {
+        let sent = Candidacy::from(VoteRequest {
+            leadership_transfer_from,
+            ..VoteRequest::new(Vote::new(4, 2), None)
+        });
+        sent.into_request(own).leadership_transfer_from
+    };
+    assert_eq!(received(Some(leader), leader), Some(leader));
+    assert_eq!(received(None, leader), None);
+    for other in [
+        Vote::new_committed(2, 3),
+        Vote::new(3, 3),
+        Vote::new_committed(4, 3),
+    ] {
+        assert_eq!(received(Some(leader), other), None);
     }
 }

@@ -386,3 +386,19 @@ async fn n8_the_log_of_another_node_is_refused() {
         "the Raft log in /raft is corrupt: it belongs to node 7, and this is node 8"
     );
 }
+
+#[tokio::test]
+async fn a_reader_does_not_keep_the_writer_running() {
+    let place = tempfile::tempdir().unwrap();
+    let (disk, dir) = (
+        Arc::new(pilgrimage_storage::StdDisk),
+        place.path().join("raft"),
+    );
+    let Opened { mut log, ended } = RaftLog::open(disk, &dir, NODE, SIZE).unwrap();
+    let mut reader = log.get_log_reader().await;
+    log.save_vote(&Vote::new(1, NODE)).await.unwrap();
+    drop(log);
+    let ended = tokio::time::timeout(Duration::from_secs(30), ended).await;
+    assert_eq!(ended, Ok(Ok(())));
+    assert_eq!(reader.read_vote().await.unwrap(), Some(Vote::new(1, NODE)));
+}
