@@ -13,7 +13,8 @@ use super::error::UnknownPartition;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
-use pilgrimage_core::types::{Code, LeaderEpoch, NodeId, Partition, TopicPartition};
+use pilgrimage_core::types::{Code, LeaderEpoch, NodeId, Partition, PartitionRecord, TopicPartition};
+use pilgrimage_metadata::View;
 
 /// Where a partition is led.
 pub enum Site {
@@ -96,7 +97,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The first and the longest backoff after a node has said that it does not lead.
 const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 const MAX_BACKOFF: Duration = Duration::from_millis(20);
-/// How long a former leader that responds to pings may take to answer a request.
+/// How long a former leader that is still in sync may take to answer a request.
+const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long any other former leader may take, while it responds to pings.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -183,17 +186,31 @@ impl Node {
         }
     }
 
-    /// Waits until `node` does not lead the partition any more, or it is gone.
-    async fn replaced(&self, topic: &Topic, partition: Partition, node: NodeId) {
+    /// Waits until the partition is gone, or its record no longer meets the condition.
+    async fn wait_while(
+        &self,
+        key: PartitionKey,
+        condition: impl Fn(&View, &PartitionRecord) -> bool,
+    ) {
         let mut views = self.store().view();
-        let replaced = views.wait_for(|view| {
-            let record = view.partition(topic.entry.id, partition);
-            record.is_none_or(|record| record.leader != Some(node))
+        let ended = views.wait_for(|view| {
+            let record = view.partition(key.topic, key.partition);
+            record.is_none_or(|record| !condition(view, record))
         });
-        if replaced.await.is_err() {
+        if ended.await.is_err() {
             // The broker closes; whoever was asked answers or not.
             std::future::pending().await
         }
+    }
+
+    /// Waits for as long as a former leader can be expected to respond. After a planned handover it stays in sync
+    /// and its response is on the way, so a ping that it misses under load must not fail the request.
+    async fn await_former_leader(&self, key: PartitionKey, node: NodeId) {
+        let in_sync = self.wait_while(key, |view, record| {
+            record.isr.contains(&node) && view.node(node).is_some_and(|it| it.status.is_live())
+        });
+        let _ = tokio::time::timeout(IN_SYNC_TIMEOUT, in_sync).await;
+        let _ = tokio::time::timeout(FORMER_LEADER_TIMEOUT, self.unresponsive(node)).await;
     }
 
     /// Asks the partition's leader, wherever it is: `here` answers if that is this node. Asks anew
@@ -224,11 +241,9 @@ impl Node {
                     let question = ask(key);
                     let asking = question.at(self.peering(), node, bytes);
                     let abandoned = async {
-                        self.replaced(topic, partition, node).await;
-                        // After a planned handover its response is on the way.
+                        self.wait_while(key, |_, it| it.leader == Some(node)).await;
                         if !A::REPEATABLE {
-                            let silent = Box::pin(self.unresponsive(node));
-                            let _ = tokio::time::timeout(FORMER_LEADER_TIMEOUT, silent).await;
+                            Box::pin(self.await_former_leader(key, node)).await;
                         }
                     };
                     let asked = tokio::select! {
