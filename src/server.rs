@@ -350,7 +350,7 @@ impl Running {
 
                 allow_anonymous: config.allow_anonymous,
             };
-            let server = pilgrimage_kafka::Server::new(admission.clone(), options).await;
+            let server = pilgrimage_kafka::Server::new(admission.for_kafka(), options).await;
             tasks.spawn("kafka", server.serve(kafka.listener, stop.clone()));
         }
         runners::start_push_and_schedules(brokers.own(), &tasks, &stop);

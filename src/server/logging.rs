@@ -13,8 +13,9 @@ const QUIET: &str =
 
 /// Sends log lines to stderr. Called twice, the first call counts.
 pub fn log_to_stderr(format: LogFormat, level: &str) {
+    let level = with_moved_targets(&with_crate_targets(level));
     // What libraries tell of their inner life is for those who ask for it by name.
-    let filter = EnvFilter::builder().parse_lossy(format!("{QUIET},{}", with_crate_targets(level)));
+    let filter = EnvFilter::builder().parse_lossy(format!("{QUIET},{level}"));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // It would be told to stderr, too, and panic where that is closed.
@@ -48,9 +49,52 @@ fn with_crate_targets(filter: &str) -> String {
     filter.to_owned() + &translated.collect::<String>()
 }
 
+/// Targets of earlier releases, and the crates that now hold their code.
+const MOVED: [(&str, &str); 8] = [
+    ("pilgrimage_broker", "pilgrimage_messaging"),
+    ("pilgrimage_broker", "pilgrimage_push"),
+    ("pilgrimage_broker", "pilgrimage_schedules"),
+    ("pilgrimage_broker", "pilgrimage_admin"),
+    ("pilgrimage_broker::subscriptions", "pilgrimage_push"),
+    ("pilgrimage_broker::schedules", "pilgrimage_schedules"),
+    ("pilgrimage_broker::admin", "pilgrimage_admin"),
+    ("pilgrimage_delivery", "pilgrimage_push"),
+];
+
+/// Adds the new targets for each directive that names one of [`MOVED`].
+fn with_moved_targets(filter: &str) -> String {
+    let translated = filter.split(',').flat_map(|directive| {
+        let translate = |(old, new)| Some(format!(",{new}{}", directive.trim().strip_prefix(old)?));
+        MOVED.map(translate).into_iter().flatten()
+    });
+    filter.to_owned() + &translated.collect::<String>()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filters_follow_code_that_has_left_the_broker() {
+        assert_eq!(
+            with_moved_targets("info,pilgrimage_node"),
+            "info,pilgrimage_node"
+        );
+        for (given, added) in [
+            ("pilgrimage_broker=debug", "pilgrimage_admin=debug"),
+            (
+                "warn,pilgrimage_broker::write",
+                "pilgrimage_messaging::write",
+            ),
+            (
+                "pilgrimage_broker::subscriptions::delivery=off",
+                "pilgrimage_push::delivery=off",
+            ),
+        ] {
+            let filter = with_moved_targets(given);
+            assert!(filter.split(',').any(|it| it == added), "{filter}");
+        }
+    }
 
     #[test]
     fn filters_name_modules_as_before_the_split_into_crates() {

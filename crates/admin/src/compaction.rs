@@ -10,13 +10,13 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::TopicError;
 use pilgrimage_api::v1::{
     Compacted, CompactedFields, CompactedPartition, CompactedPartitionFields, CompactionStatus,
     CompactionStatusFields,
 };
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
+use pilgrimage_node::node::TopicError;
 use pilgrimage_node::node::rpc::{Ask, AskError, NotLeader, PartitionKey, Peering, ask, ask_at};
 use pilgrimage_node::node::{Node, Topic};
 use pilgrimage_node::partition::{MaintainError, PartitionHandle};
@@ -76,11 +76,8 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(
-        node: &Arc<Node>,
-        replicas: &Arc<Replicas>,
-        tiering: &Arc<Tiering>,
-    ) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn new(node: &Arc<Node>, replicas: &Arc<Replicas>, tiering: &Arc<Tiering>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             replicas: replicas.clone(),

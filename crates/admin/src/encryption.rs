@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::TopicError;
 use pilgrimage_api::v1::{
     Encryption, EncryptionFields, NodeMasterKeys, NodeMasterKeysFields, PartitionEncryption,
     PartitionEncryptionFields, RewrappedKeys, RewrappedKeysFields, RotatedKeys, RotatedKeysFields,
@@ -17,6 +16,7 @@ use pilgrimage_core::types::{NodeId, TopicId, TopicName};
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_metadata::data_keys::{self, KeyState};
 use pilgrimage_node::node::Node;
+use pilgrimage_node::node::TopicError;
 use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::tier::Tiering;
 
@@ -43,7 +43,8 @@ pub struct EncryptionKeys {
 }
 
 impl EncryptionKeys {
-    pub(crate) fn new(node: &Arc<Node>, tiering: &Arc<Tiering>) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn new(node: &Arc<Node>, tiering: &Arc<Tiering>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             tiering: tiering.clone(),

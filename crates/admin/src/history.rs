@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Admin;
-use crate::consumers::history::{INTERVAL_MS, MAX_POINTS, PEER_TIMEOUT};
 use pilgrimage_api::v1::{
     ClusterHistory, ClusterHistoryFields, LoadPoint, LoadPointFields, NodeHistory,
     NodeHistoryFields,
 };
 use pilgrimage_core::types::NodeId;
+use pilgrimage_messaging::consumers::history::{INTERVAL_MS, MAX_POINTS, PEER_TIMEOUT};
 use pilgrimage_node::node::rpc::ask;
 
 /// Request: the node's history.

@@ -1,22 +1,35 @@
 //! Administration: the state of the cluster, and the changes that operators request.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod autoscaler;
-pub(super) mod consumer_health;
+pub mod background;
+mod compaction;
+mod consumer_health;
+mod encryption;
 mod health;
-pub(super) mod history;
+mod history;
 mod kafka;
 mod level;
-pub(super) mod load;
-pub(super) mod reassign;
+mod load;
+mod object_storage;
+pub mod peer_server;
+mod reassign;
 mod recover;
-pub(super) mod report;
-pub(super) mod restore;
+mod report;
+mod restore;
 mod status;
-pub(super) mod time;
+mod time;
 
+pub use compaction::Compaction;
+pub use encryption::EncryptionKeys;
 pub use health::{Finding, Severity};
 pub use kafka::{AnnounceError, KafkaAddress, KafkaBrokers};
 pub use load::{Load, Process};
+pub use object_storage::{
+    ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
+};
 pub use recover::Recovered;
 pub use report::{MetadataReport, NodeReport, PartitionProgress};
 pub use status::Status;
@@ -32,15 +45,14 @@ use self::autoscaler::readings::Readings;
 use self::health::Ailing;
 use self::history::History;
 use self::load::LoadMeter;
-use crate::ObjectStorage;
-use crate::consumers::Consumers;
-use crate::kafka_transactions::KafkaTransactions;
-use crate::schedules::Schedules;
-use crate::subscriptions::Subscriptions;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition,
 };
+use pilgrimage_messaging::Messaging;
+use pilgrimage_messaging::consumers::Consumers;
+use pilgrimage_messaging::kafka_transactions::KafkaTransactions;
+use pilgrimage_messaging::queues::Queues;
 use pilgrimage_metadata::{ApplyError, NodeEntry, NodeStatus, View};
 use pilgrimage_node::controller::Controller;
 use pilgrimage_node::membership::Membership;
@@ -48,6 +60,8 @@ use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::node::{Node, UnknownPartition, name_of};
 use pilgrimage_node::partition;
 use pilgrimage_node::replica::Replicas;
+use pilgrimage_push::Subscriptions;
+use pilgrimage_schedules::Schedules;
 
 /// The cluster, as the node knows it that was asked.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,7 +104,7 @@ pub struct PartitionCounts {
 pub struct NodeDescription {
     /// As it registered last.
     pub entry: Arc<NodeEntry>,
-    /// What people call it: see [`Broker::name_of`](crate::Broker::name_of).
+    /// What people call it: see `Broker::name_of`.
     pub name: String,
     /// Whether it votes on metadata.
     pub voter: bool,
@@ -214,6 +228,7 @@ pub struct Admin {
     replicas: Arc<Replicas>,
     controller: Arc<Controller>,
     membership: Arc<Membership>,
+    queues: Arc<Queues>,
     consumers: Arc<Consumers>,
     schedules: Arc<Schedules>,
     subscriptions: Arc<Subscriptions>,
@@ -226,30 +241,31 @@ pub struct Admin {
 }
 
 impl Admin {
+    /// Administration of the cluster that `node` belongs to.
     #[expect(
         clippy::too_many_arguments,
         reason = "one for each feature that it uses"
     )]
-    pub(crate) fn new(
+    pub fn new(
         node: &Arc<Node>,
         replicas: &Arc<Replicas>,
         controller: &Arc<Controller>,
         membership: &Arc<Membership>,
-        consumers: &Arc<Consumers>,
+        messaging: &Messaging,
         schedules: &Arc<Schedules>,
         subscriptions: &Arc<Subscriptions>,
         object_storage: &ObjectStorage,
-        kafka_transactions: &Arc<KafkaTransactions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             replicas: replicas.clone(),
             controller: controller.clone(),
             membership: membership.clone(),
-            consumers: consumers.clone(),
+            queues: messaging.queues.clone(),
+            consumers: messaging.consumers.clone(),
             schedules: schedules.clone(),
             subscriptions: subscriptions.clone(),
-            kafka_transactions: kafka_transactions.clone(),
+            kafka_transactions: messaging.kafka_transactions.clone(),
             readings: Readings::default(),
             sampler: consumer_health::Sampler::default(),
             object_storage: object_storage.clone(),
@@ -471,7 +487,7 @@ fn held(view: &View, node: NodeId, asked: &Asked) -> (Vec<Shown>, bool) {
 type Shown = (PartitionKey, TopicPartition, Arc<PartitionRecord>);
 
 /// Keeps the gauges of the whole cluster, as this node knows it.
-pub(super) async fn publish_gauges(node: Arc<Node>, controller: Arc<Controller>) {
+async fn publish_gauges(node: Arc<Node>, controller: Arc<Controller>) {
     let local = &*node;
     let (stop, mut views) = (local.tasks().stopping(), local.store().view());
     let mut seen = None;

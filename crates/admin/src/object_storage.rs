@@ -4,23 +4,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::schemas;
-use super::shutdown::Step;
-use crate::shutdown::{KeepOpen, Shutdown};
 use pilgrimage_core::types::{Code, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_messaging::schemas;
 use pilgrimage_metadata::MasterKeys;
 use pilgrimage_metadata::tier::STATUS;
 use pilgrimage_node::node::Node;
+use pilgrimage_node::shutdown::Step;
+use pilgrimage_node::shutdown::{KeepOpen, Shutdown};
 use pilgrimage_node::tier::{self, Backup, RestoredBackup, RoundStatus, Scope, Tiering};
 use pilgrimage_tier::{ObjectStoreError, StoreError};
 
-/// A broker's object store, and its backups. Made by [`Broker::object_storage`](crate::Broker::object_storage).
+/// A broker's object store, and its backups. Made by `Broker::object_storage`.
 #[derive(Clone)]
 pub struct ObjectStorage {
     node: Arc<Node>,
     tiering: Arc<Tiering>,
     shutdown: Arc<Shutdown>,
-    pub(crate) _open: KeepOpen,
+    _open: KeepOpen,
 }
 
 /// What the object store holds of a topic.
@@ -71,8 +71,20 @@ pub struct ObjectStoreStatus {
     pub generation: u64,
 }
 
+impl std::fmt::Debug for ObjectStorage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ObjectStorage")
+    }
+}
+
 impl ObjectStorage {
-    pub(crate) fn new(node: &Arc<Node>, tiering: &Arc<Tiering>, shutdown: &Arc<Shutdown>) -> Self {
+    #[doc(hidden)]
+    pub fn keep_open(&mut self, broker: KeepOpen) {
+        self._open = broker;
+    }
+
+    #[doc(hidden)]
+    pub fn new(node: &Arc<Node>, tiering: &Arc<Tiering>, shutdown: &Arc<Shutdown>) -> Self {
         Self {
             node: node.clone(),
             tiering: tiering.clone(),
@@ -184,7 +196,7 @@ impl ObjectStorage {
         self.tiering.backup().await
     }
 
-    /// Why the store may lack something of this node after [`Broker::close`](crate::Broker::close). Its storage must then be kept.
+    /// Why the store may lack something of this node after `Broker::close`. Its storage must then be kept.
     pub fn final_upload_error(&self) -> Option<ObjectStoreError> {
         self.tiering
             .final_verdict()

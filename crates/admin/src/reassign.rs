@@ -48,6 +48,7 @@ impl Admin {
         self.forget_node(self.node_named(name)?).await
     }
 
+    /// Removes a node from the metadata.
     pub async fn forget_node(&self, id: NodeId) -> Result<(), ClusterError> {
         self.order(Command::RemoveNode { id }).await?;
         // The controller sends it nothing any more. Elsewhere that is found out in time.

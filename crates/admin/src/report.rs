@@ -133,7 +133,7 @@ impl Admin {
             hears.extend(gossip.live().borrow().keys());
         }
         let mut problems = status.problems_for_all();
-        problems.extend(self.consumers.queues.problems());
+        problems.extend(self.queues.problems());
         problems.extend(self.time().problem());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -9,47 +9,45 @@ use tokio::sync::mpsc;
 
 use crate::budget::Budgets;
 use crate::gate::{Gate, Need};
-use crate::{AnnounceError, Brokers, Features, KafkaAddress, KafkaBrokers, Logins, Passed};
-use pilgrimage_core::auth::{AuthError, Resource};
-use pilgrimage_core::types::BrokerId;
+use crate::{
+    AnnounceError, Brokers, Features, HttpFeatures, KafkaAddress, KafkaBrokers, KafkaFeatures,
+    Logins, Passed, SqsFeatures,
+};
+use pilgrimage_core::auth::AuthError;
 
-/// What a listener has of its node.
-#[derive(Debug, Clone)]
-pub struct Admission(Admitted);
+/// What a listener has of its node. Its own methods are all that an unknown caller can reach. `F` is what the
+/// protocol's admitted requests get.
+pub struct Admission<F = HttpFeatures> {
+    own: Arc<Features>,
+    admitted: Admitted<F>,
+}
 
-/// The proof that a request was admitted. It gives the features of the node's own broker.
-#[derive(Debug, Clone)]
-pub struct Admitted(Arc<Brokers>);
+/// The proof that a request was admitted. It gives the features that its protocol uses.
+pub struct Admitted<F = HttpFeatures>(Arc<F>);
 
 /// The writes that other nodes have admitted and forward to this one.
 #[derive(Debug)]
 pub struct Forwarded(mpsc::Receiver<Passed>, Admitted);
 
-impl Admission {
-    /// The admission to these brokers.
-    pub fn new(brokers: Brokers) -> Self {
-        Self(Admitted(Arc::new(brokers)))
+impl<F> Admission<F> {
+    fn granting(own: Arc<Features>, features: F) -> Self {
+        let admitted = Admitted(Arc::new(features));
+        Self { own, admitted }
     }
 
     /// Whether callers have to authenticate.
     pub fn requires_auth(&self) -> bool {
-        self.0.access.requires_auth()
+        self.own.access.requires_auth()
     }
 
     /// Verifies the credentials of the client at `from`.
     pub fn logins(&self, from: SocketAddr) -> Logins<'_> {
-        let access = &self.0.access;
-        Logins { access, from }
+        Logins::new(&self.own.access, from)
     }
 
     /// The budgets from which connections, requests and responses take their memory.
     pub fn budgets(&self) -> &Budgets {
-        &self.0.budgets
-    }
-
-    /// Whether the node's disk hangs and the cluster has moved on, so that clients must be sent to other nodes.
-    pub fn is_abandoned(&self) -> bool {
-        self.0.node.contact().is_abandoned()
+        &self.own.budgets
     }
 
     /// Admits the request of an authenticated caller, by its current credentials, rights and quota.
@@ -57,22 +55,56 @@ impl Admission {
         &self,
         gate: &mut Gate<'_, impl Fn() -> String>,
         need: Need<'_>,
-    ) -> Result<Admitted, AuthError> {
+    ) -> Result<Admitted<F>, AuthError> {
         gate.admit(need).await?;
-        Ok(self.0.clone())
+        Ok(self.admitted.clone())
     }
 
-    /// Admits a request without credentials, if the resource is public or the node requires none.
-    pub fn admit_anonymous(&self, resource: &Resource) -> Result<Admitted, AuthError> {
-        match self.requires_auth() && *resource != Resource::Public {
+    /// Admits a request without credentials, if the node requires none.
+    pub fn admit_anonymous(&self) -> Result<Admitted<F>, AuthError> {
+        match self.requires_auth() {
             true => Err(AuthError::unauthenticated("this node requires credentials")),
-            false => Ok(self.0.clone()),
+            false => Ok(self.admitted.clone()),
         }
+    }
+}
+
+impl Admission {
+    /// The admission of HTTP requests to these brokers.
+    pub fn new(brokers: Brokers) -> Self {
+        Self::granting(brokers.own().features.clone(), HttpFeatures(brokers))
+    }
+
+    /// The admission of Kafka requests to the node's own broker.
+    pub fn for_kafka(&self) -> Admission<KafkaFeatures> {
+        Admission::granting(self.own.clone(), KafkaFeatures::of(&self.own))
+    }
+
+    /// The admission of SQS calls to the node's own broker.
+    pub fn for_sqs(&self) -> Admission<SqsFeatures> {
+        Admission::granting(self.own.clone(), SqsFeatures::of(&self.own))
+    }
+
+    /// Whether the node is ready for requests.
+    pub fn is_ready(&self) -> bool {
+        self.own.admin.is_ready()
+    }
+
+    /// Why the node's metadata is not current, in words that name no topic or node.
+    pub fn contact_problem(&self) -> Option<&'static str> {
+        self.own.admin.contact_problem()
     }
 
     /// Starts to accept forwarded writes.
     pub fn forwarded(&self) -> Forwarded {
-        Forwarded(self.0.writer.passed_requests(), self.0.clone())
+        Forwarded(self.own.writer.passed_requests(), self.admitted.clone())
+    }
+}
+
+impl Admission<KafkaFeatures> {
+    /// Whether the node's disk hangs and the cluster has moved on, so that clients must be sent to other nodes.
+    pub fn is_abandoned(&self) -> bool {
+        self.own.node.contact().is_abandoned()
     }
 
     /// Records where clients reach this node's Kafka listener of that name.
@@ -81,12 +113,12 @@ impl Admission {
         name: Option<&str>,
         address: &KafkaAddress,
     ) -> Result<(), AnnounceError> {
-        KafkaBrokers::announce(&self.0.admin, name, address).await
+        KafkaBrokers::announce(&self.own.admin, name, address).await
     }
 
     /// Checks that the cluster's level allows a Kafka listener of that name.
     pub fn check_kafka_level(&self, name: Option<&str>) -> Result<(), AnnounceError> {
-        KafkaBrokers::check_level(&self.0.admin, name)
+        KafkaBrokers::check_level(&self.own.admin, name)
     }
 }
 
@@ -97,23 +129,37 @@ impl Forwarded {
     }
 }
 
-impl Admitted {
-    /// The brokers of this process.
-    pub fn brokers(&self) -> &Brokers {
-        &self.0
-    }
+impl<F> Deref for Admitted<F> {
+    type Target = F;
 
-    /// The features that serve the broker `id`: its own if it runs here, or this node's if it is another of the cluster.
-    pub fn features_for(&self, id: &BrokerId) -> Option<Arc<Features>> {
-        let elsewhere = || self.admin.has_node(id).then(|| self.0.own().clone());
-        Some(self.0.get(id).or_else(elsewhere)?.features)
+    fn deref(&self) -> &F {
+        &self.0
     }
 }
 
-impl Deref for Admitted {
-    type Target = Features;
+// Deriving these would demand the same traits of `F`.
 
-    fn deref(&self) -> &Features {
-        &self.0.own().features
+impl<F> Clone for Admission<F> {
+    fn clone(&self) -> Self {
+        let (own, admitted) = (self.own.clone(), self.admitted.clone());
+        Self { own, admitted }
+    }
+}
+
+impl<F> Clone for Admitted<F> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<F> std::fmt::Debug for Admission<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Admission")
+    }
+}
+
+impl<F> std::fmt::Debug for Admitted<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Admitted")
     }
 }

@@ -1,94 +1,68 @@
-//! Use cases: the embedded API. A program that embeds a [`Broker`] can do everything that the
-//! HTTP API can, without a listener.
+//! Wires the features into a broker, and offers it in two ways: as the embedded API, and to protocols through
+//! [`Admission`]. A program that embeds a [`Broker`] can do everything that the HTTP API can, without a listener.
 //!
 //! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod admin;
 mod admission;
-mod auth;
 mod brokers;
-pub mod budget;
-mod compaction;
-pub mod connections;
-mod consumers;
-mod coordinator_host;
-mod coordinators;
 mod embedded;
-mod encryption;
-mod enforcement;
-mod error;
 mod features;
-mod groups;
-mod kafka_groups;
-mod kafka_transactions;
 mod lifecycle;
-mod local;
-mod object_storage;
 mod peer_server;
-mod queues;
-mod read;
+mod protocol_features;
 pub mod runners;
-pub mod schedules;
-mod schemas;
-pub mod shutdown;
-pub mod subscriptions;
 #[cfg(test)]
 mod tests;
-mod topics;
-mod transactions;
-mod write;
 
-pub use admin::autoscaler;
-pub use admin::{AnnounceError, KafkaAddress, KafkaBrokers};
-pub use admin::{
-    Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, Load, MetadataReport,
-    NodeDescription, NodeReport, PartitionCounts, PartitionProgress, Process, Recovered,
-    ReplicaMove, Severity, Status, Timekeeping,
-};
 pub use admission::{Admission, Admitted, Forwarded};
-pub use auth::AuditEvent;
-pub use auth::{Access, AccessError, AuthOptions, Authenticated, ClaimedKey, Logins, gate};
-pub use auth::{ScramLogin, SingleSignOn};
 pub use brokers::{BrokerError, Brokers, StartOptions};
-pub use consumers::{Lags, ListedGroup, ListedQueue, OffsetReset, Page, ResetOffsets};
-pub use coordinators::{GroupError, Listed};
 pub use embedded::{Consumer, ConsumerError, GroupRecord, Subscription, UserBroker, Worker};
-pub use enforcement::Decoder;
-pub use enforcement::{DecodedRecord, TopicSchemaError};
-pub use error::{FetchError, ProduceError};
 pub use features::Features;
-pub use groups::{
-    FinishedOffsets, GroupDescription, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
-    Skipped,
-};
-pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
-pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
-pub use local::{LedPartition, LocalTopics, OrderedAppend, OrderedBatch};
-pub use object_storage::{
-    ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
+pub use pilgrimage_admin::{
+    AnnounceError, Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition,
+    KafkaAddress, KafkaBrokers, Load, MetadataReport, NodeDescription, NodeReport, ObjectStorage,
+    ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage, Process, Recovered,
+    ReplicaMove, Severity, Status, Timekeeping, TopicStorage, autoscaler, restore_backup,
 };
 pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
+pub use pilgrimage_messaging::{
+    AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,
+    ByTopic, ClaimedKey, ConsumeError, DEAD_LETTER_HEADERS, DecodedRecord, Decoder, DelayedMessage,
+    DelayedPage, Elsewhere, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
+    GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
+    KafkaTransactions, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalTopic,
+    LocalTopics, Logins, LookupError, Message, MessageError, OffsetReset, Once, OrderedAppend,
+    OrderedBatch, Page, PartitionOffset, PartitionStatus, Passed, PassedAnswer, PassedRequest,
+    Place, Placed, Poll, Polled, Portion, Produce, ProduceError, Produced, QueueDescription,
+    QueueMessages, QueuePartition, RecordList, ResetOffsets, SESSION, Schemas, ScramLogin,
+    SingleSignOn, Skipped, Source, SqsEntry, SqsStore, TopicDescription, TopicSchemaError,
+    Transacted, TransactionRequest, budget, connections, gate, kafka_group_id, kafka_group_name,
+};
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys};
 pub use pilgrimage_node::node::{
-    ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub, TopicError,
-    UnknownPartition,
+    CatalogError, ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub,
+    TopicError, UnknownPartition,
 };
+pub use pilgrimage_node::partition::{Appended, State as PartitionState};
 pub use pilgrimage_node::replica::{DamageState, DamagedRange};
+pub use pilgrimage_node::shutdown;
 pub use pilgrimage_node::tier::{Backup, RestoredBackup};
 pub use pilgrimage_tier::{ObjectStoreError, ObjectStoreOptions, ObjectStoreUrl};
-pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
-pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
-pub use read::{ConsumeError, Fetched, From, LookupError, Source};
-pub use schemas::Schemas;
-pub use topics::{PartitionStatus, SqsEntry, SqsStore, TopicDescription};
-pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
-pub use write::{
-    Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,
-};
+pub use protocol_features::{HttpFeatures, KafkaFeatures, SqsFeatures};
+
+/// What protocols name of push subscriptions.
+pub mod subscriptions {
+    pub use pilgrimage_push::{PutSubscription, SubscriptionError, SubscriptionStatus};
+}
+
+/// What protocols name of schedules.
+pub mod schedules {
+    pub use pilgrimage_schedules::ScheduleError;
+}
 
 use std::sync::Arc;
 

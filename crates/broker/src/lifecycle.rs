@@ -5,24 +5,18 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::admin::load::{self};
-use super::admin::{self, reassign, restore};
-use super::coordinators::stable_offset;
-use super::queues::retention_floor;
-use super::read::positions::{self, Desks};
-use super::read::remote_watch::{self, Watches};
-use super::schemas::{self};
-use super::shutdown::{Shutdown, Step};
-use super::{Broker, Features, consumers, coordinator_host, peer_server};
-use crate::kafka_transactions::orphans;
+use super::{Broker, Features, peer_server};
 use pilgrimage_cluster::{self as cluster, ServeOptions};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_messaging::peer_server::finish_serving;
+use pilgrimage_messaging::schemas;
 use pilgrimage_node::controller::Controller;
 use pilgrimage_node::membership::{Membership, check_identity, follow_recovered, prepare_restored};
 use pilgrimage_node::node::{ExtraOptions, Fatal, OpenError, Opened, Options};
 use pilgrimage_node::replica::{Replicas, open_journal};
+use pilgrimage_node::shutdown::{Shutdown, Step};
 use pilgrimage_node::tier::{FinalUpload, Tiering, open_bucket};
 use pilgrimage_tier::Retry;
 
@@ -87,25 +81,24 @@ impl Broker {
         );
         let (elections, leaderless) = mpsc::channel(ELECTIONS);
         let (controller, controller_tasks) = Controller::new(&node, &replicas, elections);
-        let (watches, wanted) = Watches::new();
-        let (positions, position_requests) = Desks::new();
         let membership = Arc::new(Membership::start(&node, &replicas, &tiering, endpoint));
-        let features = Arc::new(Features::new(
+        let (features, start_messaging) = Features::new(
             node.clone(),
             replicas,
             tiering,
             controller,
             membership,
-            (watches, positions),
             &extra,
-        ));
-        let broker = Self { features };
-        let (features, tasks) = (&broker.features, node.tasks());
-        let (weak, admin) = (Arc::downgrade(features), Arc::downgrade(&features.admin));
+        );
+        let broker = Self {
+            features: Arc::new(features),
+        };
+        let features = &broker.features;
 
         // Joining needs Raft, and Raft needs the peer server.
         if let Some(listener) = startup.listener {
-            cluster::serve(listener, serve, peer_server::handler(weak.clone()), tasks);
+            let handler = peer_server::handler(Arc::downgrade(features));
+            cluster::serve(listener, serve, handler, node.tasks());
         }
         let membership = &features.membership;
         let has_time = Box::pin(features.controller.clone().await_time());
@@ -120,43 +113,8 @@ impl Broker {
         features.controller.look_for_former_self();
         startup.background.start();
         controller_tasks.start();
-        for requests in position_requests {
-            tasks.spawn(
-                "positions",
-                positions::run(Arc::downgrade(&features.reader), requests),
-            );
-        }
-        tasks.spawn("groups", coordinator_host::run(weak));
-        tasks.spawn(
-            "parts",
-            stable_offset::run(Arc::downgrade(&features.coordinators)),
-        );
-        tasks.spawn(
-            "orphans",
-            orphans::run(Arc::downgrade(&features.kafka_transactions)),
-        );
-        tasks.spawn("watches", remote_watch::run(node.clone(), wanted));
-        tasks.spawn(
-            "elections",
-            reassign::run_elections(admin.clone(), leaderless),
-        );
-        tasks.spawn(
-            "load",
-            load::measure(node.clone(), features.admin.load.clone()),
-        );
-        tasks.spawn("health", admin::consumer_health::run(admin.clone()));
-        tasks.spawn("history", admin::history::record(admin));
-        tasks.spawn(
-            "consumer-history",
-            consumers::history::record(Arc::downgrade(&features.consumers)),
-        );
-        let gauges = admin::publish_gauges(node.clone(), features.controller.clone());
-        tasks.spawn("cluster-gauges", gauges);
-        tasks.spawn(
-            "queue-needs",
-            retention_floor::run(Arc::downgrade(&features.queues), node.options().maintenance),
-        );
-        restore::start(&features.admin).await;
+        start_messaging();
+        pilgrimage_admin::background::start(&features.admin, leaderless).await;
         features.tiering.start();
 
         metrics::counter!(telemetry::BROKER_STARTS).increment(1);
@@ -205,11 +163,11 @@ impl Broker {
             membership,
             tiering,
             replicas,
-            writer,
-            access,
             ..
         } = &*self.features;
-        shutdown.run(Step::AUDIT, access.flush_audit()).await;
+        shutdown
+            .run(Step::AUDIT, self.features.access.flush_audit())
+            .await;
         let retry = shutdown
             .configured
             .map_or_else(Retry::default, Retry::outlasting);
@@ -225,7 +183,7 @@ impl Broker {
         }
         let handed_over = async {
             membership.leave().await;
-            writer.passing.finish().await;
+            finish_serving(&self.features.writer).await;
         };
         shutdown.run(Step::HANDOVER, handed_over).await;
         if let Some(mut upload) = upload {

@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::autoscaler::Provider;
-use crate::admin::autoscaler::control::Autoscaler;
-use crate::subscriptions::delivery;
-use crate::{Broker, schedules};
+use crate::Broker;
+use pilgrimage_admin::autoscaler::{self, Provider};
 use pilgrimage_core::tasks::Tasks;
 
 /// Runs this node's subscriptions and schedules until `stop`. Authentication must be set up before.
@@ -16,9 +14,9 @@ pub fn start_push_and_schedules(
     tasks: &Tasks,
     stop: &CancellationToken,
 ) {
-    let pushing = delivery::run(features.subscriptions.clone(), tasks.clone(), stop.clone());
+    let pushing = pilgrimage_push::run(features.subscriptions.clone(), tasks.clone(), stop.clone());
     tasks.spawn("push", pushing);
-    let scheduling = schedules::run(features.schedules.clone(), stop.clone());
+    let scheduling = pilgrimage_schedules::run(features.schedules.clone(), stop.clone());
     tasks.spawn("schedules", scheduling);
 }
 
@@ -29,12 +27,9 @@ pub fn start_autoscaler(
     tasks: &Tasks,
     stop: &CancellationToken,
 ) {
-    let autoscaler = Autoscaler {
-        autoscaling: features.autoscaling.clone(),
-        topics: features.topics.clone(),
-        provider,
-    };
-    tasks.spawn("autoscaler", autoscaler.run(stop.clone()));
+    let (autoscaling, topics) = (features.autoscaling.clone(), features.topics.clone());
+    let scaling = autoscaler::run(autoscaling, topics, provider, stop.clone());
+    tasks.spawn("autoscaler", scaling);
 }
 
 /// Encrypts the secrets of access keys once encryption at rest is on, until `stop`.

@@ -147,7 +147,7 @@ impl App {
             .filter_map(|origin| HeaderValue::try_from(origin).ok())
             .collect();
         Ok(Self {
-            sqs: pilgrimage_sqs::Sqs::new(admission.clone(), stop.clone()),
+            sqs: pilgrimage_sqs::Sqs::new(admission.for_sqs(), stop.clone()),
             sqs_meter: router::Meter::new("sqs".into()),
             admission,
             policy,

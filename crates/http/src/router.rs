@@ -188,17 +188,17 @@ impl Router {
         }
         let (app, gate) = &*self.publish;
         // Boxed, because every connection keeps the memory of its caller's future.
-        let handler = |request, resource, features, user| {
+        let handler = |request, resource, features: Option<Admitted>, user| {
+            let Some(features) = features else {
+                return std::future::ready(unknown_sender().into_response()).left_future();
+            };
             let shared = app.clone();
-            Box::pin(publish::serve(
-                AdmittedApp {
-                    shared,
-                    features,
-                    user,
-                },
-                resource,
-                request,
-            ))
+            let app = AdmittedApp {
+                shared,
+                features,
+                user,
+            };
+            Box::pin(publish::serve(app, resource, request)).right_future()
         };
         Box::pin(gate.serve(peer, request, handler)).left_future()
     }
@@ -283,20 +283,24 @@ impl Service<Request<Body>> for Gated {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (gate, mut route) = (self.gate.clone(), self.route.clone());
         let peer = request.extensions().get().cloned();
-        let handler =
-            move |mut request: Request<Body>, resource, admitted: Admitted, user: Option<_>| {
-                let extensions = request.extensions_mut();
+        let handler = move |mut request: Request<Body>,
+                            resource,
+                            admitted: Option<Admitted>,
+                            user: Option<_>| {
+            let extensions = request.extensions_mut();
+            if let Some(admitted) = admitted {
                 extensions.insert(admitted);
-                match resource {
-                    Resource::Topic(name) => drop(extensions.insert(name)),
-                    Resource::Group(name) => drop(extensions.insert(name)),
-                    _ => {}
-                }
-                if let Some(user) = user {
-                    extensions.insert(user);
-                }
-                route.call(request).map(|Ok(response)| response)
-            };
+            }
+            match resource {
+                Resource::Topic(name) => drop(extensions.insert(name)),
+                Resource::Group(name) => drop(extensions.insert(name)),
+                _ => {}
+            }
+            if let Some(user) = user {
+                extensions.insert(user);
+            }
+            route.call(request).map(|Ok(response)| response)
+        };
         Box::pin(async move { Ok(gate.serve(peer, request, handler).await) })
     }
 }
@@ -308,7 +312,7 @@ impl GateInner {
         &self,
         peer: Option<Arc<Peer>>,
         request: Request<Body>,
-        handler: impl FnOnce(Request<Body>, Resource, Admitted, Option<Arc<Authenticated>>) -> F,
+        handler: impl FnOnce(Request<Body>, Resource, Option<Admitted>, Option<Arc<Authenticated>>) -> F,
     ) -> Response<Body> {
         let (began, method) = (Instant::now(), request.method().clone());
         let (mut parts, body) = request.into_parts();
@@ -338,7 +342,11 @@ impl GateInner {
                     gate::admit_anonymous(admission, peer, &mut parts, self.access, &resource)
                 }
                 // The node that forwarded it has admitted it.
-                None => parts.extensions.remove().ok_or_else(unknown_sender),
+                None => parts
+                    .extensions
+                    .remove()
+                    .map(Some)
+                    .ok_or_else(unknown_sender),
             };
             match admitted {
                 Ok(admitted) => {

@@ -28,8 +28,8 @@ use pilgrimage_core::telemetry::{
     SUBSCRIPTION_STATE,
 };
 use pilgrimage_core::types::{GroupName, InvalidName, Secret, Timestamp, limits};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put, put_stored};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put, put_stored};
 
 /// The subscription of the path.
 pub(super) struct Name(pub(super) GroupName);

@@ -7,8 +7,8 @@ use tokio::time::sleep;
 
 use crate::handlers::Session;
 use pilgrimage_broker::gate::{Gate, Metering, Need};
-use pilgrimage_broker::{Admitted, AuthError};
-use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_broker::{Admitted, AuthError, KafkaFeatures};
+use pilgrimage_core::auth::Operation;
 use pilgrimage_kafka_wire::ApiKey;
 
 /// The longest delay of a consumer's request, and how often a longer one looks at the quota again.
@@ -23,7 +23,7 @@ const ROUTINE_REQUEST_BYTES: usize = 512;
 
 /// An admitted request.
 pub(crate) struct Entry {
-    pub(crate) features: Admitted,
+    pub(crate) features: Admitted<KafkaFeatures>,
     /// For how long the client is told to pause.
     pub(crate) throttle: Duration,
     /// The user is still beyond a quota, so a fetch returns no records.
@@ -112,7 +112,7 @@ async fn admit_by(
     let (admission, mut delayed) = (&session.shared.admission, Duration::ZERO);
     let Some(user) = &session.user else {
         return Ok(Entry {
-            features: admission.admit_anonymous(&Resource::Cluster)?,
+            features: admission.admit_anonymous()?,
             throttle: delayed,
             is_over_quota: false,
         });

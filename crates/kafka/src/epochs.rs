@@ -19,10 +19,7 @@ pub(crate) fn check(partition: &LedPartition, known: i32) -> Result<(), Failure>
     if known <= 0 {
         return Ok(());
     }
-    let code = match known
-        .cast_unsigned()
-        .cmp(&partition.replica().role().epoch.0)
-    {
+    let code = match known.cast_unsigned().cmp(&partition.epoch().0) {
         Ordering::Equal => return Ok(()),
         Ordering::Less => ErrorCode::FENCED_LEADER_EPOCH,
         Ordering::Greater => ErrorCode::UNKNOWN_LEADER_EPOCH,

@@ -2,11 +2,10 @@
 
 use crate::configs::Tolerance;
 use crate::error::Failure;
-use pilgrimage_broker::{LocalTopics, OrderedBatch};
+use pilgrimage_broker::{LocalTopic, LocalTopics, OrderedBatch};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::{Capability, TimestampType, limits};
 use pilgrimage_kafka_wire::{self as wire, ErrorCode};
-use pilgrimage_node::node::Topic;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RecordRules {
@@ -16,18 +15,18 @@ pub(crate) struct RecordRules {
 }
 
 impl RecordRules {
-    pub(crate) fn new(topics: &LocalTopics, topic: &Topic, sent: &wire::Batch) -> Self {
+    pub(crate) fn new(topics: &LocalTopics, topic: &LocalTopic, sent: &wire::Batch) -> Self {
         if !topics.allows(Capability::ExtendedKafka) {
             return Self::default();
         }
-        let settings = &topic.entry.settings;
+        let settings = &topic.entry().settings;
         // Kafka limits the batch as it was sent, so compression admits larger records.
         let max_bytes = match sent.encoded_len() <= settings.max_record_bytes as usize {
             true => limits::RECORD_BYTES_MAX,
             false => settings.max_record_bytes,
         };
         let tolerance = match settings.timestamp_type {
-            TimestampType::Create => Tolerance::of(topics.kafka_configs(topic.entry.id)),
+            TimestampType::Create => Tolerance::of(topics.kafka_configs(topic.entry().id)),
             TimestampType::Append => Tolerance::default(),
         };
         Self {

@@ -15,7 +15,7 @@ use crate::frames::{BUFFER_BYTES, Closed, Stream};
 use crate::limits::{DRAIN_TIMEOUT, LOGIN_TIMEOUT};
 use crate::telemetry::Telemetry;
 use pilgrimage_broker::connections::{Connections, Slot, accept};
-use pilgrimage_broker::{Admission, KafkaAddress};
+use pilgrimage_broker::{Admission, KafkaAddress, KafkaFeatures};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_tls::{Tls, client_name, starts_handshake};
 
@@ -43,7 +43,7 @@ pub struct Options {
 /// What all connections share.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) admission: Admission,
+    pub(crate) admission: Admission<KafkaFeatures>,
     pub(crate) options: Options,
     pub(crate) telemetry: Telemetry,
 }
@@ -55,7 +55,7 @@ pub struct Server(Arc<Shared>);
 impl Server {
     /// Records the node's address, so that its first client finds it. If that fails, [`serve`](Self::serve) retries.
     #[boxed]
-    pub async fn new(admission: Admission, options: Options) -> Self {
+    pub async fn new(admission: Admission<KafkaFeatures>, options: Options) -> Self {
         let announced = admission.announce_kafka(options.name.as_deref(), &options.advertised);
         let _ = timeout(FIRST_ANNOUNCE_TIMEOUT, announced).await;
         Self(Arc::new(Shared {

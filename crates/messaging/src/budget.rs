@@ -135,7 +135,8 @@ impl Budget {
         }
     }
 
-    pub(crate) fn within(plan: MemoryPlan, size: usize, exhausted: Exhausted) -> Self {
+    /// A budget of `size` bytes. Under a memory limit, one share takes at most three quarters of it.
+    pub fn within(plan: MemoryPlan, size: usize, exhausted: Exhausted) -> Self {
         Self {
             largest_share: plan.limit().map_or(size, |_| size / 4 * 3),
             ..Self::new(size, exhausted)

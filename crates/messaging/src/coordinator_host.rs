@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::coordinators::Hosted;
 use super::queues::dead_letters;
 use super::transactions::{self, two_phase};
-use crate::Features;
+use crate::Messaging;
 use crate::kafka_transactions::completion;
 use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_node::coordinator::{self, DeletesBy};
@@ -16,25 +16,25 @@ use pilgrimage_node::node::Topic;
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Gives every partition of [`coordinator::TOPIC`] that this node hosts a coordinator.
-pub(super) async fn run(features: Weak<Features>) {
-    let Some((stop, mut settled)) = features
+pub(super) async fn run(messaging: Weak<Messaging>) {
+    let Some((stop, mut settled)) = messaging
         .upgrade()
-        .map(|features| (features.node.tasks().stopping(), features.node.settled()))
+        .map(|messaging| (messaging.node.tasks().stopping(), messaging.node.settled()))
     else {
         return;
     };
     loop {
         settled.borrow_and_update();
-        let Some(features) = features.upgrade() else {
+        let Some(messaging) = messaging.upgrade() else {
             return;
         };
         if let Ok(name) = TopicName::try_from(coordinator::TOPIC)
-            && let Some(topic) = features.node.find_topic(&name)
+            && let Some(topic) = messaging.node.find_topic(&name)
         {
-            features.host_coordinators(&topic);
-            features.coordinators.keep_majority(&topic).await;
+            messaging.host_coordinators(&topic);
+            messaging.coordinators.keep_majority(&topic).await;
         }
-        drop(features);
+        drop(messaging);
         tokio::select! {
             () = stop.cancelled() => return,
             changed = settled.changed() => if changed.is_err() { return },
@@ -43,7 +43,7 @@ pub(super) async fn run(features: Weak<Features>) {
     }
 }
 
-impl Features {
+impl Messaging {
     fn host_coordinators(&self, topic: &Topic) {
         let local = &self.node;
         let coordinators = &self.coordinators;

@@ -10,4 +10,5 @@ pub mod membership;
 pub mod node;
 pub mod partition;
 pub mod replica;
+pub mod shutdown;
 pub mod tier;

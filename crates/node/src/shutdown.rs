@@ -22,11 +22,11 @@ pub struct Step {
 
 impl Step {
     pub const REQUESTS: Self = Self::new("requests", 13);
-    pub(crate) const AUDIT: Self = Self::new("audit-log", 11);
+    pub const AUDIT: Self = Self::new("audit-log", 11);
     pub const FINAL_UPLOAD: Self = Self::new("final-upload", 6);
-    pub(crate) const HANDOVER: Self = Self::new("leadership-handover", 4);
-    pub(crate) const UPLOAD_CHECK: Self = Self::new("final-upload-check", 3);
-    pub(crate) const LOGS: Self = Self::new("log-flush", 1);
+    pub const HANDOVER: Self = Self::new("leadership-handover", 4);
+    pub const UPLOAD_CHECK: Self = Self::new("final-upload-check", 3);
+    pub const LOGS: Self = Self::new("log-flush", 1);
     pub const TASKS: Self = Self::new("tasks-and-metadata", 0);
 
     const fn new(name: &'static str, reserve_seconds: u64) -> Self {
@@ -37,17 +37,17 @@ impl Step {
 
 #[derive(Debug)]
 pub struct Shutdown {
-    pub(crate) configured: Option<Duration>,
+    pub configured: Option<Duration>,
     began: OnceLock<Instant>,
     running: watch::Sender<&'static str>,
     late: watch::Sender<Vec<&'static str>>,
 }
 
 /// Keeps an embedded broker open for as long as a handle that it has returned exists.
-pub(crate) type KeepOpen = Option<Arc<dyn Any + Send + Sync>>;
+pub type KeepOpen = Option<Arc<dyn Any + Send + Sync>>;
 
 impl Shutdown {
-    pub(crate) fn new(configured: Option<Duration>) -> Self {
+    pub fn new(configured: Option<Duration>) -> Self {
         Self {
             configured,
             began: OnceLock::new(),
@@ -56,7 +56,7 @@ impl Shutdown {
         }
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.configured.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT)
     }
 
@@ -65,7 +65,7 @@ impl Shutdown {
     }
 
     /// Takes the deadline of another broker of the process.
-    pub(crate) fn begin_with(&self, other: &Self) {
+    pub fn begin_with(&self, other: &Self) {
         let _ = self.began.set(other.began());
     }
 
@@ -77,7 +77,7 @@ impl Shutdown {
     }
 
     /// None if `work` was cancelled at the end of its time.
-    pub(crate) async fn run<T>(&self, step: Step, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn run<T>(&self, step: Step, work: impl Future<Output = T>) -> Option<T> {
         self.running.send_replace(step.name);
         let ended = tokio::time::timeout(self.time_for(step), work).await.ok();
         if ended.is_none() {
@@ -87,7 +87,7 @@ impl Shutdown {
         ended
     }
 
-    pub(crate) fn add_late(&self, names: impl IntoIterator<Item = &'static str>) {
+    pub fn add_late(&self, names: impl IntoIterator<Item = &'static str>) {
         self.late.send_modify(|late| {
             for name in names {
                 if !late.contains(&name) {

@@ -8,25 +8,13 @@ use tokio::sync::watch;
 
 use super::store::{self, Definition};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
-use crate::GroupError;
-use crate::auth::Owner;
-use crate::gate::{Ending, Gate};
 use pilgrimage_core::group::REDRIVE;
-use pilgrimage_core::record::partition_for_key;
-use pilgrimage_core::types::{Code, GroupName, NodeId, Partition, TopicName};
-use pilgrimage_metadata::{Catalog, NodeEntry, View};
-use pilgrimage_node::coordinator;
-
-/// The node that coordinates the subscription's queue. An embedded broker runs none, and leaves its share to the
-/// first live server.
-pub(crate) fn runner_of(view: &View, queue: &GroupName) -> Option<NodeId> {
-    let groups = view.topic(&TopicName::try_from(coordinator::TOPIC).ok()?)?;
-    let partition = partition_for_key(queue.as_str().as_bytes(), groups.settings.partitions);
-    let leader = view.partition(groups.id, Partition(partition))?.leader?;
-    let is_server = |node: &&Arc<NodeEntry>| !node.http.is_empty() && node.status.is_live();
-    let runner = view.node(leader).filter(is_server);
-    Some(runner.or_else(|| view.nodes().find(is_server))?.id)
-}
+use pilgrimage_core::types::{Code, GroupName};
+use pilgrimage_messaging::GroupError;
+use pilgrimage_messaging::auth::Owner;
+use pilgrimage_messaging::coordinators::runner_of;
+use pilgrimage_messaging::gate::{Ending, Gate};
+use pilgrimage_metadata::{Catalog, View};
 
 /// A subscription that this node is to run.
 pub struct Assignment {

@@ -12,15 +12,15 @@ use uuid::Uuid;
 use super::payload::Payload;
 use super::store::{Definition, unreadable};
 use super::{SubscriptionError, Subscriptions};
-use crate::Message;
+use crate::webhook::sender::{Outcome, parse_url};
+use crate::webhook::settings::{compile_filter, extra_headers};
+use crate::webhook::signature::SigningKey;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::{Record, TRACEPARENT};
 use pilgrimage_core::types::{GroupName, Secret, Timestamp};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::filter::Filter;
-use pilgrimage_delivery::webhook::sender::{Outcome, parse_url};
-use pilgrimage_delivery::webhook::settings::{compile_filter, extra_headers};
-use pilgrimage_delivery::webhook::signature::SigningKey;
+use pilgrimage_messaging::Message;
+use pilgrimage_render::Decoded;
+use pilgrimage_render::filter::Filter;
 
 /// The longest wait for the response to a test, whose caller waits too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +75,7 @@ impl Endpoint {
     }
 
     /// Sends one request with these messages.
-    pub async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
+    pub(crate) async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
         let mut payload = match messages {
             [message] if !self.is_batched => Payload::single(&self.queue, message),
             _ => Payload::batch(&self.queue, messages),

@@ -1,46 +1,48 @@
 //! Push subscriptions: their definitions, the operations on them, and their deliveries. Each has a queue of its own,
 //! which `delivery` consumes.
+//!
+//! This crate is internal to `pilgrimage`.
 #![allow(missing_docs, reason = "exported only to our other crates")]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod assignment;
-pub(super) mod delivery;
+mod delivery;
 mod endpoint;
 mod operations;
 mod payload;
+pub mod peer_server;
 mod status;
 mod store;
+mod webhook;
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 
-pub use self::assignment::Assignment;
-pub use self::assignment::Definitions;
-pub(super) use self::assignment::runner_of;
-pub use self::endpoint::Endpoint;
+use self::assignment::{Assignment, Definitions};
+pub use self::delivery::run;
+use self::endpoint::Endpoint;
 pub use self::operations::PutSubscription;
-pub use self::payload::is_event;
+use self::payload::is_event;
 use self::status::Activities;
-pub use self::status::Activity;
-pub(super) use self::status::DescribeActivity;
-pub use self::status::SubscriptionStatus;
+pub use self::status::{Activity, SubscriptionStatus};
 pub use self::store::Definition;
-pub use self::store::LOCK;
-use super::GroupError;
-use crate::auth::Access;
-use crate::budget::{Budget, Exhausted};
-use crate::consumers::Consumers;
-use crate::coordinators::Coordinators;
-use crate::groups::Groups;
-use crate::queues::Queues;
-use crate::topics::Topics;
+use self::store::LOCK;
+use crate::webhook::Refused;
+use crate::webhook::sender::Outcome;
+use crate::webhook::sender::Sender;
+pub use crate::webhook::settings::Settings;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Code, InvalidName};
-use pilgrimage_delivery::webhook::Refused;
-pub use pilgrimage_delivery::webhook::sender::Outcome;
-use pilgrimage_delivery::webhook::sender::Sender;
-pub use pilgrimage_delivery::webhook::settings::Settings;
+use pilgrimage_messaging::auth::Access;
+use pilgrimage_messaging::budget::{Budget, Exhausted};
+use pilgrimage_messaging::consumers::Consumers;
+use pilgrimage_messaging::coordinators::Coordinators;
+use pilgrimage_messaging::groups::Groups;
+use pilgrimage_messaging::queues::Queues;
+use pilgrimage_messaging::topics::Topics;
+use pilgrimage_messaging::{GroupError, Messaging};
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_node::node::{CatalogError, ExtraOptions, Node};
 
@@ -62,25 +64,20 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    #[expect(clippy::too_many_arguments, reason = "one for each field")]
-    pub(crate) fn new(
+    pub fn new(
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,
-        topics: &Arc<Topics>,
-        groups: &Arc<Groups>,
-        queues: &Arc<Queues>,
-        consumers: &Arc<Consumers>,
-        access: &Arc<Access>,
+        messaging: &Messaging,
         options: &ExtraOptions,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             coordinators: coordinators.clone(),
-            topics: topics.clone(),
-            groups: groups.clone(),
-            queues: queues.clone(),
-            consumers: consumers.clone(),
-            access: access.clone(),
+            topics: messaging.topics.clone(),
+            groups: messaging.groups.clone(),
+            queues: messaging.queues.clone(),
+            consumers: messaging.consumers.clone(),
+            access: messaging.access.clone(),
             sender: Sender::new(&options.push_allow, options.push_hosts.clone()),
             memory: node
                 .memory()

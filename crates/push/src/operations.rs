@@ -10,9 +10,10 @@ use uuid::Uuid;
 
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
-use crate::auth::Authenticated;
-use crate::gate::Metering;
-use crate::{DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages, TopicError};
+use crate::webhook::secrets::Secrets;
+use crate::webhook::sender::{parse_url, shown};
+use crate::webhook::settings::{Settings, compile_filter, extra_headers, millis};
+use crate::webhook::signature;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::group::REDRIVE;
@@ -21,11 +22,11 @@ use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName,
 };
-use pilgrimage_delivery::webhook::secrets::Secrets;
-use pilgrimage_delivery::webhook::sender::{parse_url, shown};
-use pilgrimage_delivery::webhook::settings::{Settings, compile_filter, extra_headers, millis};
-use pilgrimage_delivery::webhook::signature;
+use pilgrimage_messaging::auth::Authenticated;
+use pilgrimage_messaging::gate::Metering;
+use pilgrimage_messaging::{DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages};
 use pilgrimage_metadata::Catalog;
+use pilgrimage_node::node::TopicError;
 
 /// Most subscriptions of a cluster.
 const SUBSCRIPTIONS: usize = 10_000;
@@ -137,7 +138,7 @@ impl Subscriptions {
                     user.authorize_creation(&self.topics, topic).await?;
                 }
                 self.topics
-                    .topic_for_produce(topic)
+                    .ensure_topic(topic)
                     .await
                     .map_err(GroupError::from)?;
             }

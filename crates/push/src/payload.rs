@@ -7,16 +7,16 @@ use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::value::RawValue;
 
-use crate::Message;
 use pilgrimage_api::v1::{
     CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
     HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
 };
 use pilgrimage_core::record::{Format, Record, TRACEPARENT, TraceContext, hash_key};
 use pilgrimage_core::types::GroupName;
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::headers::{attribute_out, content_type, put_record_headers};
-use pilgrimage_delivery::render::json_out::{Layout, put, put_base64, put_stored};
+use pilgrimage_messaging::Message;
+use pilgrimage_render::Decoded;
+use pilgrimage_render::headers::{attribute_out, content_type, put_record_headers};
+use pilgrimage_render::json_out::{Layout, put, put_base64, put_stored};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
@@ -41,7 +41,7 @@ fn record_id(queue: &GroupName, message: &Message) -> String {
 }
 
 /// Whether the record was produced as a CloudEvent.
-pub fn is_event(record: &Record) -> bool {
+pub(crate) fn is_event(record: &Record) -> bool {
     record
         .headers
         .iter()

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Subscriptions;
-use super::assignment::runner_of;
 use super::store::Definition;
-use crate::queues::DescribeQueue;
-use crate::{Listed, ListedQueue};
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
+use pilgrimage_messaging::coordinators::runner_of;
+use pilgrimage_messaging::queues::DescribeQueue;
+use pilgrimage_messaging::{Listed, ListedQueue};
 use pilgrimage_node::node::rpc::ask;
 
 const RECENT_ATTEMPTS: usize = 20;
@@ -119,7 +119,7 @@ impl Subscriptions {
     }
 
     /// Health samples of the subscriptions that run here.
-    pub(crate) async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+    pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let each = Vec::from_iter(
             self.subscriptions_here()
                 .await

@@ -12,21 +12,21 @@ use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use super::{SubscriptionError, Subscriptions};
-use crate::From as Start;
-use crate::auth::Owner;
+use crate::webhook::secrets;
+use crate::webhook::secrets::Secrets;
+use crate::webhook::sender::{parse_url, shown};
+use crate::webhook::settings::Settings;
 use pilgrimage_core::queue;
 use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp, TopicName, limits};
-use pilgrimage_delivery::webhook::secrets;
-use pilgrimage_delivery::webhook::secrets::Secrets;
-use pilgrimage_delivery::webhook::sender::{parse_url, shown};
-use pilgrimage_delivery::webhook::settings::Settings;
+use pilgrimage_messaging::From as Start;
+use pilgrimage_messaging::auth::Owner;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 
 /// What the keys of the definitions start with.
 const PREFIX: &str = "subscription/name/";
 /// The lock on a record that is being delivered: how long it waits after its node has died.
-pub const LOCK: Duration = Duration::from_secs(6);
+pub(crate) const LOCK: Duration = Duration::from_secs(6);
 /// How long after a request `latest` still means the end of the log, rather than the time of the request.
 const LATEST_MS: i64 = 5_000;
 
@@ -146,7 +146,7 @@ pub(super) fn existing(
 
 impl Subscriptions {
     /// The id of the API key and the name of each subscription that runs with a key.
-    pub(crate) fn api_key_uses(&self) -> Vec<(String, GroupName)> {
+    pub fn api_key_uses(&self) -> Vec<(String, GroupName)> {
         let catalog = self.node.store().catalog();
         let all =
             entries(&catalog).filter_map(|(_, text)| serde_json::from_str::<Definition>(text).ok());

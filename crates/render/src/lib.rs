@@ -1,4 +1,8 @@
 //! Filters and representations of records, which reads over HTTP and push deliveries share.
+//!
+//! This crate is internal to `pilgrimage`.
+#![allow(missing_docs, reason = "exported only to our other crates")]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod decoded;
 pub mod filter;

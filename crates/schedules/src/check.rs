@@ -8,12 +8,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::step::gate;
 use super::store::{self, Definition};
 use super::{Result, ScheduleError, Schedules};
-use crate::Once;
-use crate::gate::Metering;
-use crate::subscriptions::runner_of;
-use crate::write::batching::{self, Spread};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::types::GroupName;
+use pilgrimage_messaging::coordinators::runner_of;
+use pilgrimage_messaging::gate::Metering;
 
 /// The least pause between two checks of all schedules, and the longest wait for a change after it.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,24 +28,10 @@ pub(super) async fn check_record(
         true => of.given_record_at(schedules, now)?,
         false => of.record_at(schedules, now)?,
     }];
-    let checked = schedules
-        .enforcement
-        .check_records(&of.topic, records, of.encode)
-        .await?;
-    if let Some(refusal) = checked.refusal {
-        return Err(refusal.into());
-    }
-    if checked.was_missing && is_draft {
-        let defaults = &schedules.node.options().defaults;
-        crate::write::validate::for_new_topic(&of.topic, defaults, &checked.records, now)?;
-    }
-    let topic = match is_draft {
-        true => schedules.topics.topic_for_produce(&of.topic).await?,
-        false => schedules.node.existing_topic(&of.topic).await?,
-    };
-    let marking = Once::No.marking(&checked.records, now, Spread::of(&topic));
-    batching::batches(&topic, &checked.records, now, &marking)?;
-    Ok(())
+    let rehearsed = schedules
+        .writer
+        .rehearse(&of.topic, records, of.encode, is_draft);
+    Ok(rehearsed.await?)
 }
 
 /// The lasting error that a write would get now. None for a paused schedule.

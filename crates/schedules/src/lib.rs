@@ -1,13 +1,18 @@
 //! Schedules (PROTOCOL 2.23). A definition is in the catalog. Its progress is a hidden group, which advances in the
 //! same commit as the transaction that writes the record.
+//!
+//! This crate is internal to `pilgrimage`.
 #![allow(missing_docs, reason = "exported only to our other crates")]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod check;
 mod operations;
-pub(super) mod progress;
+pub mod peer_server;
+mod progress;
 mod step;
 mod store;
 mod timers;
+mod timetable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,20 +21,20 @@ use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 
 pub use self::operations::UserSchedules;
-pub(crate) use self::timers::run;
-use crate::auth::{Access, Authenticated};
-use crate::coordinators::Coordinators;
-use crate::enforcement::Enforcement;
-use crate::subscriptions::{SubscriptionError, runner_of};
-use crate::topics::Topics;
-use crate::transactions::Transactions;
-use crate::write::Writer;
-use crate::{GroupError, ProduceError, TopicError};
+pub use self::timers::run;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::telemetry::SCHEDULES_FAILING;
 use pilgrimage_core::types::{Code, GroupName, InvalidName};
-use pilgrimage_node::node::{CatalogError, Node};
+use pilgrimage_messaging::auth::{Access, Authenticated};
+use pilgrimage_messaging::coordinators::Coordinators;
+use pilgrimage_messaging::coordinators::runner_of;
+use pilgrimage_messaging::enforcement::Enforcement;
+use pilgrimage_messaging::topics::Topics;
+use pilgrimage_messaging::transactions::Transactions;
+use pilgrimage_messaging::write::Writer;
+use pilgrimage_messaging::{GroupError, Messaging, ProduceError};
+use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
 /// Records that the cluster writes on a timetable.
 pub struct Schedules {
@@ -49,23 +54,19 @@ pub struct Schedules {
 }
 
 impl Schedules {
-    pub(crate) fn new(
+    pub fn new(
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,
-        topics: &Arc<Topics>,
-        enforcement: &Arc<Enforcement>,
-        writer: &Arc<Writer>,
-        transactions: &Arc<Transactions>,
-        access: &Arc<Access>,
+        messaging: &Messaging,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             coordinators: coordinators.clone(),
-            topics: topics.clone(),
-            enforcement: enforcement.clone(),
-            writer: writer.clone(),
-            transactions: transactions.clone(),
-            access: access.clone(),
+            topics: messaging.topics.clone(),
+            enforcement: messaging.enforcement.clone(),
+            writer: messaging.writer.clone(),
+            transactions: messaging.transactions.clone(),
+            access: messaging.access.clone(),
             editing: Semaphore::new(1),
             failing: ArcSwap::default(),
             blocked: ArcSwap::default(),
@@ -94,7 +95,7 @@ impl Schedules {
     }
 
     /// Health samples of the schedules that run here.
-    pub(super) fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+    pub fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let (view, failing) = (self.node.view(), self.all_failing());
         let own = store::entries(&view.catalog).filter_map(|(name, _)| {
             let name: GroupName = name.parse().ok()?;
@@ -156,15 +157,5 @@ from_coded!(CatalogError, GroupError, ProduceError, TopicError);
 impl From<InvalidName> for ScheduleError {
     fn from(error: InvalidName) -> Self {
         Self::Failed(Code::InvalidName, error.to_string())
-    }
-}
-
-impl From<SubscriptionError> for ScheduleError {
-    fn from(error: SubscriptionError) -> Self {
-        match error {
-            SubscriptionError::Auth(error) => error.into(),
-            SubscriptionError::Queue(error) => error.into(),
-            SubscriptionError::Failed(code, detail) => Self::Failed(code, detail),
-        }
     }
 }

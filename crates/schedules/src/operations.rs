@@ -10,10 +10,7 @@ use super::progress::{ReadProgress, is_ahead, rewind};
 use super::step::{gate, progress_for};
 use super::store::{self, Definition, StoredRecord};
 use super::{Result, ScheduleError, Schedules};
-use crate::auth::Authenticated;
-use crate::gate::Metering;
-use crate::subscriptions::runner_of;
-use crate::{Once, Page, Produce, Produced};
+use crate::timetable::Timing;
 use pilgrimage_api::v1::parse::canonical_record;
 use pilgrimage_api::v1::{
     SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleFields, ScheduleList,
@@ -23,7 +20,10 @@ use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp};
-use pilgrimage_delivery::timetable::Timing;
+use pilgrimage_messaging::auth::Authenticated;
+use pilgrimage_messaging::coordinators::runner_of;
+use pilgrimage_messaging::gate::Metering;
+use pilgrimage_messaging::{Once, Page, Produce, Produced};
 use pilgrimage_metadata::Catalog;
 
 /// Most schedules of a cluster.

@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Schedules, store};
-use crate::coordinators::{GroupError, question};
-use crate::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_core::group::{Group, ScheduleProgress};
 use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::types::{GroupName, Partition, Timestamp};
+use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
+use pilgrimage_messaging::{GroupError, question};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 

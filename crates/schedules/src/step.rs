@@ -3,14 +3,14 @@
 use super::progress::{Advance, ReadProgress, Written, is_ahead};
 use super::store::{self, Definition};
 use super::{Result, ScheduleError, Schedules};
-use crate::gate::{Ending, Gate, Metering};
-use crate::transactions::requests::Decided;
+use crate::timetable::Timetable;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::group::{ScheduleFailure, ScheduleProgress};
 use pilgrimage_core::record::PartOf;
 use pilgrimage_core::telemetry::{SCHEDULE_RECORDS, SCHEDULE_SKIPPED};
 use pilgrimage_core::types::{Code, GroupName, Partition, Timestamp};
-use pilgrimage_delivery::timetable::Timetable;
+use pilgrimage_messaging::gate::{Ending, Gate, Metering};
+use pilgrimage_messaging::transactions::requests::Decided;
 use pilgrimage_metadata::Catalog;
 
 /// Most characters of a stored error.

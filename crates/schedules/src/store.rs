@@ -7,11 +7,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Result, ScheduleError, Schedules};
-use crate::auth::Owner;
+use crate::timetable::{Timetable, Timing};
 use pilgrimage_api::v1::{Addressed, MissedTimes, SCHEDULE_NAME, SCHEDULE_TIME, record_of_line};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName};
-use pilgrimage_delivery::timetable::{Timetable, Timing};
+use pilgrimage_messaging::auth::Owner;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 
@@ -113,7 +113,7 @@ impl Definition {
 
 impl Schedules {
     /// The id of the API key and the name of each schedule that runs with a key.
-    pub(crate) fn api_key_uses(&self) -> Vec<(String, GroupName)> {
+    pub fn api_key_uses(&self) -> Vec<(String, GroupName)> {
         let catalog = self.node.store().catalog();
         let all =
             entries(&catalog).filter_map(|(_, text)| serde_json::from_str::<Definition>(text).ok());

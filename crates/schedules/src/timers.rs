@@ -11,11 +11,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::step::{self, Stepped};
 use super::{Result, Schedules, progress, store};
-use crate::subscriptions::runner_of;
+use crate::timetable::GRACE_MS;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::{SCHEDULE_RECORDS, SCHEDULE_SKIPPED, SCHEDULES_FAILING};
 use pilgrimage_core::types::{GroupName, Timestamp};
-use pilgrimage_delivery::timetable::GRACE_MS;
+use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_metadata::data_keys::STATE;
 
 /// Steps that run at once.
@@ -30,7 +30,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs this node's schedules until `stop`. Authentication must be set up before.
 #[boxed]
-pub(crate) async fn run(schedules: Arc<Schedules>, stop: CancellationToken) {
+pub async fn run(schedules: Arc<Schedules>, stop: CancellationToken) {
     metrics::counter!(SCHEDULE_RECORDS).increment(0);
     metrics::counter!(SCHEDULE_SKIPPED).increment(0);
     metrics::gauge!(SCHEDULES_FAILING).set(0.0);

@@ -15,7 +15,7 @@ use pilgrimage_api::v1::{MissedTimes, ScheduleSettings};
 use pilgrimage_core::types::{self, Timestamp, cron, parse_span};
 
 /// How late a time may be before it counts as missed.
-pub const GRACE_MS: i64 = 5_000;
+pub(crate) const GRACE_MS: i64 = 5_000;
 /// Most missed times that `all` writes.
 const CATCH_UP: usize = 1_000;
 /// Most missed times that one plan skips, so that a long outage does not block a thread.
@@ -28,20 +28,20 @@ const SEARCH_YEARS: i32 = 50;
 /// A timetable as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Timing {
+pub(crate) enum Timing {
     EveryMs(i64),
     Cron { expression: String, zone: String },
 }
 
 /// A parsed [`Timing`].
-pub enum Timetable {
+pub(crate) enum Timetable {
     EveryMs(i64),
     Cron(Box<Cron>, TimeZone),
 }
 
 /// What a schedule does next.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// How many missed times get no record, and the last of them.
     pub skipped: Option<(u64, Timestamp)>,
     /// The time after those, if it is to be written now.
@@ -92,7 +92,7 @@ fn bad_field(parser: &CronParser, expression: &str) -> Option<String> {
 
 impl Timing {
     /// The timing of a request, with one spelling of its spaces and its zone.
-    pub fn of(settings: &ScheduleSettings, now: Timestamp) -> Result<Self, String> {
+    pub(crate) fn of(settings: &ScheduleSettings, now: Timestamp) -> Result<Self, String> {
         match (&settings.cron, &settings.every, &settings.timezone) {
             (Some(cron), None, zone) => {
                 if CRON_BYTES < cron.len()
@@ -130,7 +130,7 @@ impl Timing {
         }
     }
 
-    pub fn parse(&self) -> Result<Timetable, String> {
+    pub(crate) fn parse(&self) -> Result<Timetable, String> {
         Ok(match self {
             Self::EveryMs(ms) => Timetable::EveryMs(*ms),
             Self::Cron { expression, zone } => {
@@ -142,7 +142,7 @@ impl Timing {
 
 impl Timetable {
     /// The first due time that is later than `time`.
-    pub fn after(&self, time: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn after(&self, time: Timestamp) -> Option<Timestamp> {
         match self {
             Self::EveryMs(ms) => Some(Timestamp((time.0.checked_div_euclid(*ms)? + 1) * ms)),
             Self::Cron(cron, zone) => {
@@ -154,7 +154,7 @@ impl Timetable {
     }
 
     /// The next step at `now`, when all times up to `through` are done.
-    pub fn plan(&self, missed: MissedTimes, through: Timestamp, now: Timestamp) -> Plan {
+    pub(crate) fn plan(&self, missed: MissedTimes, through: Timestamp, now: Timestamp) -> Plan {
         let keep = match missed {
             MissedTimes::Skip => 0,
             MissedTimes::All => CATCH_UP,

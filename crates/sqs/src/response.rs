@@ -6,10 +6,10 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::protocol::error::{Error, Kind};
+use pilgrimage_broker::CatalogError;
 use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::{AccessError, AuthError, FetchError, GroupError, ProduceError, TopicError};
 use pilgrimage_core::types::Code;
-use pilgrimage_node::node::CatalogError;
 
 /// The response with this JSON body, or for this error.
 pub fn response<B: From<String>>(result: Result<B, Error>) -> Response<B> {

@@ -13,7 +13,7 @@ use crate::protocol::requests::{Action, Request};
 use crate::signature::{Signature, header, host};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::gate::{Ending, Gate, Metering, Need};
-use pilgrimage_broker::{Admission, AuthError, Authenticated, Logins};
+use pilgrimage_broker::{Admission, AuthError, Authenticated, Logins, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
 
 /// The header that names the call.
@@ -30,14 +30,14 @@ pub struct Reply {
 
 /// One node's SQS service.
 pub struct Sqs {
-    admission: Admission,
+    admission: Admission<SqsFeatures>,
     pub(crate) stop: CancellationToken,
     pub(crate) recent: RecentReceives,
 }
 
 impl Sqs {
     /// Long polls end at `stop`.
-    pub fn new(admission: Admission, stop: CancellationToken) -> Self {
+    pub fn new(admission: Admission<SqsFeatures>, stop: CancellationToken) -> Self {
         Self {
             admission,
             stop,
@@ -67,7 +67,7 @@ impl Sqs {
             let (request, _memory) = body
                 .await
                 .map(|(body, memory)| (Request::parse(name, &body), memory))?;
-            let features = self.admission.admit_anonymous(&Resource::Cluster)?;
+            let features = self.admission.admit_anonymous()?;
             return Call {
                 sqs: self,
                 features,

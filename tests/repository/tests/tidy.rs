@@ -117,7 +117,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
                 1,
             ),
             (
-                "crates/delivery/src/webhook/pacing/mod.rs",
+                "crates/push/src/webhook/pacing/mod.rs",
                 "use pilgrimage_core::tasks::Tasks;",
                 1,
             ),

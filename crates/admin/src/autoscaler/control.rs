@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::{Autoscaling, Member, Provider, State, gauges};
-use crate::topics::Topics;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::BrokerId;
+use pilgrimage_messaging::topics::Topics;
 
 /// How often a node checks whether it has to run the autoscaler.
 pub(super) const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,14 +18,30 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a provider may take for one call.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) struct Autoscaler {
+pub(super) struct Autoscaler {
     pub(crate) autoscaling: Arc<Autoscaling>,
     pub(crate) topics: Arc<Topics>,
     pub(crate) provider: Arc<dyn Provider>,
 }
 
+/// Runs the autoscaler until `stop`, whenever this node is the controller.
+#[boxed]
+pub async fn run(
+    autoscaling: Arc<Autoscaling>,
+    topics: Arc<Topics>,
+    provider: Arc<dyn Provider>,
+    stop: CancellationToken,
+) {
+    let autoscaler = Autoscaler {
+        autoscaling,
+        topics,
+        provider,
+    };
+    autoscaler.run(stop).await;
+}
+
 impl Autoscaler {
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    async fn run(self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
             never = self.control() => match never {},

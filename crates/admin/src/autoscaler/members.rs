@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Autoscaling;
 use super::usage::{MeasureUsage, Usage};
-use crate::admin::ClusterError;
+use crate::ClusterError;
 use pilgrimage_core::scaling::Sample;
 use pilgrimage_core::types::{BrokerId, COPIES, NodeId, Timestamp, majority_above_two};
 use pilgrimage_metadata::{Command, NodeStatus, TopicEntry};

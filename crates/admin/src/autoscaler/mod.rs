@@ -1,7 +1,7 @@
 //! The autoscaler: its policy and status, its loop, and the providers that start and stop nodes.
 
 mod command;
-pub(crate) mod control;
+mod control;
 mod gauges;
 mod kubernetes;
 mod members;
@@ -13,6 +13,7 @@ mod state;
 mod steps;
 pub(crate) mod usage;
 
+pub use control::run;
 pub use members::Member;
 pub use provider::{KubernetesOptions, Provider, Resize, Scaler, Unsupervised, provider_of};
 pub use readings::Reading;
@@ -37,7 +38,8 @@ pub struct Autoscaling {
 }
 
 impl Autoscaling {
-    pub(crate) fn new(node: &Arc<Node>, admin: &Arc<Admin>) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn new(node: &Arc<Node>, admin: &Arc<Admin>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             meter: usage::Meter::default(),

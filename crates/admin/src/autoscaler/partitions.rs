@@ -1,7 +1,7 @@
 //! The number of partitions up to which the autoscaler may grow a topic.
 
 use super::Autoscaling;
-use crate::admin::ClusterError;
+use crate::ClusterError;
 use pilgrimage_core::scaling::Growable;
 use pilgrimage_core::types::{Code, TopicId, TopicName, limits};
 use pilgrimage_metadata::Catalog;

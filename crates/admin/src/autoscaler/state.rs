@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Autoscaling;
-use crate::admin::ClusterError;
+use crate::ClusterError;
 use pilgrimage_api::v1::{AutoscalerDecision, AutoscalerDecisionFields, AutoscalerPolicy};
 use pilgrimage_core::scaling::Policy;
 use pilgrimage_core::telemetry;

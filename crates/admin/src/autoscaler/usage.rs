@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Autoscaling;
-use crate::admin::load::cpu_seconds;
+use crate::load::cpu_seconds;
 use pilgrimage_core::scaling::{NodeLoad, PartitionLoad};
 use pilgrimage_core::types::Offset;
 use pilgrimage_node::node::rpc::{PartitionKey, ask};

@@ -7,7 +7,7 @@ use pilgrimage_core::health::{ConsumerHealth, HealthState};
 /// Only so many problems are named.
 const NAMED: usize = 10;
 
-pub(in crate::admin) fn findings(all: Vec<ConsumerHealth>) -> Vec<Finding> {
+pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Finding> {
     let mut found = Vec::new();
     for problem in all.into_iter().flat_map(|it| it.problems) {
         let severity = match problem.state {

@@ -11,7 +11,7 @@ const MAX_INTERVALS: u64 = 3;
 const MIN_AGE_MS: u64 = 60_000;
 
 /// What is wrong with the store, whose latest restore point has this `age`.
-pub(in crate::admin) fn findings(store: &ObjectStoreStatus, age: Option<Duration>) -> Vec<Finding> {
+pub(crate) fn findings(store: &ObjectStoreStatus, age: Option<Duration>) -> Vec<Finding> {
     let url = &store.url;
     let mut findings = Vec::from_iter(uploads(store, age));
     let corrupt = store.corrupt_objects.len();

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::text::span;
 use super::{Finding, warning};
-use crate::admin::NodeDescription;
+use crate::NodeDescription;
 use pilgrimage_core::replication::slow::{Cause, Delays, Hold, Holds};
 use pilgrimage_core::types::NodeId;
 use pilgrimage_node::controller::slow_flush_ms;
 
 /// The nodes that are held out, and the disks that are slow although their node is not: it may be the only one, or all
 /// disks may be slow.
-pub(in crate::admin) fn findings(
+pub(crate) fn findings(
     nodes: &[NodeDescription],
     holds: &Holds,
     delays: &BTreeMap<NodeId, Delays>,

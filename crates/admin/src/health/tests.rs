@@ -4,9 +4,9 @@ use Severity::{Critical, Notice, Warning};
 use uuid::Uuid;
 
 use super::*;
-use crate::admin::load::Load;
-use crate::admin::report::{MetadataReport, NodeReport};
-use crate::admin::{Copying, PartitionCounts, ReplicaMove};
+use crate::load::Load;
+use crate::report::{MetadataReport, NodeReport};
+use crate::{Copying, PartitionCounts, ReplicaMove};
 use pilgrimage_core::types::{Incarnation, LeaderEpoch, Offset, Partition, Replica, Timestamp};
 use pilgrimage_metadata::NodeEntry;
 use pilgrimage_node::replica::{DamageState, DamagedRange};

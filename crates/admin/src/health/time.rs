@@ -9,7 +9,7 @@ use pilgrimage_node::node::{Hold, HoldCause};
 pub(crate) type Expiring = Vec<(TopicName, Timestamp)>;
 
 /// The problem of a node whose clock is `error_ms` ahead of cluster time.
-pub(in crate::admin) fn wrong_clock(error_ms: i64, is_alone: bool) -> String {
+pub(crate) fn wrong_clock(error_ms: i64, is_alone: bool) -> String {
     let by = span(error_ms.unsigned_abs());
     let direction = if 0 < error_ms { "ahead of" } else { "behind" };
     let remedy = match is_alone {
@@ -19,7 +19,7 @@ pub(in crate::admin) fn wrong_clock(error_ms: i64, is_alone: bool) -> String {
     format!("its clock is {by} {direction} cluster time; {remedy}")
 }
 
-pub(in crate::admin) fn no_agreement() -> Finding {
+pub(crate) fn no_agreement() -> Finding {
     Finding {
         hint: Some("correct the clocks, and start the nodes that are down".into()),
         ..warning(
@@ -29,7 +29,7 @@ pub(in crate::admin) fn no_agreement() -> Finding {
 }
 
 /// None for a short hold that changes nothing.
-pub(in crate::admin) fn hold(hold: Hold, expiring: &Expiring, now: Timestamp) -> Option<Finding> {
+pub(crate) fn hold(hold: Hold, expiring: &Expiring, now: Timestamp) -> Option<Finding> {
     let (by, since) = (span(hold.lag_ms.unsigned_abs()), hold.since.rfc3339());
     let direction = if hold.lag_ms < 0 { "back" } else { "ahead" };
     let cause = match hold.cause {

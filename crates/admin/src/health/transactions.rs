@@ -10,9 +10,7 @@ const WARNING_MS: u64 = 15 * 60_000;
 /// Only so many of the oldest are named.
 const NAMED: usize = 3;
 
-pub(in crate::admin) fn findings(
-    oldest_first: &[KafkaTransaction],
-) -> impl Iterator<Item = Finding> {
+pub(crate) fn findings(oldest_first: &[KafkaTransaction]) -> impl Iterator<Item = Finding> {
     oldest_first
         .iter()
         .take(NAMED)

@@ -34,7 +34,7 @@ impl Broker {
     /// Its object store, and its backups.
     pub fn object_storage(&self) -> ObjectStorage {
         let mut handle = self.features.object_storage.clone();
-        handle._open = Some(self.features.clone());
+        handle.keep_open(Some(self.features.clone()));
         handle
     }
 

@@ -220,7 +220,7 @@ impl Broker {
     /// The operations on single messages of a queue.
     pub fn queue_messages(&self, queue: GroupName) -> QueueMessages {
         let mut handle = self.features.queues.queue_messages(queue);
-        handle._open = Some(self.features.clone());
+        handle.keep_open(Some(self.features.clone()));
         handle
     }
 

@@ -149,7 +149,7 @@ impl Broker {
     /// the topic has a schema or is compacted: then a request is checked as a whole.
     pub fn record_list(&self, name: &TopicName, once: &Once) -> Option<RecordList> {
         let mut handle = self.features.writer.record_list(name, once)?;
-        handle._open = Some(self.features.clone());
+        handle.keep_open(Some(self.features.clone()));
         Some(handle)
     }
 
@@ -286,7 +286,7 @@ impl Broker {
     /// A partition to read. Whether there is one is found out by reading.
     pub fn source(&self, topic: &TopicName, partition: Partition, replica: ReadReplica) -> Source {
         let mut handle = self.features.reader.source(topic, partition, replica);
-        handle._open = Some(self.features.clone());
+        handle.keep_open(Some(self.features.clone()));
         handle
     }
 

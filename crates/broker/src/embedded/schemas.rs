@@ -1,9 +1,9 @@
 //! The embedded API for the schema registry, and the schemas of topics.
 
-use crate::schemas::operations::scope;
 use crate::{Broker, DecodedRecord, FetchError, LookupError, TopicSchemaError};
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_messaging::schemas::operations::scope;
 use pilgrimage_schema::registry::{Requested, parse_guid};
 use pilgrimage_schema::{
     CompatibilityReport, RegistryConfig, RegistryError, RegistryMode, SchemaDefinition,

@@ -1,6 +1,5 @@
 //! The embedded API with the rights of one caller.
 
-use crate::auth::Authenticated;
 use crate::{
     AccessError, Acquire, Broker, ConsumeError, FetchError, Fetched, GroupError, LookupError,
     Message, Once, Place, Placed, Poll, Polled, Produce, ProduceError, Produced, TopicDescription,
@@ -12,6 +11,7 @@ use pilgrimage_core::group::MemberId;
 use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{FetchPosition, GroupName, Partition, TopicName};
+use pilgrimage_messaging::auth::Authenticated;
 
 /// A broker that is limited to the rights of one caller; see [`Broker::authenticate`].
 ///

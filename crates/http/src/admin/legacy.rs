@@ -126,7 +126,7 @@ pub(crate) async fn start(app: AdmittedApp, request: Request<Body>) -> Answer<&'
         replication: wanted.replication,
         storage: wanted.storage.into(),
     };
-    app.brokers().start(options).await?;
+    app.start_broker(options).await?;
     Ok(axum::Json("Broker started"))
 }
 
@@ -141,10 +141,9 @@ pub(crate) async fn stop(app: AdmittedApp, request: Request<Body>) -> Result<Res
     let wanted: BrokerRef = body(&app, request).await?;
     let id = BrokerId::try_from(wanted.id).or(Err(BrokerError::NotRunning))?;
     let local = app
-        .brokers()
-        .get(&id)
-        .map(|it| Stopping(it.object_storage()));
-    app.brokers().stop(&id).await?;
+        .features_here(&id)
+        .map(|it| Stopping(it.object_storage.clone()));
+    app.stop_broker(&id).await?;
     let stopped = axum::Json("Broker stopped").into_response();
     Ok(match local {
         Some(own) if id == *app.id() => (axum::Extension(own), stopped).into_response(),

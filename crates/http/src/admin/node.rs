@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::Extension;
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
-use crate::AdmittedApp;
 use crate::auth::caller::Caller;
+use crate::error::ApiError;
+use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{Health, Node, Problem};
 use pilgrimage_broker::{Authenticated, Lags, ListedQueue};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -31,12 +32,7 @@ pub(crate) async fn get_node(app: AdmittedApp) -> axum::Json<Node> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_at: status.started_at.rfc3339(),
         storage: app.options().storage.display().to_string(),
-        brokers: app
-            .brokers()
-            .ids()
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
+        brokers: app.broker_ids().iter().map(ToString::to_string).collect(),
         topics: status.topics,
         partitions: status.partitions,
         bytes: status.bytes,
@@ -102,17 +98,17 @@ pub(crate) fn alive() -> Vec<u8> {
     (status = 503, description = "The node is not ready", body = Health),
 ))]
 pub(crate) async fn readyz(
-    app: AdmittedApp,
-    user: Option<Extension<Arc<Authenticated>>>,
+    State(shared): State<Arc<App>>,
+    admitted: Result<AdmittedApp, ApiError>,
 ) -> impl IntoResponse {
     // They name topics and nodes.
-    let may_know = user.is_some_and(|user| user.may(Operation::Describe, &Resource::Cluster));
-    let problems = match may_know || !app.access.requires_auth() {
-        true => problems(&app),
+    let may_know = |user: &Arc<Authenticated>| user.may(Operation::Describe, &Resource::Cluster);
+    let problems = match admitted {
+        Ok(app) if app.user.as_ref().is_none_or(may_know) => problems(&app),
         // A node that is behind cannot authenticate anybody.
-        false => Vec::from_iter(app.admin.contact_problem().map(str::to_owned)),
+        _ => Vec::from_iter(shared.admission.contact_problem().map(str::to_owned)),
     };
-    if app.admin.is_ready() && !app.shared.stop.is_cancelled() {
+    if shared.admission.is_ready() && !shared.stop.is_cancelled() {
         return (
             StatusCode::OK,
             axum::Json(Health {
@@ -187,10 +183,9 @@ fn node_metrics(app: &AdmittedApp) -> String {
         .map(|handle| handle.render())
         .unwrap_or_default();
     let brokers = app
-        .brokers()
-        .ids()
+        .broker_ids()
         .into_iter()
-        .filter_map(|id| app.brokers().get(&id));
+        .filter_map(|id| app.features_here(&id));
     let counters: Vec<_> = brokers
         .map(|features| features.stats().counters())
         .collect();

@@ -15,10 +15,10 @@ use pilgrimage_api::v1::{
     PartitionDetailsListFields, PartitionInfo, PartitionList, PartitionTiersFields, Problem,
     TierSettings, TopicDetails, TopicDetailsFields, TopicList, TopicPatch, TopicSummary, Trimmed,
 };
+use pilgrimage_broker::PartitionState;
 use pilgrimage_broker::{Features, PartitionStatus, TopicDescription};
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::types::{Code, NodeId, Offset, Outcome, TopicConfigPatch, TopicName};
-use pilgrimage_node::partition::State as PartitionState;
 
 fn wire(topic: TopicDescription) -> v1::Topic {
     v1::Topic::new(

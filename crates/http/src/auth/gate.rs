@@ -28,17 +28,20 @@ pub(crate) struct AuditDetail(pub(crate) String);
 #[derive(Debug, Clone)]
 pub(crate) struct OverQuota(pub(crate) AuthError);
 
-/// Checks a request to a node without authentication.
+/// Checks a request without credentials. On a node that requires them, a public route is served without the features.
 pub(crate) fn admit_anonymous(
     admission: &Admission,
     peer: &Peer,
     parts: &mut Parts,
     access: Access,
     resource: &Resource,
-) -> Result<Admitted, ApiError> {
+) -> Result<Option<Admitted>, ApiError> {
     parts.headers.remove(PRINCIPAL);
     check_anonymous(peer, access.operation, resource)?;
-    Ok(admission.admit_anonymous(resource)?)
+    match admission.admit_anonymous() {
+        Err(_) if *resource == Resource::Public => Ok(None),
+        admitted => Ok(Some(admitted?)),
+    }
 }
 
 /// Authenticates a request, or else gives its response. On a public route the caller may stay unknown.
@@ -117,7 +120,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     mut user: Authenticated,
     (access, resource): (Access, Resource),
     mut request: Request<Body>,
-    handler: impl FnOnce(Request<Body>, Resource, Admitted, Option<Arc<Authenticated>>) -> F,
+    handler: impl FnOnce(Request<Body>, Resource, Option<Admitted>, Option<Arc<Authenticated>>) -> F,
 ) -> Response<Body> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     user.remember_grants();
@@ -135,7 +138,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
             if let Some(error) = gate.overrun() {
                 request.extensions_mut().insert(OverQuota(error));
             }
-            let handler = |request| handler(request, resource, admitted, Some(user.clone()));
+            let handler = |request| handler(request, resource, Some(admitted), Some(user.clone()));
             run(&user, access, request, handler).await
         }
         Err(error) => ApiError::from(error).into_response(),

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use axum::Extension;
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 
 use super::caller::Caller;
 use super::credentials::COOKIE;
-use crate::AdmittedApp;
+use crate::App;
 use crate::conn::middleware::Peer;
 use crate::error::ApiError;
 use crate::extract::Json;
@@ -38,24 +39,23 @@ pub(super) fn no_authentication() -> ApiError {
     (status = 429, description = "Too many attempts", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn login(
-    app: AdmittedApp,
+    State(app): State<Arc<App>>,
     Extension(peer): Extension<Arc<Peer>>,
     headers: HeaderMap,
     Json(login): Json<Login>,
 ) -> Result<impl IntoResponse, ApiError> {
-    if !app.access.requires_auth() {
+    if !app.admission.requires_auth() {
         return Err(no_authentication());
     }
-    let from = Some(peer.ends.1);
-    let session = app
-        .access
-        .login_from(login.username.trim(), &login.password, from)
+    let logins = app.admission.logins(peer.ends.1);
+    let session = logins
+        .session(login.username.trim(), &login.password)
         .await?;
     let cookie = session_cookie(&app, &peer, &headers, &session.token);
     Ok(([(header::SET_COOKIE, cookie)], axum::Json(session)))
 }
 
-fn session_cookie(app: &AdmittedApp, peer: &Peer, headers: &HeaderMap, token: &Secret) -> String {
+fn session_cookie(app: &App, peer: &Peer, headers: &HeaderMap, token: &Secret) -> String {
     // Behind a proxy that ends TLS, only the page's origin shows it.
     let origin = headers.get(header::ORIGIN);
     let is_https =
@@ -63,23 +63,29 @@ fn session_cookie(app: &AdmittedApp, peer: &Peer, headers: &HeaderMap, token: &S
     format!(
         "{COOKIE}={}; Max-Age={}; Path=/; HttpOnly; SameSite=Strict{}",
         token.expose(),
-        app.access.session_ttl().as_secs(),
+        app.admission.logins(peer.ends.1).session_ttl().as_secs(),
         if is_https { "; Secure" } else { "" }
     )
 }
 
 /// Tells the login page whether to offer single sign-on.
 #[utoipa::path(get, path = "/v1/login/methods", tag = "Authentication", responses((status = 200, body = LoginMethods)))]
-pub(crate) async fn login_methods(app: AdmittedApp) -> axum::Json<LoginMethods> {
-    let oidc = SingleSignOn::of(&app.access).is_some();
+pub(crate) async fn login_methods(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<Arc<Peer>>,
+) -> axum::Json<LoginMethods> {
+    let oidc = single_sign_on(&app, &peer).is_ok();
     axum::Json(LoginMethods::from(LoginMethodsFields { oidc }))
 }
 
-fn single_sign_on(app: &AdmittedApp) -> Result<SingleSignOn<'_>, ApiError> {
-    SingleSignOn::of(&app.access).ok_or_else(|| {
-        let detail = "this node does not use single sign-on; `--oidc-client-id` turns it on";
-        ApiError::new(Code::Conflict, detail)
-    })
+fn single_sign_on<'a>(app: &'a App, peer: &Peer) -> Result<SingleSignOn<'a>, ApiError> {
+    app.admission
+        .logins(peer.ends.1)
+        .single_sign_on()
+        .ok_or_else(|| {
+            let detail = "this node does not use single sign-on; `--oidc-client-id` turns it on";
+            ApiError::new(Code::Conflict, detail)
+        })
 }
 
 /// Starts the console's single sign-on, by authorization code with PKCE.
@@ -88,10 +94,11 @@ fn single_sign_on(app: &AdmittedApp) -> Result<SingleSignOn<'_>, ApiError> {
     (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn start_oidc_login(
-    app: AdmittedApp,
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<Arc<Peer>>,
     Json(login): Json<OidcLogin>,
 ) -> Result<axum::Json<OidcRedirect>, ApiError> {
-    let sign_on = single_sign_on(&app)?;
+    let sign_on = single_sign_on(&app, &peer)?;
     Ok(axum::Json(sign_on.start(&login.redirect_uri).await?))
 }
 
@@ -102,12 +109,14 @@ pub(crate) async fn start_oidc_login(
     (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn finish_oidc_login(
-    app: AdmittedApp,
+    State(app): State<Arc<App>>,
     Extension(peer): Extension<Arc<Peer>>,
     headers: HeaderMap,
     Json(callback): Json<OidcCallback>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let token = single_sign_on(&app)?.finish(&callback, peer.ends.1).await?;
+    let token = single_sign_on(&app, &peer)?
+        .finish(&callback, peer.ends.1)
+        .await?;
     let cookie = session_cookie(&app, &peer, &headers, &token);
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]))
 }

@@ -15,7 +15,7 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, Decoder, Features, FetchError, Polled, Portion};
 use pilgrimage_core::record::{Record, RecordRef};
 use pilgrimage_core::types::{Offset, TopicName};
-use pilgrimage_delivery::render::Decoded;
+use pilgrimage_render::Decoded;
 
 /// Most bytes that one pass decodes, not counting its last record. A few stored bytes can decode to megabytes.
 const PASS_BYTES: usize = 16 * 1024 * 1024;

@@ -31,8 +31,8 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, GroupError, Place, Poll, Polled};
 use pilgrimage_core::group::{MemberId, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put, put_fields};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put, put_fields};
 
 /// Parameters of a group's event stream.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -31,8 +31,8 @@ use pilgrimage_broker::{
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::group::{MemberId, Phase, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put, put_fields};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put, put_fields};
 
 pub(crate) fn place(position: &GroupPosition) -> Result<Place, ApiError> {
     Ok(Place {

@@ -27,8 +27,8 @@ use pilgrimage_api::v1::{
 use pilgrimage_broker::{Authenticated, GroupError, MessageError, QueueMessages, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicName};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put, put_stored};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put, put_stored};
 
 /// Most dead letters of one request.
 const LETTERS: usize = 1_000;

@@ -38,8 +38,8 @@ use pilgrimage_broker::{
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::queue::{Settings, Token};
 use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put, put_stored};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put, put_stored};
 
 const LOCK_MAX: Duration = Duration::from_millis(limits::QUEUE_LOCK_MS_MAX as u64);
 /// Dead letters that are sent back unless the request says how many.

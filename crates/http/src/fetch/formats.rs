@@ -5,8 +5,8 @@ use super::scan::{Scan, Sink};
 use crate::error::ApiError;
 use pilgrimage_core::record::RecordRef;
 use pilgrimage_core::types::Partition;
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::json_out::{Layout, put_record};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::json_out::{Layout, put_record};
 
 /// Writes records in one of the three JSON forms.
 pub(crate) struct Renderer {

@@ -29,9 +29,9 @@ use pilgrimage_core::record::{Header, RecordRef, StoredRecord, count_records, se
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits,
 };
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::filter::Filter;
-use pilgrimage_delivery::render::headers::{content_type, put_record_headers};
+use pilgrimage_render::Decoded;
+use pilgrimage_render::filter::Filter;
+use pilgrimage_render::headers::{content_type, put_record_headers};
 
 /// Takes the first record that comes.
 #[derive(Default)]

@@ -34,8 +34,8 @@ use pilgrimage_api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
 };
 use pilgrimage_core::types::{Code, Partition, ReadReplica, Timestamp, TopicName, limits};
-use pilgrimage_delivery::render::filter::Filter;
-use pilgrimage_delivery::render::json_out::Layout;
+use pilgrimage_render::filter::Filter;
+use pilgrimage_render::json_out::Layout;
 
 /// Start position, limits, wait time and filters of a read.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -11,8 +11,8 @@ use pilgrimage_core::record::{Batch, RecordRef};
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
 };
-use pilgrimage_delivery::render::Decoded;
-use pilgrimage_delivery::render::filter::Filter;
+use pilgrimage_render::Decoded;
+use pilgrimage_render::filter::Filter;
 
 /// What takes the records of a scan.
 pub(crate) trait Sink {

@@ -29,11 +29,11 @@ use pilgrimage_api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
     ProduceRequest, Produced, ProducedBatches, ProducerStamp, StreamAck,
 };
+use pilgrimage_broker::Appended;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{self as broker, Once, Produce, ProduceError};
 use pilgrimage_core::record::{Batch, BatchError, split_batches};
 use pilgrimage_core::types::{Code, Offset, Partition, TopicName, limits};
-use pilgrimage_node::partition::Appended;
 
 /// Parameters of a produce request.
 #[derive(Debug, Clone, Deserialize, IntoParams)]

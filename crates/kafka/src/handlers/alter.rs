@@ -33,7 +33,7 @@ async fn alter(
         call.topics()
             .check_tier(&name, &patch.tier, &cleanup)
             .await?;
-        Ok::<_, Failure>((topic.entry.id, patch, configs.stored, overrides))
+        Ok::<_, Failure>((topic.entry().id, patch, configs.stored, overrides))
     };
     if validate_only {
         call.authorize(Operation::Alter, &Resource::Topic(name.clone()))
@@ -201,7 +201,7 @@ async fn trim(
         // Tools rely on this refusal: such a topic holds state, as Connect's and changelogs do.
         if topic
             .as_ref()
-            .is_ok_and(|it| it.cleanup.cleanup == CleanupPolicy::Compact)
+            .is_ok_and(|it| it.cleanup().cleanup == CleanupPolicy::Compact)
         {
             let why = "records cannot be deleted from a topic with cleanup.policy=compact";
             return Err(Failure::new(ErrorCode::POLICY_VIOLATION, why));
@@ -209,7 +209,7 @@ async fn trim(
         let before = match at.offset {
             -1 => {
                 led.confirmed_end().await?;
-                led.replica().end_before_copies().await
+                led.end_before_copies().await
             }
             offset @ 0.. => Offset(offset.cast_unsigned()),
             _ => {

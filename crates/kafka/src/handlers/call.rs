@@ -15,14 +15,13 @@ use crate::server::Shared;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::gate::{Ending, Gate, Metering, Need};
 use pilgrimage_broker::{
-    Admitted, AuthError, Authenticated, KafkaBrokers, KafkaGroupError, KafkaGroups,
-    KafkaTransactions, LedPartition, LocalTopics, TopicError, kafka_group_name,
+    Admitted, AuthError, Authenticated, KafkaBrokers, KafkaFeatures, KafkaGroupError, KafkaGroups,
+    KafkaTransactions, LedPartition, LocalTopic, LocalTopics, TopicError, kafka_group_name,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Capability, Partition, TopicName};
 use pilgrimage_kafka_wire::messages::OPERATIONS_OMITTED;
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, Frame, RequestHeader};
-use pilgrimage_node::node::Topic;
 
 /// What the requests of one connection share.
 pub(crate) struct Session<'a> {
@@ -62,7 +61,7 @@ impl From<Frame> for Reply {
 
 pub(crate) struct Call<'a> {
     pub(super) session: &'a Session<'a>,
-    pub(super) features: Admitted,
+    pub(super) features: Admitted<KafkaFeatures>,
     pub(super) header: RequestHeader,
     /// For how long the user's quota pauses the client.
     pub(super) throttle: Duration,
@@ -88,7 +87,9 @@ impl<'a> Call<'a> {
 
     /// The brokers, with the addresses of the listener that the client came through.
     pub(super) fn brokers(&self) -> KafkaBrokers {
-        KafkaBrokers::of(&self.features.admin).through(self.session.shared.options.name.clone())
+        self.features
+            .brokers()
+            .through(self.session.shared.options.name.clone())
     }
 
     pub(super) fn user(&self) -> Option<&'a Authenticated> {
@@ -120,7 +121,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn groups(&self) -> KafkaGroups<'_> {
-        self.features.kafka_groups(self.user())
+        self.features.groups(self.user())
     }
 
     /// Checks the caller's right to a transactional id.
@@ -305,7 +306,7 @@ impl<'a> Call<'a> {
         &self,
         operation: Operation,
         name: &str,
-    ) -> Result<Arc<Topic>, Failure> {
+    ) -> Result<LocalTopic, Failure> {
         let name = topic_name(name)?;
         self.authorize(operation, &Resource::Topic(name.clone()))
             .await?;
@@ -315,7 +316,7 @@ impl<'a> Call<'a> {
     /// A partition of a topic that was looked up, if this node leads it.
     pub(super) async fn led(
         &self,
-        topic: &Result<Arc<Topic>, Failure>,
+        topic: &Result<LocalTopic, Failure>,
         index: i32,
     ) -> Result<LedPartition, Failure> {
         let topic = topic.as_ref().map_err(Failure::clone)?;

@@ -63,7 +63,7 @@ pub(super) async fn log_dirs(
         wanted
     });
     let topics = call.topics().all().into_iter().filter_map(|topic| {
-        let name = &topic.entry.name;
+        let name = &topic.entry().name;
         let indexes = match &wanted {
             Some(wanted) => Some(wanted.get(name.as_str())?),
             None => None,
@@ -116,38 +116,33 @@ pub(super) async fn reassignments(
     });
     let brokers = call.brokers();
     for topic in call.topics().all() {
-        let name = &topic.entry.name;
-        let partitions = topic
-            .partitions
-            .iter()
-            .zip(0..)
-            .filter_map(|(place, index)| {
-                let record = &place.record;
-                let is_moving = !(record.adding.is_empty() && record.removing.is_empty());
-                let is_wanted = || {
-                    wanted
-                        .as_ref()
-                        .is_none_or(|it| it.contains(&(name.as_str(), index)))
-                };
-                (is_moving && is_wanted()).then(|| ListPartitionReassignmentsResponsePartition {
-                    partition_index: index,
-                    replicas: record
-                        .replicas
-                        .iter()
-                        .filter_map(|it| brokers.id(it.node))
-                        .collect(),
-                    adding_replicas: record
-                        .adding
-                        .iter()
-                        .filter_map(|it| brokers.id(*it))
-                        .collect(),
-                    removing_replicas: record
-                        .removing
-                        .iter()
-                        .filter_map(|it| brokers.id(*it))
-                        .collect(),
-                })
-            });
+        let name = &topic.entry().name;
+        let partitions = topic.records().zip(0..).filter_map(|(record, index)| {
+            let is_moving = !(record.adding.is_empty() && record.removing.is_empty());
+            let is_wanted = || {
+                wanted
+                    .as_ref()
+                    .is_none_or(|it| it.contains(&(name.as_str(), index)))
+            };
+            (is_moving && is_wanted()).then(|| ListPartitionReassignmentsResponsePartition {
+                partition_index: index,
+                replicas: record
+                    .replicas
+                    .iter()
+                    .filter_map(|it| brokers.id(it.node))
+                    .collect(),
+                adding_replicas: record
+                    .adding
+                    .iter()
+                    .filter_map(|it| brokers.id(*it))
+                    .collect(),
+                removing_replicas: record
+                    .removing
+                    .iter()
+                    .filter_map(|it| brokers.id(*it))
+                    .collect(),
+            })
+        });
         let partitions: Vec<_> = partitions.collect();
         if !partitions.is_empty() && call.may(Operation::Describe, &Resource::Topic(name.clone())) {
             let name = name.to_string();

@@ -51,9 +51,9 @@ async fn leaders(
 
 /// The partition's metadata, unless there has been an election since the lookup.
 fn record_of(partition: &LedPartition) -> Result<&PartitionRecord, Failure> {
-    let (name, role) = (partition.replica().name(), partition.replica().role());
-    match partition.topic().place(name.partition) {
-        Ok(place) if place.record.leader_epoch == role.epoch => Ok(&place.record),
+    let name = partition.name();
+    match partition.topic().record(name.partition) {
+        Ok(record) if record.leader_epoch == partition.epoch() => Ok(record),
         _ => Err(RouteError::NoLeader {
             partition: name.clone(),
         }
@@ -103,9 +103,12 @@ async fn find(
     time: i64,
     reads_committed: bool,
 ) -> Result<ListOffsetsResponsePartition, Failure> {
-    let (replica, untimed) = (partition.replica(), |offset| Some((offset, Timestamp(-1))));
+    let untimed = |offset| Some((offset, Timestamp(-1)));
     // In this order, so that a transaction that ends meanwhile leaves no offsets between the two unsearched.
-    let (stable, end) = (partition.last_stable_offset(), replica.end_before_copies());
+    let (stable, end) = (
+        partition.last_stable_offset(),
+        partition.end_before_copies(),
+    );
     let found = match (time, call.header.version) {
         (Lookup::EARLIEST, _) => untimed(partition.log_start()),
         // Streams and Connect restore up to this offset, and need the committed records behind an open transaction.
@@ -117,7 +120,7 @@ async fn find(
             newest(partition, end.await, (!reads_committed).then_some(stable)).await?
         }
         (Lookup::EARLIEST_LOCAL, 8..) => {
-            untimed(replica.reader().log_start().max(partition.log_start()))
+            untimed(partition.log().log_start().max(partition.log_start()))
         }
         // Clients that get no offset start at the end, so hidden records count at both isolation levels: their transaction
         // may have ended by then.
@@ -223,7 +226,7 @@ fn epoch_end(partition: &LedPartition, epoch: i32) -> Result<Option<(i32, i64)>,
         return Ok(None);
     };
     // A new leader's last stable offset may still be below what its predecessor has shown.
-    let end = partition.replica().reader().high_watermark();
+    let end = partition.log().high_watermark();
     let record = record_of(partition)?;
     let known = epochs::to_kafka(epoch.min(record.leader_epoch));
     Ok(epochs::valid_until(record, epoch, end).map(|end| (known, end.0.cast_signed())))

@@ -1,13 +1,12 @@
 //! Metadata: the brokers, and the leaders of partitions.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use super::Call;
 use super::call::topic_name;
 use crate::epochs;
 use crate::error::Failure;
-use pilgrimage_broker::{KafkaBrokers, TopicError};
+use pilgrimage_broker::{KafkaBrokers, LocalTopic, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{PartitionRecord, TopicId, TopicPatch};
 use pilgrimage_kafka_wire::ErrorCode;
@@ -15,11 +14,9 @@ use pilgrimage_kafka_wire::messages::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use pilgrimage_node::node::Topic;
 
 pub(super) async fn metadata(call: &Call<'_>, request: MetadataRequest) -> MetadataResponse {
-    let may_create =
-        request.allow_auto_topic_creation && call.features.options().auto_create_topics;
+    let may_create = request.allow_auto_topic_creation && call.features.auto_create_topics;
     let named = (request.topics).filter(|topics| call.header.version != 0 || !topics.is_empty());
     let found = match named {
         Some(named) => find_all(call, named, may_create).await,
@@ -30,13 +27,13 @@ pub(super) async fn metadata(call: &Call<'_>, request: MetadataRequest) -> Metad
         }
     };
     let (brokers, has_epochs) = (call.brokers(), call.is_extended());
-    let describe = |topic: Arc<Topic>| {
-        let partitions = topic.partitions.iter().zip(0..);
+    let describe = |topic: LocalTopic| {
+        let partitions = topic.records().zip(0..);
         let mut described = MetadataResponseTopic {
-            name: Some(topic.entry.name.to_string()),
-            topic_id: topic.entry.id.0,
+            name: Some(topic.entry().name.to_string()),
+            topic_id: topic.entry().id.0,
             partitions: partitions
-                .map(|(it, index)| partition(&brokers, index, &it.record, has_epochs))
+                .map(|(it, index)| partition(&brokers, index, it, has_epochs))
                 .collect(),
             ..MetadataResponseTopic::default()
         };
@@ -76,8 +73,8 @@ pub(super) fn listed_brokers(brokers: &KafkaBrokers) -> (Vec<MetadataResponseBro
     (listed, controller)
 }
 
-fn resource(topic: &Topic) -> Resource {
-    Resource::Topic(topic.entry.name.clone())
+fn resource(topic: &LocalTopic) -> Resource {
+    Resource::Topic(topic.entry().name.clone())
 }
 
 /// Each topic once, or the entry that says why not.
@@ -85,7 +82,7 @@ async fn find_all(
     call: &Call<'_>,
     named: Vec<MetadataRequestTopic>,
     may_create: bool,
-) -> Vec<Result<Arc<Topic>, MetadataResponseTopic>> {
+) -> Vec<Result<LocalTopic, MetadataResponseTopic>> {
     let (mut seen, mut all) = (HashSet::new(), Vec::new());
     for MetadataRequestTopic { name, topic_id } in named {
         // Java's client sends an empty name with an id.
@@ -107,7 +104,7 @@ async fn find_all(
     all
 }
 
-async fn find(call: &Call<'_>, name: &str, may_create: bool) -> Result<Arc<Topic>, Failure> {
+async fn find(call: &Call<'_>, name: &str, may_create: bool) -> Result<LocalTopic, Failure> {
     match call.topic(Operation::Describe, name).await {
         Err(failure) if may_create && failure.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
         found => return found,

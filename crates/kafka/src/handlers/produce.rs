@@ -169,7 +169,7 @@ async fn acknowledge(
         let (partition, append) = part.append?;
         response.log_start_offset = partition.log_start().0.cast_signed();
         // As in Kafka, the request's timeout is for the wait for followers.
-        let has_followers = 1 < partition.topic().entry.settings.replication_factor;
+        let has_followers = 1 < partition.topic().entry().settings.replication_factor;
         let appended = match deadline.filter(|_| has_followers) {
             Some(deadline) => timeout_at(deadline, append.wait()).await.map_err(|_| {
                 let why = "the in-sync replicas did not acknowledge the batch within the request's timeout";
@@ -185,7 +185,7 @@ async fn acknowledge(
             _ => Failure::from(error),
         })?;
         response.base_offset = appended.base_offset.0.cast_signed();
-        if partition.topic().entry.settings.timestamp_type == TimestampType::Append {
+        if partition.topic().entry().settings.timestamp_type == TimestampType::Append {
             response.log_append_time_ms = appended.append_time.0;
         }
         Ok::<_, Failure>(())

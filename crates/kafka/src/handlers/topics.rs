@@ -7,12 +7,11 @@ use super::Call;
 use super::call::topic_name;
 use crate::configs::{self, Config, Overrides, TopicConfigs};
 use crate::error::Failure;
-use pilgrimage_broker::{KafkaBrokers, TopicError};
+use pilgrimage_broker::{KafkaBrokers, LocalTopic, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{TopicConfig, TopicConfigPatch, TopicId, TopicName};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
-use pilgrimage_node::node::Topic;
 
 // Where a config's value comes from.
 const FROM_TOPIC: i8 = 1;
@@ -20,9 +19,13 @@ const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
 
 /// The topic with this id. One that the caller may not describe looks like none, so its name stays secret.
-pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<Arc<Topic>, Failure> {
-    let is_visible =
-        |it: &Arc<Topic>| call.may(Operation::Describe, &Resource::Topic(it.entry.name.clone()));
+pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<LocalTopic, Failure> {
+    let is_visible = |it: &LocalTopic| {
+        call.may(
+            Operation::Describe,
+            &Resource::Topic(it.entry().name.clone()),
+        )
+    };
     let found = call.topics().by_id(id).filter(is_visible);
     found.ok_or_else(|| {
         Failure::new(
@@ -32,9 +35,9 @@ pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<Arc<Topic>, Failure>
     })
 }
 
-pub(super) fn configs_of_topic(call: &Call<'_>, topic: &Topic) -> TopicConfigs {
-    let (topics, id) = (call.topics(), topic.entry.id);
-    let config = (topic.entry.settings.clone(), topic.cleanup).into();
+pub(super) fn configs_of_topic(call: &Call<'_>, topic: &LocalTopic) -> TopicConfigs {
+    let (topics, id) = (call.topics(), topic.entry().id);
+    let config = (topic.entry().settings.clone(), topic.cleanup()).into();
     topic_configs(
         call,
         config,
@@ -265,11 +268,11 @@ pub(super) async fn delete(
                     code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     ..invalid
                 })?,
-                None => by_id(call, TopicId(topic_id))?.entry.name.clone(),
+                None => by_id(call, TopicId(topic_id))?.entry().name.clone(),
             };
             name = Some(found.to_string());
             let delete = async {
-                topic_id = call.topics().by_name(&found).await?.entry.id.0;
+                topic_id = call.topics().by_name(&found).await?.entry().id.0;
                 Ok(call.features.topics.delete_topic(&found).await?)
             };
             call.change(Operation::Delete, &found, delete).await
@@ -337,7 +340,7 @@ async fn configs_of(
             if !name.is_empty() && named.is_none() {
                 return invalid("no live broker has this id");
             }
-            let auto_create = call.features.options().auto_create_topics;
+            let auto_create = call.features.auto_create_topics;
             let all = configs::of_broker(&call.topics().defaults(), auto_create);
             let mut all: Vec<_> = all.into_iter().map(|it| (it, FROM_BROKER)).collect();
             if let Some((_, address, _)) = named {

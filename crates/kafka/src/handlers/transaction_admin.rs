@@ -74,7 +74,7 @@ fn described(call: &Call<'_>, state: TransactionalId) -> DescribedTransaction {
         .partitions
         .iter()
         .filter_map(|(topic, partitions)| {
-            let name = call.topics().by_id(*topic)?.entry.name.clone();
+            let name = call.topics().by_id(*topic)?.entry().name.clone();
             call.may(Operation::Describe, &Resource::Topic(name.clone()))
                 .then(|| TransactionTopic {
                     name: name.into(),
@@ -149,7 +149,7 @@ pub(super) async fn describe_producers(
         for partition_index in indexes {
             if topic
                 .as_ref()
-                .is_ok_and(|it| !seen.insert((it.entry.id, partition_index)))
+                .is_ok_and(|it| !seen.insert((it.entry().id, partition_index)))
             {
                 continue;
             }
@@ -177,7 +177,7 @@ async fn producers(
     call: &Call<'_>,
     partition: &LedPartition,
 ) -> Result<Vec<ProducerState>, Failure> {
-    let latest = partition.replica().latest_sequences().await;
+    let latest = partition.latest_sequences().await;
     let latest = latest.map_err(|error| Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, error))?;
     let mut all = BTreeMap::<u64, ProducerState>::new();
     for (producer, time) in latest {
@@ -187,7 +187,7 @@ async fn producers(
         (state.last_sequence, state.last_timestamp) =
             (producer.base_sequence.cast_signed() & i32::MAX, time.0);
     }
-    partition.replica().reader().open_transactions(|open| {
+    partition.log().open_transactions(|open| {
         for open in open.all() {
             let state = all.entry(open.writer.id).or_default();
             (state.producer_id, state.producer_epoch) =

@@ -124,7 +124,7 @@ pub(super) async fn add_partitions(
                     let partition = partition.or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
                     Ok(more
                         .partitions
-                        .entry(topic.entry.id)
+                        .entry(topic.entry().id)
                         .or_default()
                         .insert(partition))
                 });
@@ -327,13 +327,10 @@ impl Verifier {
                 why,
             ));
         };
-        let (transactions, replica) = (
-            call.transactions(Operation::Write, id).await?,
-            partition.replica(),
-        );
-        let (hash, epoch) = (hash_id(id), replica.role().epoch);
-        let (known, open) = replica
-            .reader()
+        let transactions = call.transactions(Operation::Write, id).await?;
+        let (hash, epoch) = (hash_id(id), partition.epoch());
+        let (known, open) = partition
+            .log()
             .open_transactions(|all| (all.verified(hash, sender, epoch), all.all().len()));
         if known.is_some() {
             return Ok(known);
@@ -345,7 +342,8 @@ impl Verifier {
         match verified {
             Ok(_) if OPEN <= open => Err(failure(call, Refusal::TooMany)),
             Ok((key, added))
-                if added.has_partition(partition.topic().entry.id, replica.name().partition) =>
+                if added
+                    .has_partition(partition.topic().entry().id, partition.name().partition) =>
             {
                 Ok(Some(*key))
             }

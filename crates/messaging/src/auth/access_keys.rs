@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Encrypts the secrets that were stored before encryption at rest was switched on.
-    pub(crate) async fn encrypt_access_keys(self: Arc<Self>) {
+    pub async fn encrypt_access_keys(self: Arc<Self>) {
         let encrypt = |directory: &Directory| {
             let writes = directory
                 .plain_secrets()

@@ -140,7 +140,7 @@ impl Access {
     }
 
     /// Waits a short while for the events so far to be stored.
-    pub(crate) async fn flush_audit(&self) {
+    pub async fn flush_audit(&self) {
         let (flushed, done) = oneshot::channel();
         if let Some(enabled) = self.enabled.get()
             && enabled

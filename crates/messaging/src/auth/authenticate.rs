@@ -61,7 +61,8 @@ impl Access {
         Authenticated::new(self, &self.directory(), proof, from).ok()
     }
 
-    pub(crate) async fn authenticate_token(
+    /// Verifies a session token, an API key or an OIDC token.
+    pub async fn authenticate_token(
         self: &Arc<Self>,
         token: &str,
         from: Option<SocketAddr>,
@@ -140,7 +141,8 @@ impl Access {
         .await
     }
 
-    pub(crate) async fn authenticate_password(
+    /// Verifies a name and a password.
+    pub async fn authenticate_password(
         self: &Arc<Self>,
         name: &str,
         password: &Secret,

@@ -16,14 +16,14 @@ use pilgrimage_core::auth::{AclRule, AuthError, Directory, Operation, Proof, Res
 use pilgrimage_core::types::{Timestamp, TopicName};
 use pilgrimage_schema::SubjectName;
 
-/// Why a method of [`UserBroker`](crate::UserBroker) failed.
+/// Why a method of `UserBroker` failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError<E> {
     /// The caller may not do this, or is no longer authenticated. Nothing happened.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// The error of the same method of [`Broker`](crate::Broker).
+    /// The error of the same method of `Broker`.
     #[error(transparent)]
     Broker(E),
 }
@@ -272,7 +272,8 @@ impl Authenticated {
         })
     }
 
-    pub(crate) fn audit_change<T, E>(
+    /// Audits a change that the user has made through the embedded API.
+    pub fn audit_change<T, E>(
         &self,
         action: String,
         done: Result<T, E>,

@@ -19,7 +19,8 @@ impl Authenticated {
         Ok(())
     }
 
-    pub(crate) async fn authorize_group(&self, group: &GroupName) -> Result<(), AuthError> {
+    /// Checks the right to consume as this group or queue.
+    pub async fn authorize_group(&self, group: &GroupName) -> Result<(), AuthError> {
         self.authorize(Operation::Read, &Resource::Group(group.clone()))
             .await
     }

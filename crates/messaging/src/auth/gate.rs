@@ -40,7 +40,7 @@ pub enum Metering {
 }
 
 /// A caller as it is now, and the rules that apply to it now.
-pub(crate) struct Current {
+pub struct Current {
     pub(super) directory: Arc<Directory>,
     pub(super) subject: Arc<Subject>,
 }
@@ -133,7 +133,7 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
     }
 
     /// Begins work of the schedule or subscription `name`. None on a node without authentication, where all may run.
-    pub(crate) fn for_owner(
+    pub fn for_owner(
         access: &'a Access,
         owner: Option<&'a Owner>,
         name: &'a GroupName,
@@ -155,7 +155,7 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
     }
 
     /// Checks the credentials, the right to these topics and the quota, as this node knows them. It counts nothing.
-    pub(crate) fn check<'t>(
+    pub fn check<'t>(
         &mut self,
         operation: Operation,
         topics: impl IntoIterator<Item = &'t TopicName>,
@@ -190,7 +190,7 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
     }
 
     /// Counts a request that has passed [`check`](Self::check), and its bytes.
-    pub(crate) fn count(&self, Current { subject, .. }: &Current, bytes: usize) {
+    pub fn count(&self, Current { subject, .. }: &Current, bytes: usize) {
         let Access {
             quotas, reserved, ..
         } = self.access;
@@ -207,7 +207,7 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
     }
 
     /// Checks a request and counts it.
-    pub(crate) async fn admit(&mut self, need: Need<'_>) -> Result<(), AuthError> {
+    pub async fn admit(&mut self, need: Need<'_>) -> Result<(), AuthError> {
         let Need { operation, .. } = need;
         // These also find a right that another node has only just granted.
         match (self.requester, operation, need.resource) {

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{Access, AuditEvent, Authenticated};
+use super::{Access, AuditEvent, Authenticated, SingleSignOn};
+use pilgrimage_api::v1::Session;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::auth::directory::KEY_PREFIX;
 use pilgrimage_core::types::Secret;
@@ -15,7 +17,29 @@ pub struct Logins<'a> {
     pub(crate) from: SocketAddr,
 }
 
-impl Logins<'_> {
+impl<'a> Logins<'a> {
+    /// The logins of the client at `from`.
+    pub fn new(access: &'a Arc<Access>, from: SocketAddr) -> Self {
+        Self { access, from }
+    }
+
+    /// Exchanges a name and a password for a session.
+    pub async fn session(self, name: &str, password: &Secret) -> Result<Session, AuthError> {
+        self.access
+            .login_from(name, password, Some(self.from))
+            .await
+    }
+
+    /// How long a session lasts.
+    pub fn session_ttl(self) -> Duration {
+        self.access.session_ttl()
+    }
+
+    /// The console's single sign-on, if the node has it.
+    pub fn single_sign_on(self) -> Option<SingleSignOn<'a>> {
+        SingleSignOn::of(self.access)
+    }
+
     /// With a session token, an API key or an OIDC token.
     pub async fn token(self, token: &str) -> Result<Authenticated, AuthError> {
         self.access.authenticate_token(token, Some(self.from)).await

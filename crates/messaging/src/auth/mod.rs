@@ -33,7 +33,7 @@ pub use self::authenticated::{AccessError, Authenticated};
 use self::limiter::Quotas;
 pub use self::logins::Logins;
 use self::oidc::Provider;
-pub(super) use self::owner::Owner;
+pub use self::owner::Owner;
 use self::passwords::Passwords;
 pub use self::scram::ScramLogin;
 pub use self::setup::AuthOptions;

@@ -1,4 +1,5 @@
 //! The owner of a push subscription or a schedule, whose permissions are checked for as long as it runs.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ pub struct Owner {
     /// Tells a user from a later one of the same name. None for an OIDC identity.
     user_created_at: Option<Timestamp>,
     /// The id of the API key that it used, which has to stay valid.
-    pub(crate) api_key: Option<String>,
+    pub api_key: Option<String>,
     /// The roles in the token of an OIDC identity.
     roles: Vec<String>,
     /// The provider of an OIDC identity. Release 6db1ad5 ignores it and does not store it.
@@ -39,7 +40,7 @@ impl Owner {
     }
 
     /// Ties an OIDC identity that was stored without its provider to `provider`. None if there is nothing to change.
-    pub(crate) fn tied_to(&self, provider: Option<&OidcOptions>) -> Option<Self> {
+    pub fn tied_to(&self, provider: Option<&OidcOptions>) -> Option<Self> {
         let provider =
             provider.filter(|_| self.user_created_at.is_none() && self.issuer.is_none())?;
         Some(Self {
@@ -87,7 +88,7 @@ pub(super) fn lacks_permission(error: AuthError) -> AuthError {
 impl Authenticated {
     /// The caller as the owner of a subscription. That needs `read` on the name, and no ACL against the dead-letter
     /// topic.
-    pub(crate) fn to_owner(
+    pub fn to_owner(
         &self,
         name: &GroupName,
         dead_letter: Option<&TopicName>,
@@ -129,7 +130,7 @@ impl Authenticated {
     }
 
     /// Checks that the caller is `owner` and may still read the name, or else has `operation` on it.
-    pub(crate) fn check_managing(
+    pub fn check_managing(
         &self,
         operation: Operation,
         name: &GroupName,
@@ -155,14 +156,14 @@ impl Authenticated {
     }
 
     /// Checks `read` on these topics, by the users and ACLs that this node has applied.
-    pub(crate) fn check_reads(&self, topics: &BTreeSet<TopicName>) -> Result<(), AuthError> {
+    pub fn check_reads(&self, topics: &BTreeSet<TopicName>) -> Result<(), AuthError> {
         self.current()?.check_topics(Operation::Read, topics)
     }
 }
 
 impl Access {
     /// The OIDC provider that this node trusts.
-    pub(crate) fn oidc_options(&self) -> Option<&OidcOptions> {
+    pub fn oidc_options(&self) -> Option<&OidcOptions> {
         Some(self.enabled.get()?.oidc.as_ref()?.options())
     }
 

@@ -1,4 +1,5 @@
 //! The last hour of each group's lag and each queue's counts, kept in memory by the node that coordinated it then.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,11 +18,11 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::types::{GroupName, Offset};
 use pilgrimage_node::node::rpc::ask;
 
-pub(crate) const INTERVAL_MS: i64 = 10_000;
+pub const INTERVAL_MS: i64 = 10_000;
 /// One hour.
-pub(crate) const MAX_POINTS: usize = 360;
+pub const MAX_POINTS: usize = 360;
 /// How long a node may take to send its history.
-pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most groups, and most queues, of which one node keeps points. Each takes 11 KiB.
 const MAX_SERIES: usize = 1000;
 

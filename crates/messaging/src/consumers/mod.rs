@@ -1,6 +1,6 @@
 //! Lists groups and queues with their lag.
 
-pub(super) mod history;
+pub mod history;
 mod reset;
 
 pub use reset::{OffsetReset, ResetOffsets};
@@ -84,7 +84,7 @@ pub(crate) struct ListQueues {
 }
 
 impl ListQueues {
-    pub(super) fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self {
             page: Page::default(),
             with_subscriptions: true,
@@ -146,7 +146,7 @@ pub struct Consumers {
     coordinators: Arc<Coordinators>,
     reader: Arc<Reader>,
     groups: Arc<Groups>,
-    pub(crate) queues: Arc<Queues>,
+    queues: Arc<Queues>,
     pub(crate) history: ConsumerHistory,
 }
 
@@ -223,7 +223,7 @@ impl Consumers {
     }
 
     /// Health samples of the groups and queues that are coordinated here.
-    pub(crate) async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
+    pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let mut queues = Vec::new();
         for queue in self.queues_here().await {
             queues.push(async move {
@@ -333,7 +333,8 @@ impl Consumers {
         self.with_bounds(listed).await.all
     }
 
-    pub(crate) async fn with_bounds(
+    /// Adds the bounds of their partitions to queues as their coordinators have listed them.
+    pub async fn with_bounds(
         &self,
         Listed {
             all: queues,

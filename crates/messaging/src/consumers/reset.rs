@@ -187,12 +187,7 @@ impl Consumers {
     /// The partition will end at `end`, before places that groups and queues have reached: they go back
     /// there, or they would pass over what comes next. Whoever cannot be told now is left as it is; answers
     /// whether there is nobody.
-    pub(crate) async fn set_back(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        end: Offset,
-    ) -> bool {
+    pub async fn set_back(&self, topic: &TopicName, partition: Partition, end: Offset) -> bool {
         let Some(id) = self.node.find_topic(topic).map(|topic| topic.entry.id) else {
             return true;
         };
@@ -201,7 +196,7 @@ impl Consumers {
     }
 
     /// As [`set_back`](Self::set_back), for many partitions.
-    pub(crate) async fn set_back_all(&self, ends: &Offsets) -> bool {
+    pub async fn set_back_all(&self, ends: &Offsets) -> bool {
         let (groups, queues) = tokio::join!(
             self.coordinators.consult_all(ListGroups::default()),
             self.coordinators.consult_all(ListQueues::all())

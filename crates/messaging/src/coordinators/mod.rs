@@ -1,9 +1,12 @@
 //! Finds the coordinator of a group or queue, on this node or another, and sends it requests.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
-pub(super) mod error;
+pub mod error;
+mod runner;
 pub(super) mod stable_offset;
 
 pub use error::GroupError;
+pub use runner::runner_of;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,14 +36,14 @@ use pilgrimage_node::partition::{PartitionHandle, Role};
 pub(super) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 
 /// The coordinators on this node, and the way to those on others.
-pub(super) struct Coordinators {
+pub struct Coordinators {
     node: Arc<Node>,
     hosted: ArcSwap<Hosted>,
     table: coordinator::Table,
 }
 
 impl Coordinators {
-    pub(super) fn start(node: &Arc<Node>) -> Self {
+    pub fn start(node: &Arc<Node>) -> Self {
         let (storage, masters) = (&node.options().storage, node.keyring().shared());
         Self {
             node: node.clone(),
@@ -49,7 +52,7 @@ impl Coordinators {
         }
     }
 
-    pub(super) fn hosted(&self) -> Arc<Hosted> {
+    pub fn hosted(&self) -> Arc<Hosted> {
         self.hosted.load_full()
     }
 
@@ -64,9 +67,7 @@ impl Coordinators {
 }
 
 /// What is asked of a coordinator, and answered by the owner of its state.
-pub(super) trait Question:
-    Carried + Clone + Serialize + DeserializeOwned + Send + Sync + 'static
-{
+pub trait Question: Carried + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Path on the plane between nodes.
     const PATH: &'static str;
     /// The answer counts only if this node still leads afterwards: one that was cut off, or slept, knows
@@ -77,12 +78,13 @@ pub(super) trait Question:
 }
 
 /// Ties a question to its path and its answer.
+#[macro_export]
 macro_rules! question {
     ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr) => {
-        question!($question, $path, $answer, |$asked, $desk| $body, false);
+        $crate::question!($question, $path, $answer, |$asked, $desk| $body, false);
     };
     ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, confirmed) => {
-        question!($question, $path, $answer, |$asked, $desk| $body, true);
+        $crate::question!($question, $path, $answer, |$asked, $desk| $body, true);
     };
     ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, $confirmed:literal) => {
         impl $crate::coordinators::Question for $question {
@@ -102,7 +104,7 @@ macro_rules! question {
 pub(super) use question;
 
 /// Nodes answer one another such a question: only the list that they answer by gives it to a [`Question`].
-pub(super) trait Carried {}
+pub trait Carried {}
 
 /// What an answer that was given ahead counts by.
 pub(super) struct Standing {
@@ -116,9 +118,9 @@ const CONFIRM: Duration = Duration::from_secs(1);
 
 /// A question on its way to the node that leads the coordinator's partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct ToCoordinator<Q> {
-    pub(super) key: PartitionKey,
-    pub(super) question: Q,
+pub struct ToCoordinator<Q> {
+    pub key: PartitionKey,
+    pub question: Q,
 }
 
 impl<Q: Question> Ask for ToCoordinator<Q> {
@@ -130,7 +132,7 @@ impl<Q: Question> Ask for ToCoordinator<Q> {
 
 impl Coordinators {
     /// Asks the coordinator of `group`, wherever it is.
-    pub(super) async fn consult<Q: Question>(
+    pub async fn consult<Q: Question>(
         &self,
         group: &GroupName,
         question: Q,
@@ -225,7 +227,7 @@ impl Coordinators {
     }
 
     /// The partition whose leader coordinates `group`.
-    pub(super) async fn coordinator_of(
+    pub async fn coordinator_of(
         &self,
         group: &GroupName,
     ) -> Result<(Arc<Topic>, Partition), GroupError> {
@@ -235,7 +237,7 @@ impl Coordinators {
         Ok((topic, partition))
     }
 
-    pub(super) async fn consult_at<Q: Question>(
+    pub async fn consult_at<Q: Question>(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
@@ -258,7 +260,7 @@ impl Coordinators {
     }
 
     /// As [`consult`](Self::consult), on the node that leads the group's partition.
-    pub(super) async fn consult_here<Q: Question>(
+    pub async fn consult_here<Q: Question>(
         &self,
         partition: Partition,
         question: Q,
@@ -282,7 +284,7 @@ impl Coordinators {
     }
 
     /// Word of what others do to the group, if its coordinator is on this node.
-    pub(super) fn stirred(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
+    pub fn stirred(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
         let here = self.hosted();
         let name = TopicName::try_from(coordinator::TOPIC).ok()?;
         let partitions = self.node.find_topic(&name)?.entry.settings.partitions;
@@ -300,7 +302,7 @@ impl Coordinators {
     }
 
     /// The topic that holds the state of groups, made when it is first needed.
-    pub(super) async fn groups_topic(&self) -> Result<Arc<Topic>, GroupError> {
+    pub async fn groups_topic(&self) -> Result<Arc<Topic>, GroupError> {
         let name = TopicName::try_from(coordinator::TOPIC).map_err(TopicError::from)?;
         if let Some(topic) = self.node.find_topic(&name) {
             return Ok(topic);

@@ -174,7 +174,7 @@ impl Coordinators {
 
     /// Tells the leaders of the partitions that have a part of it that a transaction is complete, so
     /// that who waits there need not wait for the next look.
-    pub(crate) fn tell_complete(self: &Arc<Self>, complete: PartOf, appends: &[TransactionAppend]) {
+    pub fn tell_complete(self: &Arc<Self>, complete: PartOf, appends: &[TransactionAppend]) {
         let partitions = appends
             .iter()
             .map(|append| (append.topic, append.partition));

@@ -29,10 +29,10 @@ const INLINE_RECORDS: usize = 4;
 #[derive(Debug)]
 pub struct Checked {
     /// As they are to be stored, unless there is a `refusal`.
-    pub(crate) records: Vec<Addressed>,
+    pub records: Vec<Addressed>,
     /// With encoding, the request's fingerprint. It covers the values as they were sent, so a retry is recognised
     /// after the subject has got a new version.
-    pub(crate) fingerprint: Option<[u8; 16]>,
+    pub fingerprint: Option<[u8; 16]>,
     /// Why the records must not be appended. A retry may still find them in the log, from before the schema
     /// changed.
     pub refusal: Option<ProduceError>,

@@ -9,8 +9,8 @@ use super::{Enforcement, Part, headers_of};
 use crate::{FetchError, TopicError};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::TopicName;
-use pilgrimage_delivery::render::Decoded;
 use pilgrimage_metadata::View;
+use pilgrimage_render::Decoded;
 use pilgrimage_schema::wire::Framed;
 
 /// A record whose key and value are JSON where they were in the wire format.

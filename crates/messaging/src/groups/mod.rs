@@ -5,7 +5,7 @@ mod poll;
 mod poll_reads;
 mod poll_response;
 pub(super) mod read_budget;
-pub(super) mod requests;
+pub mod requests;
 
 pub use offsets::{FinishedOffsets, GroupDescription, PartitionOffset, Place};
 pub use poll::{Poll, SESSION};

@@ -100,7 +100,7 @@ question!(
 
 /// Offsets are committed: by a member, or by whoever reads for a group without members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Commit {
+pub struct Commit {
     pub(crate) group: GroupName,
     pub(crate) member: Option<(MemberId, u64)>,
     pub(crate) offsets: Offsets,

@@ -52,7 +52,7 @@ pub struct KafkaGroups<'a> {
 impl<'a> KafkaGroups<'a> {
     /// Acts as `user`; without one, as on a node without authentication, everything is allowed. Refusals of a user
     /// with an address are not audited here.
-    pub(crate) fn new(
+    pub fn new(
         node: &'a Arc<Node>,
         coordinators: &'a Coordinators,
         user: Option<&'a Authenticated>,

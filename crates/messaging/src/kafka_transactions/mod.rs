@@ -5,7 +5,7 @@
 pub(crate) mod completion;
 mod inspect;
 pub(crate) mod orphans;
-pub(crate) mod requests;
+pub mod requests;
 
 use std::sync::Arc;
 use std::time::Duration;

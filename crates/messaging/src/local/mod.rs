@@ -16,13 +16,18 @@ use crate::enforcement::Enforcement;
 use crate::read::Reader;
 use crate::topics::Topics;
 use crate::write::Writer;
+use pilgrimage_core::record::Producer;
 use pilgrimage_core::types::{
-    Capability, CleanupSettings, Partition, TierPatch, TopicConfig, TopicId, TopicName, TopicPatch,
+    Capability, CleanupSettings, LeaderEpoch, Offset, Partition, PartitionRecord, TierPatch,
+    Timestamp, TopicConfig, TopicId, TopicName, TopicPartition, TopicPatch,
 };
-use pilgrimage_metadata::Catalog;
-use pilgrimage_node::node::{CatalogError, Node, RouteError, Site, Topic, TopicError};
-use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_metadata::{Catalog, TopicEntry};
+use pilgrimage_node::node::{
+    CatalogError, Node, RouteError, Site, Topic, TopicError, UnknownPartition,
+};
+use pilgrimage_node::partition::{MaintainError, PartitionHandle};
 use pilgrimage_node::replica::Replicas;
+use pilgrimage_storage::LogReader;
 
 /// The catalog entry of a topic with the configs that Kafka clients have set. From cluster level 4.
 const KAFKA_CONFIGS: &str = "kafka-configs";
@@ -57,30 +62,32 @@ impl LocalTopics {
     }
 
     /// All topics, by name.
-    pub fn all(&self) -> Vec<Arc<Topic>> {
+    pub fn all(&self) -> Vec<LocalTopic> {
         let topics = self.node.topics();
         let public = topics.values().filter(|it| !it.entry.name.is_internal());
-        public.cloned().collect()
+        public.cloned().map(LocalTopic).collect()
     }
 
     /// The topic with this name, even if another node has only just created it.
-    pub async fn by_name(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+    pub async fn by_name(&self, name: &TopicName) -> Result<LocalTopic, TopicError> {
         if name.is_internal() {
             return Err(TopicError::Reserved(name.clone()));
         }
-        self.node.existing_topic(name).await
+        self.node.existing_topic(name).await.map(LocalTopic)
     }
 
     /// The same, with all changes that any node has acknowledged, if there is a controller to ask.
-    pub async fn latest(&self, name: &TopicName) -> Result<Arc<Topic>, TopicError> {
+    pub async fn latest(&self, name: &TopicName) -> Result<LocalTopic, TopicError> {
         self.node.serve_catch_up().await;
         self.by_name(name).await
     }
 
     /// The topic with this id.
-    pub fn by_id(&self, id: TopicId) -> Option<Arc<Topic>> {
+    pub fn by_id(&self, id: TopicId) -> Option<LocalTopic> {
         let topic = self.node.topic_by_id(id);
-        topic.filter(|it| !it.entry.name.is_internal())
+        topic
+            .filter(|it| !it.entry.name.is_internal())
+            .map(LocalTopic)
     }
 
     /// The settings of a topic that is created now without any.
@@ -152,8 +159,8 @@ impl LocalTopics {
     }
 
     /// The bytes on this node's disk of each of its replicas of the topic.
-    pub fn replica_sizes(&self, topic: &Topic) -> impl Iterator<Item = (Partition, u64)> {
-        let places = topic.partitions.iter().zip(0..);
+    pub fn replica_sizes(&self, topic: &LocalTopic) -> impl Iterator<Item = (Partition, u64)> {
+        let places = topic.0.partitions.iter().zip(0..);
         places.filter_map(|(place, index)| {
             let stats = place.hosted.as_ref()?.reader().stats();
             Some((Partition(index), stats.bytes))
@@ -171,7 +178,7 @@ impl LocalTopics {
     /// A partition that this node leads; [`RouteError::NoLeader`] if it does not.
     pub async fn led(
         self: &Arc<Self>,
-        topic: &Arc<Topic>,
+        LocalTopic(topic): &LocalTopic,
         partition: Partition,
     ) -> Result<LedPartition, RouteError> {
         let node = &self.node;
@@ -188,9 +195,40 @@ impl LocalTopics {
         };
         Ok(LedPartition {
             local: self.clone(),
-            topic: topic.clone(),
+            topic: LocalTopic(topic.clone()),
             handle,
         })
+    }
+}
+
+/// A topic's metadata at the time of its lookup. It does not give away the tasks of its partitions.
+#[derive(Clone)]
+pub struct LocalTopic(Arc<Topic>);
+
+impl LocalTopic {
+    /// Its name, id and settings.
+    pub fn entry(&self) -> &TopicEntry {
+        &self.0.entry
+    }
+
+    /// Whether and how it is compacted.
+    pub fn cleanup(&self) -> CleanupSettings {
+        self.0.cleanup
+    }
+
+    /// The leader and the replicas of each partition, in order.
+    pub fn records(&self) -> impl Iterator<Item = &PartitionRecord> {
+        self.0.partitions.iter().map(|place| &*place.record)
+    }
+
+    /// The leader and the replicas of one partition.
+    pub fn record(&self, partition: Partition) -> Result<&PartitionRecord, UnknownPartition> {
+        Ok(&self.0.place(partition)?.record)
+    }
+
+    /// The partition, if the topic has it.
+    pub fn check_partition(&self, partition: Partition) -> Result<Partition, UnknownPartition> {
+        self.0.check_partition(partition)
     }
 }
 
@@ -199,24 +237,44 @@ impl LocalTopics {
 #[derive(Clone)]
 pub struct LedPartition {
     local: Arc<LocalTopics>,
-    topic: Arc<Topic>,
+    topic: LocalTopic,
     handle: PartitionHandle,
 }
 
 impl LedPartition {
     /// Its topic at the time of the lookup.
-    pub fn topic(&self) -> &Topic {
+    pub fn topic(&self) -> &LocalTopic {
         &self.topic
     }
 
-    /// This node's replica.
-    pub fn replica(&self) -> &PartitionHandle {
-        &self.handle
+    /// Its topic's name and its number.
+    pub fn name(&self) -> &TopicPartition {
+        self.handle.name()
+    }
+
+    /// The leader epoch of this node's replica now.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.handle.role().epoch
+    }
+
+    /// This node's log of it, for reading.
+    pub fn log(&self) -> &LogReader {
+        self.handle.reader()
+    }
+
+    /// The last stable offset, less the redriven copies just before it. Compaction never lowers it.
+    pub async fn end_before_copies(&self) -> Offset {
+        self.handle.end_before_copies().await
+    }
+
+    /// The last sequence number of each producer, and when it was appended.
+    pub async fn latest_sequences(&self) -> Result<Vec<(Producer, Timestamp)>, MaintainError> {
+        self.handle.latest_sequences().await
     }
 
     /// Changes whenever readers may see more of a partition of the topic that is led here, or its leaders change.
     pub fn progress(&self) -> watch::Receiver<u64> {
-        self.topic.led.subscribe()
+        self.topic.0.led.subscribe()
     }
 }
 

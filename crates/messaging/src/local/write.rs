@@ -35,7 +35,7 @@ impl OrderedBatch<'_> {
     /// Adds a record. With `max_bytes`, which replaces the topic's size limit, it may have any headers.
     pub fn push(&mut self, record: Record, max_bytes: Option<u32>) -> Result<(), ProduceError> {
         let (index, addressed) = (self.builder.len(), (None, record));
-        validate::record(&self.to.topic, index, &addressed, self.now, max_bytes)?;
+        validate::record(&self.to.topic.0, index, &addressed, self.now, max_bytes)?;
         self.builder.push(&addressed.1, self.now);
         if limits::BATCH_BYTES < self.builder.batch_len() || limits::BATCH_RECORDS <= index {
             let partition = self.to.handle.name().clone();
@@ -46,7 +46,8 @@ impl OrderedBatch<'_> {
 
     /// The batch; none without records.
     pub fn finish(self) -> Option<Batch> {
-        self.builder.build(codec_of(&self.to.topic), self.producer)
+        self.builder
+            .build(codec_of(&self.to.topic.0), self.producer)
     }
 }
 
@@ -99,7 +100,7 @@ impl LedPartition {
     /// Checks a batch from [`batch`](Self::batch) against the topic's schema and its rules for keys, and enqueues it.
     /// Keys are never converted, because the client has chosen the partition by their bytes.
     pub async fn enqueue(&self, batch: Batch, acks: Acks) -> Result<OrderedAppend, ProduceError> {
-        let (local, topic) = (&self.local, &self.topic);
+        let (local, topic) = (&self.local, &self.topic.0);
         let mut refusal = None;
         if topic.cleanup.compacts() || local.enforcement.has_schema(topic.entry.id) {
             let partition = Some(self.handle.name().partition);

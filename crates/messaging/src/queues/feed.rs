@@ -1,5 +1,6 @@
 //! The only consumer of a queue. Since nobody else releases messages, it sleeps until a topic grows or a timer of the
 //! queue is due.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// The shortest sleep for a timer.
 const TIMER_MIN: Duration = Duration::from_millis(2);
 
-pub(crate) struct Feed {
+pub struct Feed {
     queues: Arc<Queues>,
     queue: GroupName,
     topics: usize,
@@ -47,12 +48,7 @@ pub(crate) struct Feed {
 
 impl Feed {
     /// The consumer of a queue with this number of topics.
-    pub(crate) fn new(
-        queues: Arc<Queues>,
-        queue: GroupName,
-        topics: usize,
-        key_ordered: bool,
-    ) -> Self {
+    pub fn new(queues: Arc<Queues>, queue: GroupName, topics: usize, key_ordered: bool) -> Self {
         Self {
             queues,
             queue,
@@ -69,7 +65,7 @@ impl Feed {
     }
 
     /// Up to `max` messages, without waiting for any. Cancelling it blocks some for 15 seconds.
-    pub(crate) async fn acquire(
+    pub async fn acquire(
         &mut self,
         max: usize,
         mut fits: impl FnMut(usize) -> bool + Send,
@@ -159,7 +155,7 @@ impl Feed {
     }
 
     /// After an empty [`acquire`](Self::acquire), returns when there may be messages. Safe to cancel.
-    pub(crate) async fn changed(&mut self) {
+    pub async fn changed(&mut self) {
         let stirred = OptionFuture::from(self.stirred.as_mut().map(watch::Receiver::changed));
         tokio::select! {
             _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)) => {}
@@ -171,7 +167,7 @@ impl Feed {
 
 impl Queues {
     /// As [`put_queue`](Self::put_queue), but creates no topic, and writes nothing if the queue has these settings.
-    pub(crate) async fn ensure_queue(
+    pub async fn ensure_queue(
         &self,
         queue: &GroupName,
         settings: Settings,

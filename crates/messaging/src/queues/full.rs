@@ -1,4 +1,5 @@
 //! Reports the queues that consumers on this node have found to be full.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -41,12 +42,12 @@ impl Queues {
         }
     }
 
-    pub(crate) fn warning(&self, queue: &GroupName) -> Option<String> {
+    pub fn warning(&self, queue: &GroupName) -> Option<String> {
         self.full().contains_key(queue).then(|| warning(queue))
     }
 
     /// The health findings about the first few.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub fn problems(&self) -> Vec<String> {
         self.full().keys().take(5).map(warning).collect()
     }
 }

@@ -1,4 +1,5 @@
 //! Samples a queue for the health monitor.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +68,7 @@ impl Queues {
             .await
     }
 
-    pub(crate) async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
+    pub async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
         let (mut sample, mut lane, mut counts) =
             (Sample::default(), Lane::default(), Counts::default());
         for at in partitions {

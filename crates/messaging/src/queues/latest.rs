@@ -1,4 +1,5 @@
 //! Has a queue with `latest_per_key` scan its partitions apart from an acquire.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,11 +32,11 @@ question!(
 
 /// What the released description of a queue has no fields for.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct State {
+pub struct State {
     latest_per_key: bool,
     is_full: bool,
-    pub(crate) is_scanning: bool,
-    pub(crate) replaced: BTreeSet<Token>,
+    pub is_scanning: bool,
+    pub replaced: BTreeSet<Token>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -75,7 +76,7 @@ impl Queues {
     }
 
     /// Applies the replacements that were written before this call. Does nothing without `latest_per_key`.
-    pub(crate) async fn apply_replacements(
+    pub async fn apply_replacements(
         &self,
         queue: &GroupName,
         only_in_flight: bool,

@@ -139,7 +139,7 @@ fn pick<'a>(
 impl Queues {
     /// Copies the first of these messages, which are of one partition and in order. `copied` gets those whose
     /// letters are stored, also after an error.
-    pub(crate) async fn copy(
+    pub async fn copy(
         &self,
         queue: &GroupName,
         to: &TopicName,

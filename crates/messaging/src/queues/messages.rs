@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Queues, find, keep};
 use crate::coordinators::question;
-use crate::shutdown::KeepOpen;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::queue::{Cancellation, Outlook, Position};
 use pilgrimage_core::record::{StoredRecord, due};
@@ -15,6 +14,7 @@ use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
+use pilgrimage_node::shutdown::KeepOpen;
 
 /// Bytes of records that one page of delayed messages reads, and of one read.
 const PAGE_BYTES: usize = 8 * 1024 * 1024;
@@ -146,6 +146,11 @@ impl Queues {
 }
 
 impl QueueMessages {
+    #[doc(hidden)]
+    pub fn keep_open(&mut self, broker: KeepOpen) {
+        self._open = broker;
+    }
+
     pub(super) async fn is_finalized(&self) -> bool {
         let node = &self.queues.node;
         node.allows_by_now(Capability::SingleMessages).await

@@ -7,11 +7,11 @@ mod dead_letter_list;
 mod dead_letter_topic;
 pub(super) mod dead_letters;
 pub(super) mod exits;
-pub(super) mod feed;
+pub mod feed;
 pub(super) mod foreign_copies;
 mod full;
 pub(super) mod health;
-pub(super) mod latest;
+pub mod latest;
 mod letter_copy;
 mod look;
 pub(super) mod messages;
@@ -213,9 +213,10 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
 
 /// What consumers say of messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Acknowledge {
-    pub(super) queue: GroupName,
-    pub(super) actions: Vec<(Token, Action)>,
+#[expect(missing_docs, reason = "their types describe them")]
+pub struct Acknowledge {
+    pub queue: GroupName,
+    pub actions: Vec<(Token, Action)>,
 }
 
 question!(
@@ -264,7 +265,7 @@ impl Acknowledge {
 
 /// How the queue is.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct DescribeQueue(pub(super) GroupName);
+pub struct DescribeQueue(pub GroupName);
 
 question!(
     DescribeQueue,

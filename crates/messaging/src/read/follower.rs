@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use super::{Fetched, From, Reader};
 use crate::FetchError;
-use crate::shutdown::KeepOpen;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
 use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_node::shutdown::KeepOpen;
 
-/// A partition, and which of its copies is read. Made by [`Broker::source`](crate::Broker::source).
+/// A partition, and which of its copies is read. Made by `Broker::source`.
 #[derive(Debug, Clone)]
 pub struct Source {
     pub(crate) _open: KeepOpen,
@@ -51,6 +51,11 @@ impl Reader {
 }
 
 impl Source {
+    #[doc(hidden)]
+    pub fn keep_open(&mut self, broker: KeepOpen) {
+        self._open = broker;
+    }
+
     /// The partition.
     pub fn partition(&self) -> Partition {
         self.partition
@@ -107,7 +112,7 @@ impl Source {
         }
     }
 
-    /// As [`Broker::resolve`](crate::Broker::resolve). Only the beginning is a follower's to say (R2).
+    /// As `Broker::resolve`. Only the beginning is a follower's to say (R2).
     ///
     /// # Errors
     /// See [`FetchError`].
@@ -122,7 +127,7 @@ impl Source {
         }
     }
 
-    /// As [`Broker::check_position`](crate::Broker::check_position); for a follower no offset is too high.
+    /// As `Broker::check_position`; for a follower no offset is too high.
     ///
     /// # Errors
     /// See [`FetchError`].
@@ -150,7 +155,7 @@ impl Source {
         }
     }
 
-    /// As [`Broker::fetch`](crate::Broker::fetch). A follower that has not come as far as `from` gives no batches, and a high watermark
+    /// As `Broker::fetch`. A follower that has not come as far as `from` gives no batches, and a high watermark
     /// below it (R4).
     ///
     /// # Errors

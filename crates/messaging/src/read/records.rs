@@ -11,7 +11,7 @@ use pilgrimage_storage::ReadError;
 impl Reader {
     /// Some records from `at` on, in batches of about so many bytes, and where the next ones are. There is at
     /// least one, unless the partition has none from there on.
-    pub(crate) async fn records_from(
+    pub async fn records_from(
         self: &Arc<Self>,
         topic: &TopicName,
         partition: Partition,

@@ -2,7 +2,7 @@
 
 mod cache;
 pub(crate) mod key_schemas;
-pub(super) mod operations;
+pub mod operations;
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ fn is_bound(catalog: &Catalog, subject: &SubjectName) -> bool {
 }
 
 /// The writes that skip the ids which were issued after a restored backup was taken.
-pub(super) fn skip_ids(catalog: &Catalog, count: u32) -> Vec<Write> {
+pub fn skip_ids(catalog: &Catalog, count: u32) -> Vec<Write> {
     Vec::from_iter(Registry(&Stored(catalog)).skip_ids(count))
 }
 

@@ -1,4 +1,5 @@
 //! The registry's operations, as the embedded API and the HTTP routes call them.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use super::key_schemas::check_deletion;
 use super::{Schemas, Stored, is_bound};
@@ -9,7 +10,7 @@ use pilgrimage_schema::{
     RegistryConfig, RegistryError, RegistryMode, SchemaVersion, SubjectName, VersionId,
 };
 
-pub(crate) fn scope(subject: Option<&str>) -> Result<SubjectName, RegistryError> {
+pub fn scope(subject: Option<&str>) -> Result<SubjectName, RegistryError> {
     SubjectName::parse_scope("", subject.unwrap_or_default())
 }
 

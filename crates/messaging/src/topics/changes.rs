@@ -54,6 +54,11 @@ impl Topics {
         Ok(may_be_new && Box::pin(self.node.known_topic(name)).await?.is_none())
     }
 
+    /// Creates the topic if it is missing and a write would create it.
+    pub async fn ensure_topic(&self, name: &TopicName) -> Result<(), ProduceError> {
+        self.topic_for_produce(name).await.map(drop)
+    }
+
     /// The topic, created if need be and allowed. Never one that the broker keeps its own state in, whoever
     /// asks: a record that is not its own would be the end of that state.
     pub(crate) async fn topic_for_produce(

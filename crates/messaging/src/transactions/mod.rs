@@ -11,9 +11,9 @@
 //! If a transaction involves both a group and a queue, the group's coordinator decides and the queue's
 //! is prepared first: see [`two_phase`].
 
-pub(super) mod requests;
+pub mod requests;
 mod single;
-pub(super) mod two_phase;
+pub mod two_phase;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -432,7 +432,7 @@ impl Transactions {
 
     /// Appends what a decided transaction is to append, and tells where each batch went. A topic that
     /// was deleted meanwhile takes its records with it.
-    pub(super) async fn append_all_of(
+    pub async fn append_all_of(
         &self,
         appends: &[TransactionAppend],
     ) -> Result<Vec<Appended>, GroupError> {

@@ -1,5 +1,6 @@
 //! Transaction requests to coordinators. Once a decision is committed to the coordinator's log, the
 //! whole transaction happens; before that, none of it has.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::time::Duration;
 
@@ -26,26 +27,26 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The decision, in the coordinator's log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Decide {
-    pub(crate) judge: Judge,
-    pub(crate) decided: Decided,
+pub struct Decide {
+    pub judge: Judge,
+    pub decided: Decided,
 }
 
 /// What is decided, as it was when the transaction was sent first: topics may have grown since.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Decided {
-    pub(crate) id: u128,
-    pub(crate) spread: Vec<u32>,
+pub struct Decided {
+    pub id: u128,
+    pub spread: Vec<u32>,
     /// What is still to be appended.
-    pub(crate) appends: Vec<TransactionAppend>,
+    pub appends: Vec<TransactionAppend>,
     /// The queue that is still to be told that it has happened.
-    pub(crate) holds: Option<GroupName>,
+    pub holds: Option<GroupName>,
     /// Where it was appended, if all of it is.
-    pub(crate) appended: Vec<Appended>,
+    pub appended: Vec<Appended>,
 }
 
 impl Decided {
-    pub(crate) fn of(transaction: &Transaction) -> Self {
+    pub fn of(transaction: &Transaction) -> Self {
         Self {
             id: transaction.id,
             spread: transaction.spread.clone(),
@@ -75,11 +76,11 @@ fn known(desk: &mut Desk<'_>, sent: Undecided) -> Result<Option<Decided>, Denial
 /// Whether there would be a decision now, or there is one: asked before a topic is made, which a refusal
 /// would leave behind.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Judge {
-    pub(crate) transaction: Undecided,
+pub struct Judge {
+    pub transaction: Undecided,
     /// What it finishes of a group or a queue that is coordinated here.
-    pub(crate) commit: Option<Commit>,
-    pub(crate) acknowledge: Option<Acknowledge>,
+    pub commit: Option<Commit>,
+    pub acknowledge: Option<Acknowledge>,
 }
 
 question!(
@@ -182,7 +183,7 @@ question!(
 
 impl Transactions {
     /// Has a coordinator decide a drafted transaction. Returns the decision, which may be that of an earlier attempt.
-    pub(crate) async fn decide(
+    pub async fn decide(
         &self,
         coordinator: &GroupName,
         judge: Judge,

@@ -16,7 +16,7 @@ impl Transactions {
     ///
     /// The same `key` and records give the same id, so a partition recognises them even if a restore has lost the
     /// decision. Clients must not be able to guess the key.
-    pub(crate) async fn draft_existing(
+    pub async fn draft_existing(
         &self,
         topic: &TopicName,
         records: Vec<Addressed>,

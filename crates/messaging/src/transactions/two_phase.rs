@@ -20,10 +20,11 @@ use pilgrimage_node::coordinator::{Coordinator, Desk, Held, Lost, Subject};
 
 /// A queue holds messages for a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Prepare {
-    pub(crate) id: u128,
-    pub(crate) transaction: Undecided,
-    pub(crate) messages: Acknowledge,
+#[expect(missing_docs, reason = "their types describe them")]
+pub struct Prepare {
+    pub id: u128,
+    pub transaction: Undecided,
+    pub messages: Acknowledge,
 }
 
 question!(

@@ -1,12 +1,13 @@
 //! The write path: validates records, builds batches and appends them at their leaders.
 
-pub(super) mod batching;
+pub(crate) mod batching;
 mod client_batches;
 pub(super) mod conditional;
 mod each_once;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;
+mod rehearse;
 pub(super) mod retry_check;
 mod retry_lookup;
 mod sqs;
@@ -111,7 +112,7 @@ impl Writer {
         })
     }
 
-    /// As [`Broker::produce`](crate::Broker::produce), and recognises what is sent again if [`Produce::once`] says how.
+    /// As `Broker::produce`, and recognises what is sent again if [`Produce::once`] says how.
     pub async fn produce_once(
         &self,
         topic: &TopicName,
@@ -449,7 +450,8 @@ impl Writer {
         }
     }
 
-    pub(super) fn check_space(&self) -> Result<(), ProduceError> {
+    /// Fails if the disk is too full for records.
+    pub fn check_space(&self) -> Result<(), ProduceError> {
         if self.node.space().is_short() {
             let free = self.node.space().free.load(Ordering::Relaxed);
             return Err(ProduceError::DiskFull { free });

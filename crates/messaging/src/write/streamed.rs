@@ -2,7 +2,7 @@
 //!
 //! Nothing may be appended before all of it is validated, and it may have several leaders. So each
 //! record is validated, partitioned and encoded here as it arrives, and each leader [buffers its
-//! part](super::streamed_leader) until the end. The logs then hold what [`Broker::produce_once`](crate::Broker::produce_once) would
+//! part](super::streamed_leader) until the end. The logs then hold what `Broker::produce_once` would
 //! have written.
 
 use std::collections::btree_map::Entry;
@@ -20,15 +20,15 @@ use super::retry_lookup::known_since;
 use super::streamed_leader::{self, Answer, Ending, Listed, Outcomes, Word};
 use super::{AppendFailed, Placed, Produced, Writer, outcome};
 use crate::ProduceError;
-use crate::shutdown::KeepOpen;
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
 use pilgrimage_core::types::{NodeId, Partition, Timestamp, TopicName, limits};
 use pilgrimage_node::node::rpc::{AskError, Messages, body, frame};
 use pilgrimage_node::node::{self, Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
+use pilgrimage_node::shutdown::KeepOpen;
 
-/// Records that are appended together once all of them have come. Made by [`Broker::record_list`](crate::Broker::record_list); one that is
+/// Records that are appended together once all of them have come. Made by `Broker::record_list`; one that is
 /// dropped before it is [finished](Self::finish) has appended nothing.
 pub struct RecordList {
     pub(crate) _open: KeepOpen,
@@ -232,6 +232,11 @@ impl Writer {
 }
 
 impl RecordList {
+    #[doc(hidden)]
+    pub fn keep_open(&mut self, broker: KeepOpen) {
+        self._open = broker;
+    }
+
     /// Records so far.
     pub fn count(&self) -> usize {
         self.records.len()
@@ -334,7 +339,7 @@ impl RecordList {
         }
     }
 
-    /// Appends the records, as [`Broker::produce_once`](crate::Broker::produce_once) does. An idempotency key is the one with which the list was
+    /// Appends the records, as `Broker::produce_once` does. An idempotency key is the one with which the list was
     /// begun.
     ///
     /// # Errors

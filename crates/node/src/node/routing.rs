@@ -13,7 +13,9 @@ use super::error::UnknownPartition;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
-use pilgrimage_core::types::{Code, LeaderEpoch, NodeId, Partition, PartitionRecord, TopicPartition};
+use pilgrimage_core::types::{
+    Code, LeaderEpoch, NodeId, Partition, PartitionRecord, TopicPartition,
+};
 use pilgrimage_metadata::View;
 
 /// Where a partition is led.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::Message;
 use pilgrimage_core::queue::Token;
+use pilgrimage_messaging::Message;
 
 /// Most records that are remembered. Beyond them, the queue's count applies.
 const REMEMBERED: usize = 20_000;

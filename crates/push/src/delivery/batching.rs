@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::Message;
-use crate::subscriptions::is_event;
+use crate::is_event;
 use pilgrimage_core::queue::Token;
+use pilgrimage_messaging::Message;
 
 /// The records of one request, unless a single one is larger.
 const BATCH_BYTES: usize = 1024 * 1024;

@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use self::runner::Runner;
 use super::Subscriptions;
-use crate::subscriptions::{Activity, Assignment, Definition, Definitions, SubscriptionError};
-use pilgrimage_core::tasks::Tasks;
+use crate::{Activity, Assignment, Definition, Definitions, SubscriptionError};
+use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::types::GroupName;
 
 /// How often the assignments are checked for what wakes no watcher: expired API keys and encryption.
@@ -39,7 +39,8 @@ struct Task {
 }
 
 /// Runs this node's subscriptions in `tasks` until `stop`.
-pub(crate) async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: CancellationToken) {
+#[boxed]
+pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: CancellationToken) {
     let sweep = async {
         loop {
             sleep(SWEEP_INTERVAL).await;

@@ -11,14 +11,14 @@ use pilgrimage_core::types::Timestamp;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// The delay after the failure of this attempt. `jitter` is random, and adds up to a quarter.
-pub fn delay(settings: &Settings, attempt: u32, jitter: u8) -> Duration {
+pub(crate) fn delay(settings: &Settings, attempt: u32, jitter: u8) -> Duration {
     let doubled = u64::from(settings.backoff_ms) << attempt.saturating_sub(1).min(32);
     let millis = doubled.min(settings.max_backoff_ms.into());
     Duration::from_millis(millis + millis * u64::from(jitter) / 1024)
 }
 
 /// The wait that a `Retry-After` header asks for, in seconds or as a date.
-pub fn retry_after(text: &str, now: Timestamp) -> Option<Duration> {
+pub(crate) fn retry_after(text: &str, now: Timestamp) -> Option<Duration> {
     let wait = match text.trim().parse::<f64>() {
         Ok(seconds) => {
             Duration::try_from_secs_f64(seconds.clamp(f64::MIN, RETRY_AFTER_MAX.as_secs_f64()))

@@ -8,7 +8,7 @@ const STRIDE: usize = 2_654_435_761;
 
 /// Which delivery to send next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// The oldest untried one.
     Oldest,
     /// The held one that is due first.
@@ -18,7 +18,7 @@ pub enum Turn {
 }
 
 #[derive(Debug)]
-pub struct Lineup<T> {
+pub(crate) struct Lineup<T> {
     untried: VecDeque<T>,
     /// Failed without using an attempt. By the time at which they are due, then in the order of their failures.
     held: BTreeMap<(Duration, u64), T>,
@@ -32,7 +32,7 @@ impl<T> Default for Lineup<T> {
 }
 
 impl<T> Lineup<T> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             untried: VecDeque::new(),
             held: BTreeMap::new(),
@@ -40,35 +40,35 @@ impl<T> Lineup<T> {
         }
     }
 
-    pub fn push(&mut self, delivery: T) {
+    pub(crate) fn push(&mut self, delivery: T) {
         self.untried.push_back(delivery);
     }
 
-    pub fn hold(&mut self, delivery: T, due: Duration) {
+    pub(crate) fn hold(&mut self, delivery: T, due: Duration) {
         self.holds += 1;
         self.held.insert((due, self.holds), delivery);
     }
 
-    pub fn untried(&self) -> usize {
+    pub(crate) fn untried(&self) -> usize {
         self.untried.len()
     }
 
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
 
-    pub fn next_due(&self) -> Option<Duration> {
+    pub(crate) fn next_due(&self) -> Option<Duration> {
         self.held.first_key_value().map(|((due, _), _)| *due)
     }
 
     /// Lets `keep` change every delivery, and removes those for which it returns false.
-    pub fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
         self.untried.retain_mut(&mut keep);
         self.held.retain(|_, delivery| keep(delivery));
     }
 
     /// Removes the delivery whose turn it is, if `may_send` accepts it.
-    pub fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
+    pub(crate) fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
         let index = match turn {
             Turn::Held => {
                 let first = self.held.first_entry();

@@ -1,13 +1,13 @@
 //! Webhooks: their settings and secrets, the address policy, signing, sending and pacing.
 
 mod address;
-pub mod backoff;
-pub mod lineup;
-pub mod pacing;
-pub mod secrets;
-pub mod sender;
-pub mod settings;
-pub mod signature;
+pub(crate) mod backoff;
+pub(crate) mod lineup;
+pub(crate) mod pacing;
+pub(crate) mod secrets;
+pub(crate) mod sender;
+pub(crate) mod settings;
+pub(crate) mod signature;
 
 use self::sender::Outcome;
 use self::settings::Settings;

@@ -12,7 +12,7 @@ use pilgrimage_core::types::{Code, Secret, Timestamp};
 const OVERLAPS: usize = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Secrets {
+pub(crate) struct Secrets {
     pub url: Secret,
     pub headers: BTreeMap<String, Secret>,
     #[serde(default, skip_serializing_if = "is_empty")]
@@ -25,12 +25,12 @@ pub struct Secrets {
     earlier_signing: Vec<(Secret, Timestamp)>,
 }
 
-pub fn is_empty(filter: &SubscriptionFilter) -> bool {
+pub(crate) fn is_empty(filter: &SubscriptionFilter) -> bool {
     *filter == SubscriptionFilter::default()
 }
 
 impl Secrets {
-    pub fn new(signing: Secret) -> Self {
+    pub(crate) fn new(signing: Secret) -> Self {
         Self {
             url: "".into(),
             headers: BTreeMap::new(),
@@ -42,7 +42,7 @@ impl Secrets {
     }
 
     /// The replaced signing secrets with their expiries, newest first.
-    pub fn replaced(&self, previous_expiry: Option<Timestamp>) -> Vec<(Secret, Timestamp)> {
+    pub(crate) fn replaced(&self, previous_expiry: Option<Timestamp>) -> Vec<(Secret, Timestamp)> {
         let previous = self.previous_signing.clone().zip(previous_expiry);
         previous
             .into_iter()
@@ -51,7 +51,7 @@ impl Secrets {
     }
 
     /// Replaces the signing secret. Earlier overlaps go on.
-    pub fn rotate(
+    pub(crate) fn rotate(
         &mut self,
         secret: Secret,
         previous_expiry: Option<Timestamp>,
@@ -85,7 +85,7 @@ impl Secrets {
     }
 
     /// Replaces the signing secret, and ends all overlaps.
-    pub fn revoke(&mut self, secret: Secret) {
+    pub(crate) fn revoke(&mut self, secret: Secret) {
         (self.signing, self.previous_signing) = (secret, None);
         self.earlier_signing.clear();
     }

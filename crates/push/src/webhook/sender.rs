@@ -29,7 +29,7 @@ const RESPONSE_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What became of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The endpoint responded with this status, and this `Retry-After`.
     Status(u16, Option<String>),
     /// There was no connection, so nothing was sent.
@@ -39,7 +39,7 @@ pub enum Outcome {
 }
 
 /// Parses an endpoint. An error never quotes it.
-pub fn parse_url(text: &Secret) -> Result<Url, Refused> {
+pub(crate) fn parse_url(text: &Secret) -> Result<Url, Refused> {
     let text = text.expose().trim();
     if URL_BYTES < text.len() {
         return Err(bad_url(format!("it is longer than {URL_BYTES} bytes")));
@@ -63,7 +63,7 @@ fn bad_url(why: impl std::fmt::Display) -> Refused {
 }
 
 /// The URL without its user name, password and query, which no caller sees.
-pub fn shown(url: &Url) -> String {
+pub(crate) fn shown(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }
 
@@ -126,7 +126,7 @@ impl Resolve for Resolver {
     }
 }
 
-pub struct Sender {
+pub(crate) struct Sender {
     /// The only hosts that a URL may name; none for every host.
     hosts: Option<Vec<HostPattern>>,
     resolver: Resolver,
@@ -135,7 +135,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    pub fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
+    pub(crate) fn new(allowed: &[AddressRange], hosts: Option<Vec<HostPattern>>) -> Self {
         let resolver = Resolver {
             allowed: allowed.into(),
             lookups: Arc::new(Semaphore::new(LOOKUPS)),
@@ -148,7 +148,7 @@ impl Sender {
     }
 
     /// Says why the operator does not let subscriptions send to this URL's host.
-    pub fn check_host(&self, url: &Url) -> Result<(), String> {
+    pub(crate) fn check_host(&self, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default();
         match self.hosts.as_deref() {
             Some([]) => Err("push subscriptions are turned off by the node's push setting".into()),
@@ -168,7 +168,7 @@ impl Sender {
     }
 
     /// Refuses a URL whose host is forbidden now. A name that does not resolve yet passes.
-    pub async fn check(&self, url: &Url) -> Result<(), Refused> {
+    pub(crate) async fn check(&self, url: &Url) -> Result<(), Refused> {
         let checked = match self.check_unresolved(url) {
             Some(checked) => checked,
             None => {
@@ -197,7 +197,7 @@ impl Sender {
         self.client.get_or_try_init(build).await
     }
 
-    pub async fn post(
+    pub(crate) async fn post(
         &self,
         url: &Url,
         headers: HeaderMap,

@@ -9,9 +9,9 @@ use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 use super::Refused;
-use crate::render::filter::Filter;
 use pilgrimage_api::v1::{SubscriptionFilter, SubscriptionPatch};
 use pilgrimage_core::types::{Code, Secret, TopicName, duration_hint, limits, parse_span};
+use pilgrimage_render::filter::Filter;
 
 const CONCURRENCY_MAX: u32 = 256;
 const RATE_LIMIT_MAX: u32 = 1_000_000;
@@ -145,7 +145,7 @@ impl Settings {
     }
 }
 
-pub fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, Refused> {
+pub(crate) fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, Refused> {
     let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
     let (header, json) = (lines(&filter.header), lines(&filter.json));
     let texts = [&filter.key, &header, &json, &filter.text];
@@ -185,7 +185,7 @@ fn give_up_after(text: &str) -> Result<Option<u64>, Refused> {
 }
 
 /// A duration of at most `max`, in milliseconds.
-pub fn millis(name: &str, text: &str, max: Duration) -> Result<u32, Refused> {
+pub(crate) fn millis(name: &str, text: &str, max: Duration) -> Result<u32, Refused> {
     let duration = parse_span(text).filter(|duration| *duration <= max);
     let millis = duration.and_then(|duration| u32::try_from(duration.as_millis()).ok());
     millis.ok_or_else(|| {
@@ -198,7 +198,7 @@ pub fn millis(name: &str, text: &str, max: Duration) -> Result<u32, Refused> {
 }
 
 /// Validates extra headers. An error quotes no value, and no name that could be a whole header line.
-pub fn extra_headers(given: &BTreeMap<String, Secret>) -> Result<HeaderMap, Refused> {
+pub(crate) fn extra_headers(given: &BTreeMap<String, Secret>) -> Result<HeaderMap, Refused> {
     let sizes = given.iter();
     let bytes: usize = sizes
         .map(|(name, value)| name.len() + value.expose().len())

@@ -9,21 +9,21 @@ use pilgrimage_core::types::Secret;
 const PREFIX: &str = "whsec_";
 
 /// The secret that receivers get for this key.
-pub fn secret(key: [u8; 32]) -> Secret {
+pub(crate) fn secret(key: [u8; 32]) -> Secret {
     format!("{PREFIX}{}", STANDARD.encode(key)).into()
 }
 
-pub struct SigningKey(hmac::Key);
+pub(crate) struct SigningKey(hmac::Key);
 
 impl SigningKey {
     /// None unless [`secret`] made the secret.
-    pub fn new(secret: &Secret) -> Option<Self> {
+    pub(crate) fn new(secret: &Secret) -> Option<Self> {
         let key = STANDARD.decode(secret.expose().strip_prefix(PREFIX)?);
         Some(Self(hmac::Key::new(hmac::HMAC_SHA256, &key.ok()?)))
     }
 
     /// One entry of `webhook-signature`.
-    pub fn sign(&self, id: &str, seconds: i64, body: &[u8]) -> String {
+    pub(crate) fn sign(&self, id: &str, seconds: i64, body: &[u8]) -> String {
         let mut context = hmac::Context::with_key(&self.0);
         context.update(format!("{id}.{seconds}.").as_bytes());
         context.update(body);

@@ -14,14 +14,14 @@ use crate::protocol::names::{Endpoint, QueueName, no_queue};
 use crate::protocol::queue_attributes::{Profile, Queue};
 use crate::protocol::requests::{Action, Request};
 use crate::service::{Reply, Sqs};
-use pilgrimage_broker::{Admitted, Authenticated, SqsEntry};
+use pilgrimage_broker::{Admitted, Authenticated, SqsEntry, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::queue::Settings;
 use pilgrimage_core::types::TimestampType;
 
 pub(crate) struct Call<'a> {
     pub(crate) sqs: &'a Sqs,
-    pub(crate) features: Admitted,
+    pub(crate) features: Admitted<SqsFeatures>,
     /// None on a node without authentication.
     pub(crate) user: Option<&'a Authenticated>,
     pub(crate) endpoint: Endpoint<'a>,

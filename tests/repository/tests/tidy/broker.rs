@@ -1,4 +1,4 @@
-//! The rows inside `crates/broker/src/`, and what its protocols and the command line may name.
+//! The rows inside `crates/messaging/src/`, and what protocols and the command line may name.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,11 @@ use super::source::{self, Source, find_word, first_word, line, names_after};
 /// The row of every part. A part uses only lower rows; those of the top row may use each other.
 const ROWS: &[(&str, u8)] = &[
     ("connections", 0),
-    ("shutdown", 0),
     ("error", 0),
     ("budget", 1),
     ("coordinators", 2),
     ("schemas", 2),
     ("topics", 3),
-    ("object_storage", 3),
-    ("compaction", 3),
-    ("encryption", 3),
     ("read", 4),
     ("enforcement", 5),
     ("write", 6),
@@ -27,19 +23,11 @@ const ROWS: &[(&str, u8)] = &[
     ("auth", 10),
     ("kafka_transactions", 10),
     ("kafka_groups", 11),
-    ("subscriptions", 11),
-    ("schedules", 12),
-    ("admin", 13),
-    ("admission", TOP),
-    ("brokers", TOP),
     ("coordinator_host", TOP),
-    ("embedded", TOP),
     ("features", TOP),
-    ("lifecycle", TOP),
     ("peer_server", TOP),
-    ("runners", TOP),
 ];
-const TOP: u8 = 14;
+const TOP: u8 = 12;
 
 fn row(part: &str) -> Option<u8> {
     let found = ROWS.iter().find(|(name, _)| *name == part);
@@ -48,7 +36,7 @@ fn row(part: &str) -> Option<u8> {
 
 /// The part that a file belongs to; none for tests and for the facade itself.
 fn part(source: &Source) -> Option<&str> {
-    let part = first_word(source.path.strip_prefix("crates/broker/src/")?);
+    let part = first_word(source.path.strip_prefix("crates/messaging/src/")?);
     (part != "lib" && !source.product.is_empty()).then_some(part)
 }
 
@@ -57,7 +45,7 @@ fn violations(sources: &[Source]) -> Vec<String> {
     let mut items: BTreeMap<&str, &str> = ROWS.iter().map(|(part, _)| (*part, *part)).collect();
     for facade in sources
         .iter()
-        .filter(|s| s.path == "crates/broker/src/lib.rs")
+        .filter(|s| s.path == "crates/messaging/src/lib.rs")
     {
         for export in facade.product.split("pub use ").skip(1) {
             let part = first_word(export);
@@ -69,7 +57,6 @@ fn violations(sources: &[Source]) -> Vec<String> {
             items.extend(names.map(|(_, name)| (name, part)));
         }
     }
-    items.insert("Broker", "embedded");
 
     let mut found = Vec::new();
     for (from, file) in files() {
@@ -92,7 +79,7 @@ fn violations(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_parts_of_the_broker_use_only_lower_rows() {
+fn the_parts_of_messaging_use_only_lower_rows() {
     assert_eq!(violations(&source::all()), [""; 0]);
 }
 
@@ -101,22 +88,22 @@ fn imports_and_re_exports_that_point_up_or_sideways_are_found() {
     let sources = [
         (
             "lib",
-            "pub use groups::{Place, Poll}; pub use pilgrimage_core::read::Y;",
+            "pub use groups::{Place, Poll}; pub use features::Messaging; pub use pilgrimage_core::read::Y;",
         ),
         ("groups/poll", "use crate::read::Reader;"),
         ("read/mod", "use super::{Poll, topics};"),
-        ("local/a", "use crate::groups::X;\nuse crate::Broker;"),
+        ("local/a", "use crate::groups::X;\nuse crate::Messaging;"),
         ("other", "fn f() {}"),
     ];
     let sources =
-        sources.map(|(path, text)| Source::new(&format!("crates/broker/src/{path}.rs"), text));
+        sources.map(|(path, text)| Source::new(&format!("crates/messaging/src/{path}.rs"), text));
     assert_eq!(
         violations(&sources),
         [
-            "crates/broker/src/read/mod.rs:1: read may not use Poll of groups",
-            "crates/broker/src/local/a.rs:1: local may not use groups of groups",
-            "crates/broker/src/local/a.rs:2: local may not use Broker of embedded",
-            "crates/broker/src/other.rs: other has no row",
+            "crates/messaging/src/read/mod.rs:1: read may not use Poll of groups",
+            "crates/messaging/src/local/a.rs:1: local may not use groups of groups",
+            "crates/messaging/src/local/a.rs:2: local may not use Messaging of features",
+            "crates/messaging/src/other.rs: other has no row",
         ]
     );
 }
@@ -135,11 +122,16 @@ fn naming(folders: &[&str], words: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn protocols_have_no_broker_with_which_to_bypass_admission() {
+fn protocols_have_no_broker_or_node_with_which_to_bypass_admission() {
     assert_eq!(
         naming(
             &["crates/http/src/", "crates/kafka/src/", "crates/sqs/src/"],
-            &["Broker", "Brokers"]
+            &[
+                "Broker",
+                "Brokers",
+                "pilgrimage_node",
+                "pilgrimage_messaging"
+            ]
         ),
         [""; 0]
     );

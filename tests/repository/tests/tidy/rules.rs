@@ -30,7 +30,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "crates/node/src/",
         &[
-            &["partition"],
+            &["partition", "shutdown"],
             // `ask!` belongs to `node`, but an exported macro lives at the crate's root.
             &["coordinator", "ask"],
             &["node"],
@@ -71,15 +71,15 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/envelope.rs",
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
-    "crates/delivery/src/timetable.rs",
-    "crates/delivery/src/webhook/address.rs",
-    "crates/broker/src/subscriptions/payload.rs",
-    "crates/delivery/src/webhook/secrets.rs",
-    "crates/delivery/src/webhook/signature.rs",
-    "crates/delivery/src/webhook/backoff.rs",
-    "crates/broker/src/subscriptions/delivery/batching.rs",
-    "crates/delivery/src/webhook/lineup.rs",
-    "crates/delivery/src/webhook/pacing/",
+    "crates/schedules/src/timetable.rs",
+    "crates/push/src/webhook/address.rs",
+    "crates/push/src/payload.rs",
+    "crates/push/src/webhook/secrets.rs",
+    "crates/push/src/webhook/signature.rs",
+    "crates/push/src/webhook/backoff.rs",
+    "crates/push/src/delivery/batching.rs",
+    "crates/push/src/webhook/lineup.rs",
+    "crates/push/src/webhook/pacing/",
     "crates/metadata/src/catalog.rs",
     "crates/metadata/src/chunked.rs",
     "crates/metadata/src/command.rs",
@@ -149,7 +149,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The open Kafka transactions: the writer changes them while readers and producers look.
     ("crates/storage/src/transactions/mod.rs", 1),
     // The transactions that are being completed: requests and the background task start each only once.
-    ("crates/broker/src/kafka_transactions/completion.rs", 1),
+    ("crates/messaging/src/kafka_transactions/completion.rs", 1),
     // The list of running tasks.
     ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.
@@ -173,15 +173,15 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The claims of restored nodes: peers add theirs while this node decides.
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
-    ("crates/broker/src/queues/waiters.rs", 1),
+    ("crates/messaging/src/queues/waiters.rs", 1),
     // The queues that are full: acquires note them, and the node's report lists them.
-    ("crates/broker/src/queues/full.rs", 1),
+    ("crates/messaging/src/queues/full.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
-    ("crates/broker/src/queues/read_cache.rs", 1),
+    ("crates/messaging/src/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
-    ("crates/broker/src/read/keys/mod.rs", 1),
+    ("crates/messaging/src/read/keys/mod.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
-    ("crates/broker/src/auth/authenticated.rs", 1),
+    ("crates/messaging/src/auth/authenticated.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("crates/storage/src/segment.rs", 2),
     // The deferred end of a segment: the writer adds to it while readers look and the background flush writes it.

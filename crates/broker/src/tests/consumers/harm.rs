@@ -1,11 +1,11 @@
 //! What would do harm to the state of groups and queues, and must not.
 
 use super::*;
-use crate::queues::Acknowledge;
-use crate::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_core::group::{Group, MemberId, Poll as GroupPoll, Subscription, Topics};
 use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Key, Producer};
+use pilgrimage_messaging::queues::Acknowledge;
+use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_node::coordinator::{self, Held, Subject, TransactionAppend};
 
 async fn commit(broker: &Broker, group: &GroupName) -> Result<(), GroupError> {

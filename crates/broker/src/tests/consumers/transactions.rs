@@ -1,11 +1,11 @@
 //! What is sent again happens once, whatever has happened to the topics and to other keys since.
 
 use super::*;
-use crate::queues::Acknowledge;
-use crate::transactions::requests::{Decide, Decided, Judge};
-use crate::transactions::two_phase::Prepare;
 use pilgrimage_core::group::MemberId;
 use pilgrimage_core::queue::{Token, Undecided};
+use pilgrimage_messaging::queues::Acknowledge;
+use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
+use pilgrimage_messaging::transactions::two_phase::Prepare;
 use pilgrimage_node::coordinator::TransactionAppend;
 
 fn sending(key: &str, records: Vec<(&str, Record)>) -> TransactionRequest {

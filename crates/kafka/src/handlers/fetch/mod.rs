@@ -174,7 +174,7 @@ async fn recheck_rights(call: &Call<'_>, topics: &mut [(String, Vec<Part>)]) {
         let Some(cursor) = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok()) else {
             continue;
         };
-        let topic = Resource::Topic(cursor.partition.topic().entry.name.clone());
+        let topic = Resource::Topic(cursor.partition.topic().entry().name.clone());
         if let Err(failure) = call.authorize(Operation::Read, &topic).await {
             parts
                 .iter_mut()
@@ -290,8 +290,7 @@ impl Cursor {
             return Ok(());
         }
         // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
-        let lacks_marker =
-            self.end == next && self.partition.replica().reader().may_have_purged_markers();
+        let lacks_marker = self.end == next && self.partition.log().may_have_purged_markers();
         let excerpt = Excerpt {
             batches: fetched.batches,
             from,
@@ -303,7 +302,7 @@ impl Cursor {
                 .map(|it| it.producer)
                 .or(lacks_marker.then_some(0))
                 .filter(|_| self.takes_empty_batch),
-            timestamp_type: self.partition.topic().entry.settings.timestamp_type,
+            timestamp_type: self.partition.topic().entry().settings.timestamp_type,
         };
         let before = self.batches.len();
         let written = self.write(excerpt).await?;

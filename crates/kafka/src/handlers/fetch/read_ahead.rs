@@ -52,11 +52,10 @@ struct Position {
 
 impl Position {
     fn of(cursor: &Cursor) -> Self {
-        let replica = cursor.partition.replica();
         Self {
-            topic: cursor.partition.topic().entry.id,
-            partition: replica.name().partition,
-            epoch: replica.role().epoch,
+            topic: cursor.partition.topic().entry().id,
+            partition: cursor.partition.name().partition,
+            epoch: cursor.partition.epoch(),
             offset: cursor.next,
             max_bytes: cursor.max_bytes,
             has_epochs: cursor.has_epochs,
@@ -173,7 +172,7 @@ impl Plan {
         let (mut cursors, expires) = (HashMap::new(), Instant::now() + LIFETIME);
         for mut cursor in self.cursors {
             // Later partitions must not overtake one that the fetch has to read from the object store.
-            if total.is_full || cursor.next < cursor.partition.replica().reader().log_start() {
+            if total.is_full || cursor.next < cursor.partition.log().log_start() {
                 break;
             }
             let position = Position::of(&cursor);

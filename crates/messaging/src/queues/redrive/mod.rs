@@ -43,7 +43,7 @@ struct Progress {
 }
 
 impl Queues {
-    /// As [`redrive`](crate::Broker::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
+    /// As `redrive`. A letter can name any topic; one that fails `may_write` counts as missing.
     pub async fn redrive_where(
         self: &Arc<Self>,
         queue: &GroupName,

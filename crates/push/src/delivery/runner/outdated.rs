@@ -5,11 +5,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Event, Runner};
-use crate::queues::latest::State;
-use crate::{GroupError, Message};
 use pilgrimage_core::queue::Action;
 use pilgrimage_core::record::due;
 use pilgrimage_core::types::Timestamp;
+use pilgrimage_messaging::queues::latest::State;
+use pilgrimage_messaging::{GroupError, Message};
 
 const GIVE_UP_INTERVAL: Duration = Duration::from_millis(250);
 /// Deliveries that are acquired at a time only to see whether they are overdue.

@@ -41,7 +41,7 @@ enum Failure {
 
 /// What is known about a delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct History {
+pub(crate) struct History {
     /// When it was acquired or last held.
     since: Duration,
     is_retry: bool,
@@ -51,7 +51,7 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(now: Duration, is_retry: bool, is_blamed: bool) -> Self {
+    pub(crate) fn new(now: Duration, is_retry: bool, is_blamed: bool) -> Self {
         Self {
             since: now,
             is_retry,
@@ -63,7 +63,7 @@ impl History {
 
 /// What becomes of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Accept,
     /// It has used an attempt.
     Fail {
@@ -80,7 +80,7 @@ pub enum Verdict {
 
 /// A request in flight.
 #[derive(Debug, Clone, Copy)]
-pub struct Sent {
+pub(crate) struct Sent {
     at: Duration,
     turn: Turn,
     is_probe: bool,
@@ -88,7 +88,7 @@ pub struct Sent {
 }
 
 #[derive(Debug, Default)]
-pub struct Pacing {
+pub(crate) struct Pacing {
     concurrency: usize,
     rate_limit: u32,
     /// The first and the longest probe interval.
@@ -128,7 +128,7 @@ struct Probing {
 }
 
 impl Pacing {
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let millis = |millis: u32| Duration::from_millis(millis.into());
         let longest = millis(settings.max_backoff_ms).clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX);
         let first = (millis(settings.backoff_ms) * 3 / 2).clamp(PROBE_INTERVAL_MIN, longest);
@@ -141,7 +141,7 @@ impl Pacing {
     }
 
     /// Goes on probing an endpoint that an earlier runner found to be down, at once and with the oldest record.
-    pub fn continue_outage(&mut self) {
+    pub(crate) fn continue_outage(&mut self) {
         self.failures = FAILURES_UNTIL_DOWN;
         self.probing = Some(Probing {
             interval: self.probe_intervals.0,
@@ -153,12 +153,12 @@ impl Pacing {
         });
     }
 
-    pub fn is_probing(&self) -> bool {
+    pub(crate) fn is_probing(&self) -> bool {
         self.probing.is_some()
     }
 
     /// When the next request may start; none until one in flight has ended.
-    pub fn ready_at(&self) -> Option<Duration> {
+    pub(crate) fn ready_at(&self) -> Option<Duration> {
         let probe = match &self.probing {
             Some(probing) => probing.next?,
             None => Duration::ZERO,
@@ -166,18 +166,18 @@ impl Pacing {
         (self.in_flight < self.concurrency).then(|| probe.max(self.next_send).max(self.held_until))
     }
 
-    pub fn is_ready(&self, now: Duration) -> bool {
+    pub(crate) fn is_ready(&self, now: Duration) -> bool {
         self.ready_at().is_some_and(|at| at <= now)
     }
 
     /// The times at which [`turn`](Self::turn) may change without a response.
-    pub fn timers<T>(&self, lineup: &Lineup<T>) -> [Option<Duration>; 3] {
+    pub(crate) fn timers<T>(&self, lineup: &Lineup<T>) -> [Option<Duration>; 3] {
         let retry_at = self.probing.as_ref().map(|probing| probing.retry_at);
         [self.ready_at(), retry_at, lineup.next_due()]
     }
 
     /// Which delivery to send now, if any.
-    pub fn turn<T>(&self, now: Duration, lineup: &Lineup<T>) -> Option<Turn> {
+    pub(crate) fn turn<T>(&self, now: Duration, lineup: &Lineup<T>) -> Option<Turn> {
         if !self.is_ready(now) {
             return None;
         }
@@ -197,7 +197,7 @@ impl Pacing {
     }
 
     /// How many deliveries to acquire.
-    pub fn wanted<T>(&self, now: Duration, lineup: &Lineup<T>) -> usize {
+    pub(crate) fn wanted<T>(&self, now: Duration, lineup: &Lineup<T>) -> usize {
         let (waiting, all) = (lineup.untried(), lineup.untried() + lineup.held());
         match &self.probing {
             _ if now < self.held_until => 0,
@@ -227,14 +227,14 @@ impl Pacing {
     }
 
     /// Notes that what was [`wanted`](Self::wanted) is being acquired.
-    pub fn acquiring(&mut self) {
+    pub(crate) fn acquiring(&mut self) {
         if let Some(probing) = &mut self.probing {
             probing.wants_more = false;
         }
     }
 
     /// Counts deliveries that were accepted or filtered out.
-    pub fn count_ended(&mut self, now: Duration, deliveries: usize) {
+    pub(crate) fn count_ended(&mut self, now: Duration, deliveries: usize) {
         let (since, current, _) = self.ended;
         if since + PREFETCH_WINDOW <= now {
             let is_adjacent = now < since + 2 * PREFETCH_WINDOW;
@@ -243,7 +243,7 @@ impl Pacing {
         self.ended.1 += deliveries;
     }
 
-    pub fn start(&mut self, now: Duration, turn: Turn, mut history: History) -> Sent {
+    pub(crate) fn start(&mut self, now: Duration, turn: Turn, mut history: History) -> Sent {
         self.in_flight += 1;
         if let Some(interval) = Duration::from_secs(1).checked_div(self.rate_limit) {
             self.next_send = self.next_send.max(now.saturating_sub(RATE_SLACK)) + interval;
@@ -261,7 +261,7 @@ impl Pacing {
         }
     }
 
-    pub fn finish(
+    pub(crate) fn finish(
         &mut self,
         now: Duration,
         sent: Sent,

@@ -1,0 +1,145 @@
+//! The features of this crate, and how they are wired. Each holds the lower ones that it uses, and none the whole.
+
+use std::sync::Arc;
+
+use crate::auth::Access;
+use crate::budget::Budgets;
+use crate::consumers::{self, Consumers};
+use crate::coordinator_host;
+use crate::coordinators::{Coordinators, stable_offset};
+use crate::enforcement::Enforcement;
+use crate::groups::Groups;
+use crate::kafka_transactions::{KafkaTransactions, orphans};
+use crate::local::LocalTopics;
+use crate::queues::{Queues, retention_floor};
+use crate::read::Reader;
+use crate::read::positions::{self, Desks};
+use crate::read::remote_watch::{self, Watches};
+use crate::schemas::Schemas;
+use crate::topics::Topics;
+use crate::transactions::Transactions;
+use crate::write::Writer;
+use pilgrimage_node::node::Node;
+use pilgrimage_node::replica::Replicas;
+use pilgrimage_node::tier::Tiering;
+
+/// The features of one broker that store and consume records.
+#[expect(missing_docs, reason = "their types describe them")]
+pub struct Messaging {
+    pub schemas: Arc<Schemas>,
+    pub topics: Arc<Topics>,
+    pub reader: Arc<Reader>,
+    pub enforcement: Arc<Enforcement>,
+    pub writer: Arc<Writer>,
+    pub local: Arc<LocalTopics>,
+    pub groups: Arc<Groups>,
+    pub queues: Arc<Queues>,
+    pub transactions: Arc<Transactions>,
+    pub kafka_transactions: Arc<KafkaTransactions>,
+    pub consumers: Arc<Consumers>,
+    pub access: Arc<Access>,
+    pub budgets: Budgets,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) node: Arc<Node>,
+}
+
+/// Starts the tasks of [`Messaging`]. It is called once the node has joined its cluster.
+pub type Background = Box<dyn FnOnce() + Send>;
+
+impl Messaging {
+    /// Wires the features.
+    pub fn new(
+        node: &Arc<Node>,
+        replicas: &Arc<Replicas>,
+        tiering: &Arc<Tiering>,
+        coordinators: &Arc<Coordinators>,
+    ) -> (Arc<Self>, Background) {
+        let budgets = Budgets::new(node.memory());
+        let (watches, wanted) = Watches::new();
+        let (positions, position_requests) = Desks::new();
+        let schemas = Schemas::new(node);
+        let topics = Topics::new(node, tiering, coordinators);
+        replicas.spare_letters(topics.first_uncopied());
+        let reader = Reader::new(
+            node,
+            replicas,
+            coordinators,
+            watches,
+            positions,
+            &budgets.reads,
+        );
+        let enforcement = Enforcement::new(node, &schemas, &reader);
+        let writer = Writer::new(node, replicas, &topics, &enforcement, &budgets.reads);
+        let local = LocalTopics::new(node, replicas, &topics, &reader, &enforcement, &writer);
+        let groups = Groups::new(node, coordinators, &reader);
+        let queues = Queues::new(
+            node,
+            replicas,
+            coordinators,
+            &topics,
+            &reader,
+            &enforcement,
+            &writer,
+            &groups,
+        );
+        let transactions =
+            Transactions::new(node, coordinators, &topics, &enforcement, &writer, &groups);
+        let kafka_transactions = KafkaTransactions::new(node, replicas, coordinators, &writer);
+        let consumers = Consumers::new(node, coordinators, &reader, &groups, &queues);
+        let access = Access::new(node, coordinators, &topics, &writer, &groups, &queues);
+        let messaging = Arc::new(Self {
+            schemas,
+            topics,
+            reader,
+            enforcement,
+            writer,
+            local,
+            groups,
+            queues,
+            transactions,
+            kafka_transactions,
+            consumers,
+            access,
+            budgets,
+            coordinators: coordinators.clone(),
+            node: node.clone(),
+        });
+        let started = messaging.clone();
+        let background = move || {
+            let (node, reader) = (&started.node, Arc::downgrade(&started.reader));
+            for requests in position_requests {
+                node.tasks()
+                    .spawn("positions", positions::run(reader.clone(), requests));
+            }
+            node.tasks()
+                .spawn("watches", remote_watch::run(node.clone(), wanted));
+            started.start_maintenance();
+        };
+        (messaging, Box::new(background))
+    }
+
+    fn start_maintenance(self: &Arc<Self>) {
+        let (tasks, interval) = (self.node.tasks(), self.node.options().maintenance);
+        tasks.spawn("groups", coordinator_host::run(Arc::downgrade(self)));
+        let parts = stable_offset::run(Arc::downgrade(&self.coordinators));
+        tasks.spawn("parts", parts);
+        let orphans = orphans::run(Arc::downgrade(&self.kafka_transactions));
+        tasks.spawn("orphans", orphans);
+        let history = consumers::history::record(Arc::downgrade(&self.consumers));
+        tasks.spawn("consumer-history", history);
+        let needs = retention_floor::run(Arc::downgrade(&self.queues), interval);
+        tasks.spawn("queue-needs", needs);
+    }
+}
+
+/// The handles that hold these features derive `Debug`.
+macro_rules! debug_by_name {
+    ($($feature:ident),*) => {$(
+        impl std::fmt::Debug for $feature {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(stringify!($feature))
+            }
+        }
+    )*};
+}
+debug_by_name!(Reader, Queues);

@@ -1,0 +1,53 @@
+//! Topics, and the ways to write and consume their records, with the rights of users.
+//!
+//! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+pub mod auth;
+pub mod budget;
+pub mod connections;
+pub mod consumers;
+mod coordinator_host;
+pub mod coordinators;
+pub mod enforcement;
+mod error;
+mod features;
+pub mod groups;
+mod kafka_groups;
+pub mod kafka_transactions;
+mod local;
+pub mod peer_server;
+pub mod queues;
+mod read;
+pub mod schemas;
+pub mod topics;
+pub mod transactions;
+pub mod write;
+
+pub use auth::AuditEvent;
+pub use auth::{Access, AccessError, AuthOptions, Authenticated, ClaimedKey, Logins, gate};
+pub use auth::{ScramLogin, SingleSignOn};
+pub use consumers::{Lags, ListedGroup, ListedQueue, OffsetReset, Page, ResetOffsets};
+pub use coordinators::{GroupError, Listed};
+pub use enforcement::Decoder;
+pub use enforcement::{DecodedRecord, TopicSchemaError};
+pub use error::{FetchError, ProduceError};
+pub use features::{Background, Messaging};
+pub use groups::{
+    FinishedOffsets, GroupDescription, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
+    Skipped,
+};
+pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
+pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
+pub use local::{LedPartition, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
+pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
+pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
+pub use read::{ConsumeError, Fetched, From, LookupError, Source};
+pub use schemas::Schemas;
+pub use topics::{PartitionStatus, SqsEntry, SqsStore, TopicDescription};
+pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
+pub use write::{
+    Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,
+};
+
+use pilgrimage_node::node::TopicError;

@@ -1,0 +1,199 @@
+//! Serves the requests that other nodes send to write, read and consume records.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Response, StatusCode};
+
+use crate::consumers::history::ReadConsumerHistory;
+use crate::coordinators::stable_offset::{self, Complete};
+use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
+use crate::queues::backlog::{CountScheduled, DescribeRetained};
+use crate::read::keys::FindKey;
+use crate::read::peer::{Bounds, Fetch, Resolve};
+use crate::read::remote_watch;
+use crate::topics::{Describe, Trim, letters};
+use crate::transactions::requests::{Decide, Finish, Judge};
+use crate::transactions::two_phase;
+use crate::write::conditional::AppendIfUnchanged;
+use crate::write::peer::{NO_ROOM, room_for, serve_stream};
+use crate::write::{Writer, forward, streamed_leader};
+use crate::{Messaging, consumers, kafka_transactions, queues};
+use pilgrimage_cluster::{Body, collect};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::limits;
+use pilgrimage_node::node::rpc::{APPEND_STREAM, Append, Appends, Ask, on, plain, refuse};
+
+/// The response's body, or why the request is malformed. None if the path is not known.
+pub type Served = Option<Result<Body, String>>;
+
+/// The paths of [`serve_streamed`].
+pub const STREAMED: [&str; 7] = [
+    remote_watch::WATCH,
+    APPEND_STREAM,
+    forward::PATH,
+    streamed_leader::PATH,
+    Append::PATH,
+    Appends::PATH,
+    AppendIfUnchanged::PATH,
+];
+
+/// Bytes of a request that does not flow: the batches of one append, and their names.
+const REQUEST_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES + 1024 * 1024;
+
+/// Reads the body of a request that is not streamed.
+pub async fn read_body(incoming: Incoming) -> Result<Bytes, String> {
+    let bytes = collect(incoming, REQUEST_BYTES).await;
+    bytes.map_err(|error| error.to_string())
+}
+
+/// Serves a request that is streamed in either direction, or whose records need the memory budget before they are read.
+#[boxed]
+pub async fn serve_streamed(
+    messaging: &Messaging,
+    path: &str,
+    incoming: Incoming,
+) -> Result<Response<Body>, String> {
+    let Messaging { node, writer, .. } = messaging;
+    match path {
+        remote_watch::WATCH => return remote_watch::serve(node, read_body(incoming).await?),
+        APPEND_STREAM => return Ok(Response::new(serve_stream(writer, incoming))),
+        forward::PATH => return forward::take(writer, incoming).await,
+        streamed_leader::PATH => {
+            return Ok(Response::new(streamed_leader::serve(writer, incoming)));
+        }
+        _ => {}
+    }
+    let _serving = serving(writer);
+    let Some(_permit) = room_for(&writer.passing.records, &incoming) else {
+        // Refused rather than queued: an unread body takes the connection's window from all other
+        // streams, those of followers too, on which the permit holders may wait.
+        drop(incoming);
+        tokio::time::sleep(NO_ROOM).await;
+        let reason = "the memory budget for records is exhausted";
+        return Ok(refuse(StatusCode::SERVICE_UNAVAILABLE, reason));
+    };
+    let bytes = read_body(incoming).await?;
+    let body = match path {
+        Append::PATH => on(bytes, |ask, batches| writer.serve_append(ask, batches)).await,
+        Appends::PATH => on(bytes, |ask, batches| writer.serve_appends(ask, batches)).await,
+        _ => on(bytes, |ask, it| writer.serve_append_if_unchanged(ask, it)).await,
+    };
+    body.map(Response::new)
+}
+
+/// Makes [`finish_serving`] wait while the result exists.
+pub fn serving(writer: &Writer) -> impl Send + use<> {
+    writer.passing.serve()
+}
+
+/// Waits a while for the writes that other nodes have forwarded here.
+pub async fn finish_serving(writer: &Writer) {
+    writer.passing.finish().await;
+}
+
+/// Serves any other request, if its path belongs to this crate.
+#[boxed]
+pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
+    let Messaging {
+        reader,
+        writer,
+        topics,
+        queues,
+        consumers,
+        coordinators,
+        ..
+    } = messaging;
+    Some(match path {
+        Fetch::PATH => on(bytes, |ask, _| reader.serve_fetch(ask)).await,
+        Resolve::PATH => on(bytes, |ask, _| reader.serve_resolve(ask)).await,
+        FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,
+        Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
+        CountScheduled::PATH => plain(bytes, |ask| queues.serve_count_scheduled(ask)).await,
+        Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
+        Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
+        Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
+        ReadConsumerHistory::PATH => {
+            plain(bytes, |ask| async move { consumers.history.serve(&ask) }).await
+        }
+        _ => return serve_coordinator(coordinators, writer, path, bytes).await,
+    })
+}
+
+/// Lists a crate's requests to coordinators, and defines `serve_coordinator` for them. One that is missing from the
+/// list is no [`Question`](crate::coordinators::Question), so it cannot be sent.
+#[macro_export]
+macro_rules! carried {
+    ($($question:ty),* $(,)?) => {
+        $(impl $crate::coordinators::Carried for $question {})*
+
+        async fn serve_coordinator(
+            coordinators: &$crate::coordinators::Coordinators,
+            writer: &$crate::write::Writer,
+            path: &str,
+            bytes: bytes::Bytes,
+        ) -> $crate::peer_server::Served {
+            use $crate::coordinators::{Question, ToCoordinator};
+            let _serving = $crate::peer_server::serving(writer);
+            Some(match path {
+                $(<$question as Question>::PATH => {
+                    pilgrimage_node::node::rpc::plain(bytes, |asked: ToCoordinator<$question>| {
+                        coordinators.consult_here(asked.key.partition, asked.question)
+                    })
+                    .await
+                })*
+                _ => return None,
+            })
+        }
+    };
+}
+
+carried!(
+    PollGroup,
+    Commit,
+    Leave,
+    Reset,
+    DescribeGroup,
+    Forget,
+    consumers::ListGroups,
+    consumers::ListQueues,
+    queues::Configure,
+    queues::SwapSettings,
+    queues::Reserve,
+    queues::Take,
+    queues::Acknowledge,
+    queues::exits::CutQueue,
+    queues::exits::ResetQueue,
+    queues::DescribeQueue,
+    DescribeRetained,
+    queues::exits::DeleteQueue,
+    queues::exits::Expire,
+    queues::exits::ForceDelete,
+    queues::exits::ReadExits,
+    queues::exits::TryAcknowledge,
+    letters::FindUncopied,
+    letters::ReportBounds,
+    queues::Needs,
+    queues::backlog::FindUnseen,
+    queues::latest::ReadState,
+    queues::health::FindObstacles,
+    queues::health::ReadKeptFor,
+    queues::latest::ReserveScans,
+    queues::foreign_copies::FindRedundant,
+    queues::messages::Cancel,
+    queues::messages::FindDelayed,
+    queues::chosen_letters::CutLetters,
+    queues::chosen_letters::FindRemoved,
+    queues::chosen_letters::RemoveLetters,
+    stable_offset::Incomplete,
+    Judge,
+    Decide,
+    Finish,
+    two_phase::Prepare,
+    two_phase::Settle,
+    two_phase::Told,
+    kafka_transactions::requests::Abort,
+    kafka_transactions::requests::DecideOrphan,
+    kafka_transactions::requests::EndOffsets,
+    kafka_transactions::requests::ListActive,
+    kafka_transactions::requests::Verify,
+);

@@ -1,0 +1,18 @@
+//! Serves the requests that other nodes send about subscriptions.
+
+use bytes::Bytes;
+
+use crate::Subscriptions;
+use crate::status::DescribeActivity;
+use pilgrimage_messaging::peer_server::Served;
+use pilgrimage_node::node::rpc::{Ask, plain};
+
+/// Serves a request, if its path belongs to this crate.
+pub async fn serve(subscriptions: &Subscriptions, path: &str, bytes: Bytes) -> Served {
+    match path {
+        DescribeActivity::PATH => {
+            Some(plain(bytes, |ask| subscriptions.serve_describe_activity(ask)).await)
+        }
+        _ => None,
+    }
+}
