@@ -1,6 +1,5 @@
 //! Consumer groups: poll, commit, leave, look, reset.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +14,8 @@ use pilgrimage_api::v1::{
     Transacted, TransactionGroup, TransactionRequest,
 };
 use pilgrimage_core::tasks::in_key_order;
-use pilgrimage_core::types::{GoesOn, GroupName, limits, parse_span};
+use pilgrimage_core::tasks::member::{self, Member};
+use pilgrimage_core::types::{Code, GroupName, limits, parse_span};
 
 /// How long a member may be silent that has asked for nothing else.
 const SESSION: Duration = Duration::from_secs(45);
@@ -243,51 +243,7 @@ impl Consumer {
     /// # Errors
     /// Any [`ClientError`]; polling again is safe.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<GroupRecord>, ClientError> {
-        self.request.commit.clone_from(&self.next);
-        self.request.wait = Some(format!("{}ms", wait.as_millis()));
-        // A node that hangs must be given up while the member is still known.
-        let session = self.session();
-        let patience = (session * 2 / 3).saturating_sub(wait);
-        let patience = patience.max(session / 9).max(Duration::from_secs(1));
-        let client = self.client.within(patience);
-        loop {
-            if self.request.member.is_none() {
-                let drawn = uuid::Uuid::new_v4().as_u64_pair().0;
-                self.request.member = Some(format!("{drawn:016x}"));
-                self.request.generation = Some(0);
-            }
-            let polled = match client.poll(&self.group, &self.request, wait).await {
-                Ok(polled) => polled,
-                Err(error) => {
-                    let commits = !self.request.commit.is_empty();
-                    let goes_on = error.code().and_then(|code| code.member_goes_on(commits));
-                    match goes_on {
-                        Some(GoesOn::JoinsAnew) => self.forget(),
-                        Some(GoesOn::WithoutCommit) => self.request.commit.clear(),
-                        None => return Err(error),
-                    }
-                    continue;
-                }
-            };
-            self.request.member = Some(polled.membership.member);
-            self.request.generation = Some(polled.membership.generation);
-            self.next = polled.membership.next;
-            self.skipped = polled.membership.skipped;
-            return Ok(polled.records);
-        }
-    }
-
-    /// How long the member may be silent.
-    fn session(&self) -> Duration {
-        let session = self.request.session_timeout.as_deref();
-        session.and_then(parse_span).unwrap_or(SESSION)
-    }
-
-    fn forget(&mut self) {
-        self.request.member = None;
-        self.request.generation = None;
-        self.request.commit.clear();
-        self.next.clear();
+        member::poll(self, wait).await
     }
 
     /// What the last poll has passed over: records that nobody can read any more.
@@ -333,16 +289,9 @@ impl Consumer {
         W: Future<Output = Result<(), E>>,
     {
         let records = self.poll(wait).await?;
-        // Not finished until all of it is, also if this future is dropped before.
-        let given = std::mem::take(&mut self.next);
         let count = records.len();
-        let worked = tokio::select! {
-            worked = work(records) => worked,
-            never = self.send_heartbeats() => match never {},
-        };
-        worked.map_err(ConsumerError::Work)?;
-        self.next = given;
-        Ok(count)
+        let worked = member::process(self, async { work(records).await }).await;
+        worked.map(|()| count).map_err(ConsumerError::Work)
     }
 
     /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
@@ -361,14 +310,6 @@ impl Consumer {
         };
         let client = self.client.within(self.session() / 3);
         client.commit(&self.group, &heartbeat).await
-    }
-
-    async fn send_heartbeats(&self) -> Infallible {
-        loop {
-            tokio::time::sleep(self.session() / 3).await;
-            // The next poll reports an expired session.
-            let _ = self.heartbeat().await;
-        }
     }
 
     /// What the last poll has given is not finished: it comes again, to this member or another one. For whoever
@@ -419,5 +360,62 @@ impl Consumer {
             .answer()
             .await;
         committed.and(left.map(drop))
+    }
+}
+
+#[doc(hidden)]
+impl Member for Consumer {
+    type Record = GroupRecord;
+    type Position = GroupPosition;
+    type Error = ClientError;
+
+    async fn send_poll(
+        &mut self,
+        commits: bool,
+        wait: Duration,
+    ) -> Result<Vec<GroupRecord>, ClientError> {
+        self.request.commit = if commits {
+            self.next.clone()
+        } else {
+            Vec::new()
+        };
+        self.request.wait = Some(format!("{}ms", wait.as_millis()));
+        if self.request.member.is_none() {
+            let drawn = uuid::Uuid::new_v4().as_u64_pair().0;
+            self.request.member = Some(format!("{drawn:016x}"));
+            self.request.generation = Some(0);
+        }
+        // A node that hangs must be given up while the member is still known.
+        let session = self.session();
+        let patience = (session * 2 / 3).saturating_sub(wait);
+        let patience = patience.max(session / 9).max(Duration::from_secs(1));
+        let client = self.client.within(patience);
+        let polled = client.poll(&self.group, &self.request, wait).await?;
+        self.request.member = Some(polled.membership.member);
+        self.request.generation = Some(polled.membership.generation);
+        self.next = polled.membership.next;
+        self.skipped = polled.membership.skipped;
+        Ok(polled.records)
+    }
+
+    async fn send_heartbeat(&self) -> Result<(), ClientError> {
+        self.heartbeat().await
+    }
+
+    fn code(error: &ClientError) -> Option<Code> {
+        error.code()
+    }
+
+    fn session(&self) -> Duration {
+        let session = self.request.session_timeout.as_deref();
+        session.and_then(parse_span).unwrap_or(SESSION)
+    }
+
+    fn uncommitted(&mut self) -> &mut Vec<GroupPosition> {
+        &mut self.next
+    }
+
+    fn forget(&mut self) {
+        (self.request.member, self.request.generation) = (None, None);
     }
 }

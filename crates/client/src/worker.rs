@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{AcknowledgeRequest, AcquireRequest, Message, Reject, Release, Renew};
-use pilgrimage_core::tasks::{Verdict, under_lock};
+use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::{GroupName, limits};
 
 /// Longest pause before the next delivery.
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
-/// How long a node is left alone that could not take an acknowledgement.
-const AGAIN: Duration = Duration::from_millis(500);
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
@@ -137,17 +133,9 @@ impl Worker {
                 }
             }
         }
-        let until = Instant::now() + lock;
         let client = self.client.within(lock / 3);
-        let told = loop {
-            match client.acknowledge(&self.queue, &request).await {
-                // After the end of the lock it does not count any more.
-                Err(error) if error.retryable() && Instant::now() < until => {
-                    tokio::time::sleep(AGAIN.min(lock)).await;
-                }
-                told => break told?,
-            }
-        };
+        let acknowledge = || client.acknowledge(&self.queue, &request);
+        let told = retry_while_locked(lock, ClientError::retryable, acknowledge).await?;
         ended.retain(|token| !told.lost.contains(token));
         Ok(ended.len())
     }

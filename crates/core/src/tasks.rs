@@ -5,6 +5,7 @@
 
 #[cfg(debug_assertions)]
 mod injection;
+pub mod member;
 mod work;
 
 use std::future::Future;
@@ -23,7 +24,7 @@ use tracing::Instrument;
 pub use async_recursion::async_recursion as boxed;
 pub use work::Verdict;
 pub use work::in_key_order;
-pub use work::under_lock;
+pub use work::{retry_while_locked, under_lock};
 
 /// Spawns named tasks and ends them together. Clones share the same tasks.
 #[derive(Debug, Clone, Default)]

@@ -1,6 +1,5 @@
 //! A member of a consumer group in the process of its node.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use uuid::Uuid;
@@ -9,7 +8,8 @@ use crate::{Broker, FinishedOffsets, GroupError, Place, Poll, Skipped};
 use pilgrimage_core::group::MemberId;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::in_key_order;
-use pilgrimage_core::types::{GoesOn, GroupName, InvalidName, Partition, TopicName};
+use pilgrimage_core::tasks::member::{self, Member};
+use pilgrimage_core::types::{Code, GroupName, InvalidName, Partition, TopicName};
 
 /// A record, and where it stands.
 pub type GroupRecord = (TopicName, Partition, StoredRecord);
@@ -66,34 +66,7 @@ impl Consumer {
     /// # Errors
     /// See [`GroupError`]; polling again is safe.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<GroupRecord>, GroupError> {
-        self.request.commit.clone_from(&self.next);
-        self.request.wait = wait;
-        loop {
-            let polled = match self.broker.poll(&self.group, &self.request).await {
-                Ok(polled) => polled,
-                Err(error) => {
-                    let commits = !self.request.commit.is_empty();
-                    match error.code().member_goes_on(commits) {
-                        Some(GoesOn::JoinsAnew) => self.forget(),
-                        Some(GoesOn::WithoutCommit) => self.request.commit.clear(),
-                        None => return Err(error),
-                    }
-                    continue;
-                }
-            };
-            let records = polled.records()?;
-            self.request.generation = polled.generation;
-            self.next = polled.next();
-            self.skipped = polled.skipped;
-            return Ok(records);
-        }
-    }
-
-    fn forget(&mut self) {
-        self.request.member = MemberId(Uuid::new_v4().as_u64_pair().0);
-        self.request.generation = 0;
-        self.request.commit.clear();
-        self.next.clear();
+        member::poll(self, wait).await
     }
 
     /// What the last poll has passed over: records that nobody can read any more.
@@ -139,16 +112,9 @@ impl Consumer {
         W: Future<Output = Result<(), E>>,
     {
         let records = self.poll(wait).await?;
-        // Not finished until all of it is, also if this future is dropped before.
-        let given = std::mem::take(&mut self.next);
         let count = records.len();
-        let worked = tokio::select! {
-            worked = work(records) => worked,
-            never = self.send_heartbeats() => match never {},
-        };
-        worked.map_err(ConsumerError::Work)?;
-        self.next = given;
-        Ok(count)
+        let worked = member::process(self, async { work(records).await }).await;
+        worked.map(|()| count).map_err(ConsumerError::Work)
     }
 
     /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
@@ -160,14 +126,6 @@ impl Consumer {
         match self.member() {
             None => Ok(()),
             member => self.broker.commit(&self.group, member, &[]).await,
-        }
-    }
-
-    async fn send_heartbeats(&self) -> Infallible {
-        loop {
-            tokio::time::sleep(self.request.session / 3).await;
-            // The next poll reports an expired session.
-            let _ = self.heartbeat().await;
         }
     }
 
@@ -212,5 +170,52 @@ impl Consumer {
         // Others need not wait for what it has until it is missed, whatever became of the commit.
         let left = self.broker.leave_group(&self.group, id).await;
         committed.and(left)
+    }
+}
+
+#[doc(hidden)]
+impl Member for Consumer {
+    type Record = GroupRecord;
+    type Position = Place;
+    type Error = GroupError;
+
+    async fn send_poll(
+        &mut self,
+        commits: bool,
+        wait: Duration,
+    ) -> Result<Vec<GroupRecord>, GroupError> {
+        self.request.commit = if commits {
+            self.next.clone()
+        } else {
+            Vec::new()
+        };
+        self.request.wait = wait;
+        let polled = self.broker.poll(&self.group, &self.request).await?;
+        let records = polled.records()?;
+        self.request.generation = polled.generation;
+        self.next = polled.next();
+        self.skipped = polled.skipped;
+        Ok(records)
+    }
+
+    async fn send_heartbeat(&self) -> Result<(), GroupError> {
+        self.heartbeat().await
+    }
+
+    fn code(error: &GroupError) -> Option<Code> {
+        Some(error.code())
+    }
+
+    fn session(&self) -> Duration {
+        self.request.session
+    }
+
+    fn uncommitted(&mut self) -> &mut Vec<Place> {
+        &mut self.next
+    }
+
+    fn forget(&mut self) {
+        self.request.member = MemberId(Uuid::new_v4().as_u64_pair().0);
+        self.request.generation = 0;
     }
 }

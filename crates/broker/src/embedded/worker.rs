@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::{Acquire, Broker, From, GroupError, Message};
 use pilgrimage_core::queue::{Action, Settings, Token};
-use pilgrimage_core::tasks::{Verdict, under_lock};
+use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::GroupName;
-
-/// How long a coordinator is left alone that could not take an acknowledgement.
-const AGAIN: Duration = Duration::from_millis(500);
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
@@ -91,20 +86,11 @@ impl Worker {
             };
             (token, action)
         });
-        let (actions, until) = (actions.collect::<Vec<_>>(), Instant::now() + lock);
-        let answers = loop {
-            // Saying it twice is saying it once; after the end of the lock it does not count any more.
-            match self.broker.acknowledge(&self.queue, actions.clone()).await {
-                Err(error)
-                    if error.code().retryable()
-                        && Instant::now() < until
-                        && !self.broker.node().is_closing() =>
-                {
-                    tokio::time::sleep(AGAIN.min(lock)).await;
-                }
-                answers => break answers?,
-            }
-        };
+        let actions = actions.collect::<Vec<_>>();
+        let is_retryable =
+            |error: &GroupError| error.code().retryable() && !self.broker.node().is_closing();
+        let acknowledge = || self.broker.acknowledge(&self.queue, actions.clone());
+        let answers = retry_while_locked(lock, is_retryable, acknowledge).await?;
         let counted = answers.into_iter().zip(ended);
         Ok(counted
             .filter(|(answer, ended)| *ended && answer.is_ok())

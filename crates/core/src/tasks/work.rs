@@ -113,3 +113,25 @@ where
         }
     }
 }
+
+/// The pause before an acknowledgement is sent again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Repeats an acknowledgement while its error is retryable. After the end of the `lock` it would no longer count.
+pub async fn retry_while_locked<T, E, A>(
+    lock: Duration,
+    is_retryable: impl Fn(&E) -> bool,
+    acknowledge: impl Fn() -> A,
+) -> Result<T, E>
+where
+    A: Future<Output = Result<T, E>>,
+{
+    let until = Instant::now() + lock;
+    loop {
+        match acknowledge().await {
+            Err(error) if is_retryable(&error) && Instant::now() < until => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(RETRY_INTERVAL.min(lock)).await;
+    }
+}
