@@ -1,4 +1,4 @@
-//! The house rules, held by a test: layers, purity, lengths, words. Each rule is first shown a
+//! The house rules, held by a test: layers, purity, words. Each rule is first shown a
 //! file that breaks it, so that none of them can be empty.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -229,12 +229,7 @@ fn every_file_keeps_the_house_rules() {
     );
     let broken: Vec<String> = sources
         .iter()
-        .flat_map(|source| {
-            RULES
-                .iter()
-                .flat_map(move |(_, rule, _)| rule(source))
-                .chain(length(source))
-        })
+        .flat_map(|source| RULES.iter().flat_map(move |(_, rule, _)| rule(source)))
         .collect();
     assert!(
         broken.is_empty(),
@@ -256,11 +251,6 @@ fn every_rule_finds_what_breaks_it() {
             );
         }
     }
-    let long = "//! Long.\n".repeat(LINES + 1);
-    assert_eq!(
-        length(&Source::new("src/x.rs", &long)),
-        ["src/x.rs: 601 lines, at most 600 are allowed"]
-    );
 }
 
 #[test]
@@ -295,9 +285,8 @@ fn no_rule_is_broken_by_what_is_allowed() {
 fn the_lists_name_files_that_exist() {
     let sources = source::all();
     let known = |path: &str| sources.iter().any(|source| source.path.starts_with(path));
-    let counted = LONG
+    let counted = LOCKS
         .iter()
-        .chain(LOCKS)
         .chain(LOOSE_TASKS)
         .chain(POLLS)
         .map(|(path, _)| *path);

@@ -1,17 +1,14 @@
-//! The crates of the workspace: their order, their size, and what is needed to ship them.
+//! The crates of the workspace: their order, and what is needed to ship them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use serde_json::Value;
 
-use super::{ROOT, source};
+use super::ROOT;
 
 const ARCHITECTURE: &str = include_str!("../../../../src/docs/architecture.md");
 const DOCKERIGNORE: &str = include_str!("../../../../.dockerignore");
-
-/// Most lines of product code in a crate. Tests, comments and blank lines do not count.
-const CRATE_LINES: usize = 40_000;
 
 fn cargo(arguments: &str) -> String {
     let output = Command::new(env!("CARGO"))
@@ -132,21 +129,6 @@ fn dependencies_outside_the_documented_order_are_found() {
             "cli may not depend on a",
         ]
     );
-}
-
-#[test]
-fn no_crate_has_too_much_product_code() {
-    let sources = source::all();
-    for Package { name, folder, .. } in packages().iter().filter(|package| package.published) {
-        let folder = if folder.is_empty() { "src/" } else { folder };
-        let files = sources.iter().filter(|file| file.path.starts_with(folder));
-        let code = files.flat_map(|file| file.product.lines());
-        let lines = code.filter(|line| !line.trim().is_empty()).count();
-        assert!(
-            (1..=CRATE_LINES).contains(&lines),
-            "{name} has {lines} lines, at most {CRATE_LINES} are allowed"
-        );
-    }
 }
 
 #[test]

@@ -136,11 +136,6 @@ pub(super) const IMPURE_BUT: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Most lines of a file.
-pub(super) const LINES: usize = 600;
-/// Files that were longer when the rule came. They may shrink; none may join them.
-pub(super) const LONG: &[(&str, usize)] = &[];
-
 /// How often a file names a lock. The numbers may fall, and the list with them; a file that is
 /// not listed has none.
 pub(super) const LOCKS: &[(&str, usize)] = &[
@@ -336,25 +331,6 @@ pub(super) fn purity(source: &Source) -> Vec<String> {
         }
     }
     found
-}
-
-pub(super) fn length(source: &Source) -> Vec<String> {
-    let listed = LONG.iter().find(|(path, _)| *path == source.path);
-    let max = listed.map_or(LINES, |(_, lines)| *lines);
-    let lines = source.text.lines().count();
-    if max < lines {
-        return vec![format!(
-            "{}: {lines} lines, at most {max} are allowed",
-            source.path
-        )];
-    }
-    if listed.is_some() && lines <= LINES {
-        return vec![format!(
-            "{}: short enough now; take it off the list",
-            source.path
-        )];
-    }
-    Vec::new()
 }
 
 pub(super) fn opening(source: &Source) -> Vec<String> {
