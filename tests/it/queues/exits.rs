@@ -166,7 +166,7 @@ async fn letters_arrive_once_and_in_order_whatever_follows_their_rejection() {
 #[tokio::test]
 async fn letters_that_cannot_be_copied_are_counted_and_survive_every_change() {
     let dir = tempfile::tempdir().unwrap();
-    let mut node = Node::start_in(dir.path(), &[]).await;
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
     Caller::anonymous(&node)
         .put("/v1/topics/q", json!({"cleanup": "compact"}))
         .await
@@ -204,7 +204,7 @@ async fn letters_that_cannot_be_copied_are_counted_and_survive_every_change() {
         .success();
 
     node.kill();
-    let node = Node::start_in(dir.path(), &[]).await;
+    let node = Node::start_in(&dir.path().join("data"), &[]).await;
     queue.api = Caller::anonymous(&node);
     queue
         .call(
@@ -263,7 +263,7 @@ async fn a_letter_is_written_if_its_record_is_gone_or_its_idempotency_key_is_tak
 #[tokio::test]
 async fn every_exit_is_counted_and_the_counts_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
-    let mut node = Node::start_in(dir.path(), &[]).await;
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
     let plain = Queue::new(&node, "plain", json!({"dead_letter": ""}), 20).await;
     plain.reject(plain.acquire(2).await).await;
     plain.send("DELETE /v1/queues/Q/messages/Q/0/7").await;
@@ -296,7 +296,7 @@ async fn every_exit_is_counted_and_the_counts_survive_a_kill() {
     compacted.acquire(9).await;
 
     node.kill();
-    let node = Node::start_in(dir.path(), &[]).await;
+    let node = Node::start_in(&dir.path().join("data"), &[]).await;
     let [plain, latest, compacted] = [plain, latest, compacted].map(|it| Queue {
         api: it.api.at(&node),
         ..it

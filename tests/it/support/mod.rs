@@ -55,7 +55,14 @@ impl Node {
 
     /// A node on a free port over `storage`, ready when this returns.
     pub async fn start_in(storage: &Path, arguments: &[&str]) -> Self {
-        let mut node = command(storage.parent().unwrap());
+        let dir = storage.parent().unwrap();
+        // The node is registered there by its id, which other tests use at the same time.
+        assert_ne!(
+            dir,
+            std::env::temp_dir(),
+            "use a folder inside the test's own"
+        );
+        let mut node = command(dir);
         node.arg("start").args(arguments);
         Self::start_as(node, storage, ANY_PORT).await
     }
