@@ -110,7 +110,7 @@ impl Transactions {
         })
     }
 
-    /// As [`transact`](Self::transact), and stores the records with their request's trace context.
+    /// As `Broker::transact`, and stores the records with their request's trace context.
     pub async fn transact_with(
         &self,
         request: &TransactionRequest,
