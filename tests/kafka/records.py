@@ -75,7 +75,10 @@ def every_codec() -> None:
         received = metric("pilgrimage_kafka_received_bytes_total") - before
         assert 0 < received < sum(map(len, sent)) / 2, f"{codec}: {received} bytes"
         equal(stored(topic), sent)
+        before = metric("pilgrimage_kafka_sent_bytes_total")
         equal([message.value() for message in fetch(topic, len(sent))], sent)
+        fetched = metric("pilgrimage_kafka_sent_bytes_total") - before
+        assert 0 < fetched < sum(map(len, sent)) / 2, f"{codec}: {fetched} bytes"
 
 
 def pipelined_requests_keep_their_order() -> None:

@@ -17,6 +17,8 @@ mod header;
 pub mod limits;
 pub mod messages;
 mod reader;
+#[doc(hidden)]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod writer;

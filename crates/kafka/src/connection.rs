@@ -44,7 +44,11 @@ pub(crate) async fn serve(
         let mut user = None;
         let mut fetches = Fetches::default();
         if shared.admission.requires_auth() {
-            let first = login.first(certificate.as_deref(), (&mut input, &mut output));
+            let first = login.first(
+                certificate.as_deref(),
+                &mut fetches.codecs,
+                (&mut input, &mut output),
+            );
             user = Some(in_time(&closing, first.boxed()).await?);
         }
         loop {

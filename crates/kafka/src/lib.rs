@@ -8,6 +8,7 @@
 
 mod acls;
 mod admit;
+mod codecs;
 mod configs;
 mod connection;
 mod epochs;

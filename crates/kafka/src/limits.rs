@@ -13,8 +13,6 @@ pub(crate) const SMALL_FRAME_BYTES: usize = 64 * 1024;
 pub(crate) const DECOMPRESSED_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES / 2;
 /// Most produce requests of one connection that wait for their responses.
 pub(crate) const PIPELINED_REQUESTS: u32 = 1024;
-/// Most headers of one record. A decoded header takes many times the memory of an empty one on the wire.
-pub(crate) const HEADERS: usize = 65_536;
 /// Most bytes of the config values that are set on one topic.
 pub(crate) const CONFIG_BYTES: usize = 16 * 1024;
 /// Most bytes of records in one fetch response, unless its first record is larger.

@@ -1,78 +1,15 @@
-//! Converts records between Kafka's format and ours, so that they are equal through both protocols.
+//! Turns stored batches into those of a fetch response.
 
 use bytes::Bytes;
-use serde::de::IgnoredAny;
 
+use crate::codecs::Codecs;
 use crate::epochs;
 use crate::error::Failure;
-use crate::limits::HEADERS;
-use pilgrimage_core::record::{Batch, Format, Header, Record, check_json, flags};
-use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp, TimestampType};
+use crate::telemetry::count_converted;
+use pilgrimage_core::record::kafka::{header_to_kafka, to_kafka};
+use pilgrimage_core::record::{Batch, Header, flags};
+use pilgrimage_core::types::{LeaderEpoch, Offset, TimestampType};
 use pilgrimage_kafka_wire::{self as wire, BatchWriter, ErrorCode};
-
-/// Our headers cannot be null, so a null one is stored as an empty value, under its name with this suffix.
-const NULL_SUFFIX: &str = ";null";
-
-/// A produced record, whose bytes are slices of `buffer`.
-#[inline]
-pub(crate) fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, &'static str> {
-    let headers = record.headers.take(HEADERS + 1);
-    let headers = headers.map(|(name, value)| match value {
-        None => Ok((format!("{name}{NULL_SUFFIX}"), Bytes::new())),
-        Some([]) if name.ends_with(NULL_SUFFIX) => {
-            Err("an empty header whose name ends in \";null\" is reserved for null headers")
-        }
-        Some(value) => Ok((name.to_owned(), buffer.slice_ref(value))),
-    });
-    let headers = match headers.len() {
-        0 => Vec::new(),
-        _ => headers.collect::<Result<_, _>>()?,
-    };
-    if HEADERS < headers.len() {
-        return Err("a record may have at most 65536 headers");
-    }
-    Ok(Record {
-        key: record.key.map(|key| buffer.slice_ref(key)),
-        value: record.value.map(|value| buffer.slice_ref(value)),
-        format: (record.value).map_or(Format::Binary, |value| format_of(value, &headers)),
-        headers,
-        timestamp: record.timestamp.map(Timestamp),
-    })
-}
-
-/// Chooses as `/publish` does, except that a value never has to match its content type.
-#[inline]
-fn format_of(value: &[u8], headers: &[(String, Bytes)]) -> Format {
-    // The schema registry's wire format starts with a zero byte, and is often valid UTF-8.
-    let Some(text) = str::from_utf8(value)
-        .ok()
-        .filter(|text| !text.starts_with('\0'))
-    else {
-        return Format::Binary;
-    };
-    let mut headers = headers.iter().rev();
-    let Some((_, kind)) = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"))
-    else {
-        return Format::Text;
-    };
-    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
-    let kind = kind.trim_ascii().to_ascii_lowercase();
-    let says_json = kind == b"application/json" || kind.ends_with(b"+json");
-    if says_json && serde_json::from_str::<IgnoredAny>(text).is_ok() && check_json(text).is_ok() {
-        Format::Json
-    } else if says_json || kind.is_empty() || kind.starts_with(b"text/") {
-        Format::Text
-    } else {
-        Format::Binary
-    }
-}
-
-fn header_to_kafka<'a>((name, value): (&'a str, &'a [u8])) -> wire::Header<'a> {
-    match name.strip_suffix(NULL_SUFFIX) {
-        Some(name) if value.is_empty() => (name, None),
-        _ => (name, Some(value)),
-    }
-}
 
 /// Stored batches, and the part of them that a fetch returns.
 #[derive(Debug, Clone)]
@@ -83,7 +20,9 @@ pub(crate) struct Excerpt {
     pub(crate) next: Offset,
     /// The most bytes to write.
     pub(crate) limit: usize,
-    /// Whether the first record is written even if it exceeds the limit, so that the consumer makes progress.
+    /// What the client takes of the partition in one response.
+    pub(crate) partition_max_bytes: usize,
+    /// Whether the first record or compressed batch is written even if it exceeds the limit, so that the consumer makes progress.
     pub(crate) needs_one: bool,
     /// The leader epoch just before `next`; none if clients are not told epochs.
     pub(crate) last_epoch: Option<LeaderEpoch>,
@@ -91,6 +30,7 @@ pub(crate) struct Excerpt {
     pub(crate) timestamp_type: TimestampType,
     /// The producer whose transaction has the offset before `next`, if the client takes control batches.
     pub(crate) last_producer: Option<u64>,
+    pub(crate) codecs: Codecs,
 }
 
 /// What [`Excerpt::write`] has written.
@@ -102,13 +42,25 @@ pub(crate) struct Written {
 }
 
 impl Excerpt {
-    /// About the size of all its records after decompression.
-    pub(crate) fn unpacked_len(&self) -> usize {
+    /// About the bytes that [`write`](Self::write) has to copy or convert.
+    pub(crate) fn work(&self) -> usize {
         let mut rest = self.batches.clone();
         let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
-        batches
-            .map(|batch| batch.header.unpacked_len as usize)
-            .sum()
+        let work = |batch: Batch| match self.as_it_came(&batch) {
+            Some(sent) => sent.encoded_len(),
+            None => batch.header.unpacked_len as usize,
+        };
+        batches.map(work).sum()
+    }
+
+    /// The batch with its producer's compression, if the client can take that. It must not get records before `from`,
+    /// which may have been deleted.
+    fn as_it_came(&self, batch: &Batch) -> Option<wire::Batch> {
+        to_kafka(batch).filter(|sent| {
+            self.codecs.contains(sent.compression)
+                && self.from <= batch.header.base_offset
+                && sent.encoded_len() <= self.partition_max_bytes
+        })
     }
 
     fn timestamp_type_of(&self, batch: &Header) -> wire::TimestampType {
@@ -120,12 +72,12 @@ impl Excerpt {
         }
     }
 
-    /// Appends it to `out` as uncompressed Kafka batches. They reach up to `next` even if no record does, or consumers
+    /// Appends it to `out` as Kafka batches. They reach up to `next` even if no record does, or consumers
     /// that wait for the end offset would hang in front of a gap.
     pub(crate) fn write(mut self, out: &mut Vec<u8>) -> Result<Written, Failure> {
         let max_len = out.len() + self.limit;
-        let unpacked = self.unpacked_len();
-        out.reserve(self.limit.min(unpacked + unpacked / 16 + 128));
+        let work = self.work();
+        out.reserve(self.limit.min(work + work / 16 + 128));
         let shown = |epoch: Option<LeaderEpoch>| epoch.map_or(epochs::UNKNOWN, epochs::to_kafka);
         let mut writer = BatchWriter::new(out, wire::TimestampType::CreateTime);
         writer.continue_with(shown(self.last_epoch), wire::TimestampType::CreateTime);
@@ -136,6 +88,20 @@ impl Excerpt {
         while !self.batches.is_empty() {
             let batch = Batch::take(&mut self.batches).map_err(unreadable)?;
             let epoch = self.last_epoch.and(Some(batch.header.leader_epoch));
+            if let Some(sent) = self.as_it_came(&batch) {
+                let is_needed = self.needs_one && written.records == 0;
+                if !is_needed && max_len < writer.buffer_len() + sent.encoded_len() {
+                    return Ok(written);
+                }
+                writer.continue_with(shown(epoch), sent.timestamp_type);
+                writer.push_whole(&sent).map_err(unreadable)?;
+                written.records += u64::from(batch.header.record_count);
+                written.next = batch.header.end_offset();
+                continue;
+            }
+            if batch.header.has_kafka_payload() {
+                count_converted("fetch");
+            }
             writer.continue_with(shown(epoch), self.timestamp_type_of(&batch.header));
             let unpacked = batch.unpack().map_err(unreadable)?;
             for record in unpacked.records().skip_to(self.from) {
@@ -180,7 +146,10 @@ fn unreadable(error: impl ToString) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pilgrimage_core::record::kafka::from_kafka;
     use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
+    use pilgrimage_core::record::{Format, Record};
+    use pilgrimage_core::types::Timestamp;
 
     fn produced(
         value: Option<&[u8]>,
@@ -215,6 +184,8 @@ mod tests {
             needs_one: false,
             last_epoch: None,
             last_producer: None,
+            partition_max_bytes: 1 << 20,
+            codecs: Codecs::All,
             timestamp_type: TimestampType::Create,
         }
     }

@@ -11,7 +11,8 @@ use metrics::{Counter, Gauge, counter, gauge};
 use crate::frames::Closed;
 use pilgrimage_core::auth::Rate;
 use pilgrimage_core::telemetry::{
-    KAFKA_CONNECTIONS, KAFKA_ERRORS, KAFKA_RECEIVED_BYTES, KAFKA_REQUESTS, KAFKA_SENT_BYTES,
+    KAFKA_CONNECTIONS, KAFKA_CONVERTED_BATCHES, KAFKA_ERRORS, KAFKA_RECEIVED_BYTES, KAFKA_REQUESTS,
+    KAFKA_SENT_BYTES,
 };
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode};
 
@@ -29,6 +30,11 @@ pub(crate) struct Telemetry {
     requests: BTreeMap<ApiKey, Counter>,
     began: Instant,
     warnings_paid_until: AtomicU64,
+}
+
+/// Counts a compressed batch that a request of this kind could not leave as it came.
+pub(crate) fn count_converted(on: &'static str) {
+    counter!(KAFKA_CONVERTED_BATCHES, "on" => on).increment(1);
 }
 
 /// Counts as an open connection until it is dropped.

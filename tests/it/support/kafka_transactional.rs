@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use pilgrimage_kafka_wire::messages::*;
-use pilgrimage_kafka_wire::{BatchWriter, ErrorCode, Producer, Record, RequestBody, TimestampType};
+use pilgrimage_kafka_wire::testing::compressed;
+use pilgrimage_kafka_wire::{
+    BatchWriter, Compression, ErrorCode, Producer, Record, RequestBody, TimestampType,
+};
 
 use super::kafka::{Connection, produce, produced};
 use crate::kafka::wire::kafka_address;
@@ -12,6 +15,7 @@ use crate::support::wait_for;
 
 pub struct Transactional {
     pub kafka: Connection,
+    pub compression: Compression,
     id: String,
     producer_id: i64,
     producer_epoch: i16,
@@ -67,6 +71,7 @@ impl Transactional {
                 id: id.into(),
                 producer_id,
                 producer_epoch,
+                compression: Compression::None,
                 sequences: BTreeMap::new(),
             }),
             (_, code) => Err(code),
@@ -119,7 +124,7 @@ impl Transactional {
         for (offset, value) in (0..).zip(values) {
             let record = Record {
                 offset,
-                timestamp: None,
+                timestamp: (self.compression != Compression::None).then_some(1),
                 key: Some(key.as_bytes()),
                 value: Some(value.as_bytes()),
                 headers: std::iter::empty(),
@@ -129,7 +134,7 @@ impl Transactional {
         drop(batch);
         let request = ProduceRequest {
             transactional_id: Some(self.id.clone()),
-            ..produce(topic, -1, bytes.into())
+            ..produce(topic, -1, compressed(self.compression, bytes.into()))
         };
         let (_, code) = retried(&mut self.kafka, &request, |it| {
             produced(it.clone()).error_code

@@ -9,7 +9,7 @@ use super::header::{Codec, HEADER_LEN, Header, HeaderError, flags};
 use super::mark::{Extension, Key, Sent};
 use super::payload::{RecordRef, Records};
 use super::{
-    InvalidRecord, RecordShape, TransactionTag, check_due, check_due_on_append, check_record,
+    InvalidRecord, RecordShape, TransactionTag, check_due, check_due_on_append, check_record, kafka,
 };
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicSettings, limits};
 
@@ -108,6 +108,9 @@ impl Batch {
         let payload = &self.bytes[HEADER_LEN + self.header.extension_len as usize..];
         let len = self.header.unpacked_len;
         let payload = match self.header.codec {
+            _ if self.header.has_kafka_payload() => {
+                Cow::Owned(kafka::convert(self).ok_or(BatchError::Unpack(len))?)
+            }
             Codec::None => Cow::Borrowed(payload),
             Codec::Zstd => {
                 // Grows with what really comes out, so that a small forged batch cannot ask for
@@ -176,6 +179,7 @@ impl Batch {
             || header.record_count.checked_sub(1) != Some(header.last_offset_delta)
             // What stands there is the node's to write.
             || header.extension_len != 0
+            || header.has_kafka_payload()
         {
             return Err(BatchError::Malformed);
         }
@@ -218,8 +222,27 @@ impl Batch {
         let extension = self.extension()?;
         let packed =
             zstd::bulk::compress(&unpacked.payload, level).map_err(|_| BatchError::Unpack(0))?;
-        let smaller = self.with_payload(extension, &packed, Codec::Zstd);
+        let smaller = self.with_payload(extension, &packed, Some(Codec::Zstd));
         Ok((smaller.bytes.len() < self.bytes.len()).then_some(smaller))
+    }
+
+    /// The same batch in a form that every release reads: a Kafka payload becomes our own records under zstd.
+    ///
+    /// # Errors
+    /// When such a batch is damaged.
+    #[doc(hidden)]
+    pub fn without_kafka_payload(self) -> Result<Self, BatchError> {
+        if !self.header.has_kafka_payload() {
+            return Ok(self);
+        }
+        self.verify()?;
+        let (records, extension) = (self.unpack()?.payload, self.stored_extension()?);
+        let packed = zstd::bulk::compress(&records, 1).ok();
+        let converted = match packed.filter(|packed| packed.len() < records.len()) {
+            Some(packed) => self.with_payload(extension, &packed, Some(Codec::Zstd)),
+            None => self.with_payload(extension, &records, Some(Codec::None)),
+        };
+        Ok(converted.rechained(self.header.prev_crc))
     }
 
     /// The extension as it is stored.
@@ -279,10 +302,11 @@ impl Batch {
 
     fn with_extension(&self, extension: Extension) -> Self {
         let payload = &self.bytes[HEADER_LEN + usize::from(self.header.extension_len)..];
-        self.with_payload(extension, payload, self.header.codec)
+        self.with_payload(extension, payload, None)
     }
 
-    fn with_payload(&self, extension: Extension, payload: &[u8], codec: Codec) -> Self {
+    /// With a `codec`, the payload has our own records. Without one, it has the form of the present payload.
+    fn with_payload(&self, extension: Extension, payload: &[u8], codec: Option<Codec>) -> Self {
         let mut front = self.bytes[..HEADER_LEN].to_vec();
         TransactionTag::put(TransactionTag::of(&self.bytes), &mut front);
         extension.put(&mut front);
@@ -290,11 +314,14 @@ impl Batch {
         bytes.extend_from_slice(&front);
         bytes.extend_from_slice(payload);
         let mut header = Header {
-            codec,
             batch_len: bytes.len() as u32,
             extension_len: (front.len() - HEADER_LEN) as u16,
             ..self.header.clone()
         };
+        if let Some(codec) = codec {
+            header.codec = codec;
+            header.log_flags &= !flags::KAFKA_PAYLOAD;
+        }
         seal_body(&mut header, &mut bytes);
         Self {
             header,
@@ -428,10 +455,9 @@ pub fn assign(bytes: &mut BytesMut, to: &Assignment) -> Result<Header, HeaderErr
         base_offset: to.base_offset,
         durable_at_append: to.durable_at_append,
         append_time: to.append_time,
-        log_flags: if to.use_append_time {
-            flags::APPEND_TIME
-        } else {
-            0
+        log_flags: match to.use_append_time {
+            true => parsed.log_flags | flags::APPEND_TIME,
+            false => parsed.log_flags & !flags::APPEND_TIME,
         },
         prev_crc: to.prev_crc,
         ..parsed

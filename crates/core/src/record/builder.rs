@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::batch::{Batch, seal_body};
-use super::header::{Codec, HEADER_LEN, Header};
+use super::header::{Codec, HEADER_LEN, Header, flags};
+use super::kafka::Payload;
 use super::mark::Extension;
 use super::payload::put_record;
 use super::{Record, TransactionTag};
@@ -157,28 +158,54 @@ impl BatchBuilder {
         self.build_at(codec, 3, producer)
     }
 
-    pub(super) fn build_at(self, codec: Codec, level: i32, producer: Producer) -> Option<Batch> {
-        if self.count == 0 {
-            return None;
+    /// As [`build`](Self::build), and keeps the `payload` from which all its records came, if that is smaller.
+    #[doc(hidden)]
+    pub fn build_from_kafka(
+        self,
+        payload: &Payload,
+        codec: Codec,
+        producer: Producer,
+    ) -> Option<Batch> {
+        match payload.stored_for(self.bytes.len() - self.start) {
+            Some(stored) => self.seal(Some(stored), Codec::None, flags::KAFKA_PAYLOAD, producer),
+            None => self.build(codec, producer),
         }
-        let unpacked_len = (self.bytes.len() - self.start) as u32;
+    }
+
+    pub(super) fn build_at(self, codec: Codec, level: i32, producer: Producer) -> Option<Batch> {
+        let records = &self.bytes[self.start..];
         let packed = match codec {
             Codec::None => None,
             // A batch that does not shrink is kept as it is.
-            Codec::Zstd => zstd::bulk::compress(&self.bytes[self.start..], level)
+            Codec::Zstd => zstd::bulk::compress(records, level)
                 .ok()
-                .filter(|packed| packed.len() < unpacked_len as usize),
+                .filter(|packed| packed.len() < records.len()),
         };
         let codec = if packed.is_some() {
             Codec::Zstd
         } else {
             Codec::None
         };
+        self.seal(packed.as_deref(), codec, 0, producer)
+    }
+
+    /// The batch with its records, or with `packed` in their place.
+    fn seal(
+        self,
+        packed: Option<&[u8]>,
+        codec: Codec,
+        log_flags: u32,
+        producer: Producer,
+    ) -> Option<Batch> {
+        if self.count == 0 {
+            return None;
+        }
+        let unpacked_len = (self.bytes.len() - self.start) as u32;
         let mut bytes = match packed {
             Some(packed) => {
                 let mut bytes = BytesMut::with_capacity(self.start + packed.len());
                 bytes.extend_from_slice(&self.bytes[..self.start]);
-                bytes.extend_from_slice(&packed);
+                bytes.extend_from_slice(packed);
                 bytes
             }
             None => BytesMut::from(Bytes::from(self.bytes)),
@@ -193,7 +220,7 @@ impl BatchBuilder {
             base_offset: Offset::ZERO,
             durable_at_append: Offset::ZERO,
             append_time: Timestamp(0),
-            log_flags: 0,
+            log_flags,
             body_crc: 0,
             codec,
             record_count: self.count,

@@ -18,8 +18,11 @@ pub const HEADER_LEN: usize = 128;
 pub mod flags {
     /// Bits of the assigned zone (`log_flags`): the records' time is the batch's `append_time`.
     pub const APPEND_TIME: u32 = 1;
+    /// The payload holds the records as a Kafka producer has compressed them. [`unpack`](crate::record::Batch::unpack)
+    /// converts them.
+    pub const KAFKA_PAYLOAD: u32 = 2;
     /// All assigned bits that this version knows.
-    pub const KNOWN_LOG: u32 = APPEND_TIME;
+    pub const KNOWN_LOG: u32 = APPEND_TIME | KAFKA_PAYLOAD;
 }
 
 /// How the records of a batch are packed.
@@ -118,6 +121,18 @@ impl Header {
                 .saturating_add(u64::from(self.last_offset_delta))
                 .saturating_add(1),
         )
+    }
+
+    /// Whether it has the flag [`KAFKA_PAYLOAD`](flags::KAFKA_PAYLOAD).
+    #[doc(hidden)]
+    pub fn has_kafka_payload(&self) -> bool {
+        self.log_flags & flags::KAFKA_PAYLOAD != 0
+    }
+
+    /// Whether its records are compressed, by us or by a Kafka producer.
+    #[doc(hidden)]
+    pub fn is_compressed(&self) -> bool {
+        self.codec == Codec::Zstd || self.has_kafka_payload()
     }
 
     /// Whether the batch is longer than a log takes.

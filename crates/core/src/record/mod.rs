@@ -10,6 +10,7 @@ mod due;
 mod gaps;
 mod header;
 mod json;
+pub mod kafka;
 mod mark;
 mod partitioner;
 mod payload;

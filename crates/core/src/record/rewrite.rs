@@ -147,7 +147,7 @@ impl Span {
         header.last_offset_delta = (source.end_offset().0 - 1 - base) as u32;
         header.prev_crc = source.link().unwrap_or(0);
         header.append_time = header.append_time.max(source.append_time);
-        if source.codec == Codec::Zstd {
+        if source.is_compressed() {
             header.codec = Codec::Zstd;
         }
         if let (0, Some(first)) = (header.record_count, records.first()) {

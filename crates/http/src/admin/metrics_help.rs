@@ -76,6 +76,10 @@ const HELP: &[(&str, &str)] = &[
     (KAFKA_RECEIVED_BYTES, "Bytes of Kafka requests."),
     (KAFKA_REQUESTS, "Kafka requests, by API."),
     (KAFKA_SENT_BYTES, "Bytes of Kafka responses."),
+    (
+        KAFKA_CONVERTED_BATCHES,
+        "Compressed Kafka batches that could not be stored or fetched as they came.",
+    ),
     (NODES_FENCED, "Nodes that this controller declared dead."),
     (NODE_SLOW, "1 while this node is slow, by cause."),
     (

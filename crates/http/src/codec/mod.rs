@@ -8,6 +8,7 @@ pub(super) mod decoded;
 pub(super) mod json_in;
 pub(super) mod json_splitter;
 pub(super) mod misplaced;
+pub(super) mod native_batches;
 pub(super) mod pieces;
 pub(super) mod query;
 pub(super) mod settings;

@@ -15,6 +15,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::accept::prefers_to_json;
 use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
+use crate::codec::native_batches::native;
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::extract::{Group, Json, Params, duration, page_limit, wait, within};
@@ -211,7 +212,7 @@ pub(crate) async fn poll(
             read,
         ))
     };
-    let (((headers, pieces), assigned), read) = tokio::select! {
+    let (((mut headers, mut pieces), assigned), read) = tokio::select! {
         answer = answered => answer?,
         () = app.shared.stop.cancelled() => {
             let error = ApiError::new(Code::NotReady, "the node is shutting down");
@@ -220,6 +221,13 @@ pub(crate) async fn poll(
     };
     // The poll may name another member, or no topics at all.
     caller.require_reads(assigned).await.map_err(unknown)?;
+    if as_batches {
+        for piece in &mut pieces {
+            *piece = native(std::mem::take(piece)).await.map_err(unknown)?;
+        }
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        headers.insert(header::CONTENT_LENGTH, bytes.into());
+    }
     let body = match desk.body(read, pieces).await {
         Ok(body) => body,
         Err(error) if poll.generation == 0 && poll.commit.is_empty() && poll.instance.is_none() => {
@@ -285,7 +293,6 @@ fn assigned<'a>(
 }
 
 fn batches(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiError> {
-    let bytes: usize = portions.iter().map(|portion| portion.batches.len()).sum();
     let text = serde_json::to_string(membership).unwrap_or_default();
     let too_many = |_| ApiError::invalid("the names of the topics do not fit into a header");
     let mut headers = HeaderMap::new();
@@ -294,7 +301,6 @@ fn batches(membership: &Membership, portions: &[Portion]) -> Result<Answer, ApiE
         HeaderValue::try_from(text).map_err(too_many)?,
     );
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(BATCHES));
-    headers.insert(header::CONTENT_LENGTH, bytes.into());
     // As they were read: they are many bytes, and are not put together for the way.
     let pieces = portions.iter().map(|portion| portion.batches.clone());
     Ok((headers, pieces.collect()))

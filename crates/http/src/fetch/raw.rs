@@ -16,6 +16,7 @@ use super::scan::{Bounds, Scan, Sink, Step};
 use crate::AdmittedApp;
 use crate::codec::body::flowing;
 use crate::codec::decoded::DecodeParams;
+use crate::codec::native_batches::native;
 use crate::conn::response_budget::{Desk, Room};
 use crate::error::ApiError;
 use crate::extract::{Params, PathOffset, PathPartition, Topic};
@@ -343,7 +344,7 @@ impl Batches {
         if batches.is_empty() {
             return Ok(batches);
         }
-        self.desk.hand_out(room, batches)
+        self.desk.hand_out(room, native(batches).await?)
     }
 
     async fn wait(&mut self, until: Option<Instant>) -> bool {

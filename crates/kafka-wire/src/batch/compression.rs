@@ -9,7 +9,7 @@ use crate::BatchError;
 use crate::limits::ZSTD_WINDOW_LOG;
 
 /// The start of the framing that Java's snappy library writes. Two four-byte versions follow.
-const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
+pub(super) const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
 /// Snappy's densest element yields 64 bytes from 3.
 const SNAPPY_MAX_RATIO: usize = 22;
@@ -30,7 +30,8 @@ pub enum Compression {
 }
 
 impl Compression {
-    pub(super) fn from_id(id: u16) -> Result<Self, BatchError> {
+    /// The codec with this number in a batch's attributes, which is `self as u16`.
+    pub fn from_id(id: u16) -> Result<Self, BatchError> {
         let all = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
         let known = all.get(usize::from(id)).copied();
         known.ok_or(BatchError::UnknownCompression(id))

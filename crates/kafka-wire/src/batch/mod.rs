@@ -11,6 +11,7 @@
 //! | 23 | last offset delta | | |
 
 mod compression;
+mod framing;
 mod records;
 mod writer;
 

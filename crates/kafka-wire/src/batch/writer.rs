@@ -1,4 +1,4 @@
-//! Writes records as uncompressed batches.
+//! Writes records as uncompressed batches, and passes on batches that are compressed already.
 
 use bytes::BufMut;
 
@@ -7,7 +7,7 @@ use super::{
     TRANSACTIONAL,
 };
 use crate::writer::put_varint;
-use crate::{Header, Producer, Record, TimestampType};
+use crate::{Batch, Header, Producer, Record, TimestampType};
 
 const MAX_OFFSET_DELTA: i64 = i32::MAX as i64;
 const MAX_BATCH_BYTES: usize = i32::MAX as usize;
@@ -177,6 +177,33 @@ impl<'a> BatchWriter<'a> {
         self.open = Some(batch);
         self.last_offset = record.offset;
         Ok(true)
+    }
+
+    /// Appends the payload of `batch` as it is, with that batch's offsets, times and codec. The leader epoch, the
+    /// timestamp type and the producer are this writer's.
+    pub fn push_whole(&mut self, batch: &Batch) -> Result<(), BatchWriteError> {
+        if batch.base_offset <= self.last_offset {
+            return Err(BatchWriteError::Offset(batch.base_offset));
+        }
+        self.close();
+        self.open = Some(OpenBatch {
+            max_timestamp: batch.max_timestamp,
+            count: batch.record_count as i32,
+            ..OpenBatch::new(self.out.len(), batch.base_offset, batch.base_timestamp)
+        });
+        self.last_offset = batch.last_offset();
+        self.out.put_bytes(0, HEADER_BYTES);
+        self.out.extend_from_slice(&batch.payload);
+        let flags = self.flags;
+        self.flags |= batch.compression as u16;
+        self.close();
+        self.flags = flags;
+        Ok(())
+    }
+
+    /// The length of the whole buffer.
+    pub fn buffer_len(&self) -> usize {
+        self.out.len()
     }
 
     /// Ends the last batch at its last record.

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod batches;
+mod framing;
 mod messages;
 
 use bytes::Bytes;

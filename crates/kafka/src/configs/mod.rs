@@ -2,7 +2,7 @@
 
 mod overrides;
 
-pub(crate) use overrides::{Overrides, Tolerance, TopicConfigs};
+pub(crate) use overrides::{Overrides, Tolerance, TopicConfigs, forbids_compression};
 
 use std::str::FromStr;
 

@@ -71,6 +71,13 @@ impl Overrides {
     }
 }
 
+/// Whether a topic has `compression.type=uncompressed`.
+pub(crate) fn forbids_compression(stored: Option<Arc<str>>) -> bool {
+    let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains("uncompressed")));
+    set.get("compression.type")
+        .is_some_and(|it| it == "uncompressed")
+}
+
 /// How many milliseconds a record's timestamp may lie before and after its arrival.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tolerance {

@@ -32,7 +32,10 @@ pub(crate) async fn handle(
     fetches: &mut Fetches,
 ) -> Result<Reply, Closed> {
     match request {
-        Request::ApiVersions(_) => call.respond(ApiVersionsResponse::supported()),
+        Request::ApiVersions(it) => {
+            fetches.codecs.learn(&it.client_software_name);
+            call.respond(ApiVersionsResponse::supported())
+        }
         Request::Metadata(it) => call.respond(metadata::metadata(&call, it).await),
         Request::InitProducerId(it) => call.respond(produce::init_producer_id(&call, it).await),
         Request::AddPartitionsToTxn(it) => {

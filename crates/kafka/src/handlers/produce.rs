@@ -13,10 +13,11 @@ use crate::error::Failure;
 use crate::frames::Closed;
 use crate::limits::{DECOMPRESSED_BYTES, INLINE_BYTES, SHORTAGE_TIMEOUT};
 use crate::record_rules::RecordRules;
-use crate::records;
+use crate::telemetry::count_converted;
 use pilgrimage_broker::budget::{Exhausted, Share, UNAWAITED_BYTES};
 use pilgrimage_broker::{Acks, LedPartition, Once, OrderedAppend};
 use pilgrimage_core::auth::{Operation, Scope};
+use pilgrimage_core::record::kafka::{Payload, from_kafka};
 use pilgrimage_core::record::{Batch, Fingerprint, Producer, TransactionKey};
 use pilgrimage_core::types::{Code, TimestampType, limits};
 use pilgrimage_kafka_wire::messages::{
@@ -251,7 +252,13 @@ impl Intake<'_> {
             return self.decompress(partition, sent, origin, rules).await;
         }
         match sent.payload.len() <= INLINE_BYTES {
-            true => build(partition, &sent.records(INLINE_BYTES)?, &origin, rules),
+            true => build(
+                partition,
+                &sent,
+                &sent.records(INLINE_BYTES)?,
+                &origin,
+                rules,
+            ),
             false => build_blocking(partition, sent, origin, rules).await,
         }
     }
@@ -281,9 +288,12 @@ impl Intake<'_> {
         // A small batch takes less time than the way to another thread and back.
         let small = (sent_len <= INLINE_BYTES).then(|| sent.records(4 * INLINE_BYTES));
         let batch = match small {
-            Some(Ok(records)) => build(partition, &records, &origin, rules)?,
+            Some(Ok(records)) => build(partition, &sent, &records, &origin, rules)?,
             _ => build_blocking(partition, sent, origin, rules).await?,
         };
+        if !batch.header.has_kafka_payload() {
+            count_converted("produce");
+        }
         let growth = batch.bytes().len().saturating_sub(sent_len);
         if let Some(user) = self.call.user() {
             user.count_written((batch.header.unpacked_len as usize).saturating_sub(sent_len));
@@ -326,6 +336,7 @@ async fn build_blocking(
     let built = tokio::task::spawn_blocking(move || {
         build(
             &partition,
+            &sent,
             &sent.records(limits::BATCH_BYTES)?,
             &origin,
             rules,
@@ -337,6 +348,7 @@ async fn build_blocking(
 
 fn build(
     partition: &LedPartition,
+    sent: &wire::Batch,
     records: &wire::Records,
     origin: &Origin,
     rules: RecordRules,
@@ -354,14 +366,14 @@ fn build(
         fingerprint,
     )?;
     for (index, record) in records.iter().enumerate() {
-        let record = records::from_kafka(record?, records.bytes());
+        let record = from_kafka(record?, records.bytes());
         rules.push(
             &mut batch,
             index,
             record.map_err(|why| Failure::of_record(index, why))?,
         )?;
     }
-    (batch.finish()).ok_or_else(|| wire::BatchError::NotOneBatch.into())
+    (batch.finish(Payload::of(sent, records))).ok_or_else(|| wire::BatchError::NotOneBatch.into())
 }
 
 /// Without a transactional id it needs no right, as over HTTP: the producer id is of no use without the right to write to a topic.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 
 use self::mechanisms::{MECHANISMS, Progress, Step};
+use crate::codecs::Codecs;
 use crate::frames::{Closed, Input, Output};
 use crate::limits::SMALL_FRAME_BYTES;
 use crate::response::{Decoded, Response, decode, encode};
@@ -49,6 +50,7 @@ impl<'a> Login<'a> {
     pub(crate) async fn first(
         &mut self,
         certificate: Option<&str>,
+        codecs: &mut Codecs,
         (input, output): Io<'_, '_>,
     ) -> Result<Authenticated, Closed> {
         let logins = self.shared.admission.logins(self.peer);
@@ -64,7 +66,8 @@ impl<'a> Login<'a> {
         loop {
             match decode(self.shared, frame(input).await?).await?.0 {
                 Decoded::Negotiation(response) => send(output, response).await?,
-                Decoded::Request(header, Request::ApiVersions(_)) => {
+                Decoded::Request(header, Request::ApiVersions(request)) => {
+                    codecs.learn(&request.client_software_name);
                     let response = ApiVersionsResponse::supported();
                     self.respond(output, &header, response).await?;
                 }

@@ -247,6 +247,11 @@ impl LedPartition {
         &self.topic
     }
 
+    /// See [`LocalTopics::kafka_configs`].
+    pub fn kafka_configs(&self) -> Option<Arc<str>> {
+        self.local.kafka_configs(self.topic.entry().id)
+    }
+
     /// Its topic's name and its number.
     pub fn name(&self) -> &TopicPartition {
         self.handle.name()

@@ -9,8 +9,9 @@ use crate::write::batching::{Spread, codec_of};
 use crate::write::retry_check::RetryCheck;
 use crate::write::{Once, owned, validate};
 use crate::{LedPartition, ProduceError};
+use pilgrimage_core::record::kafka::Payload;
 use pilgrimage_core::record::{Batch, BatchBuilder, Producer, Record, TransactionKey};
-use pilgrimage_core::types::{Acks, Timestamp, limits};
+use pilgrimage_core::types::{Acks, Capability, Timestamp, limits};
 use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, Enqueued, Reservation};
 
 /// How long an append waits for a handover to end, or for space in the partition's queue.
@@ -44,10 +45,15 @@ impl OrderedBatch<'_> {
         Ok(())
     }
 
-    /// The batch; none without records.
-    pub fn finish(self) -> Option<Batch> {
-        self.builder
-            .build(codec_of(&self.to.topic.0), self.producer)
+    /// The batch; none without records. It keeps the `payload` that they came in, if the cluster's level allows that.
+    pub fn finish(self, payload: Option<Payload>) -> Option<Batch> {
+        let codec = codec_of(&self.to.topic.0);
+        match payload.filter(|_| self.to.local.allows(Capability::KafkaPayloads)) {
+            Some(payload) => self
+                .builder
+                .build_from_kafka(&payload, codec, self.producer),
+            None => self.builder.build(codec, self.producer),
+        }
     }
 }
 

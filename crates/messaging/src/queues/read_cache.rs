@@ -1,7 +1,7 @@
 //! Caches the batches that consumers of queues have just read.
 //!
-//! A log is read in whole batches, so without the cache, consumers that take one message at a time read and verify
-//! the same batch once for each of its messages.
+//! A log is read in whole batches, so without the cache, consumers that take one message at a time read, verify
+//! and decompress the same batch once for each of its messages.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,12 +13,14 @@ use tokio::time::Instant;
 use super::Queues;
 use crate::FetchError;
 use pilgrimage_core::queue::Read;
-use pilgrimage_core::record::Header;
+use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
 
 const MAX_ENTRIES: usize = 32;
 const MAX_ENTRY_BYTES: usize = 256 * 1024;
+/// What a record usually takes in a batch besides its key, value and headers.
+const RECORD_OVERHEAD: usize = 32;
 /// Bounds how long a record can still be delivered after compaction has removed it.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -83,6 +85,31 @@ impl ReadCache {
     }
 }
 
+/// If the first batch is compressed, as many of its records from `offset` on as an entry takes. None if reads of `count`
+/// records are too large to gain from that.
+fn decompressed_start(batches: &Bytes, offset: Offset, count: u32) -> Option<Batch> {
+    let batch = Batch::take(&mut batches.clone()).ok()?;
+    let header = &batch.header;
+    let record_bytes = header.unpacked_len.checked_div(header.record_count)? as usize;
+    if !header.is_compressed() || MAX_ENTRY_BYTES / 4 < record_bytes * count as usize {
+        return None;
+    }
+    let (unpacked, mut bytes) = (batch.unpack().ok()?, HEADER_LEN);
+    let records = unpacked.records().skip_to(offset).map_while(Result::ok);
+    let records = Vec::from_iter(records.take_while(|record| {
+        bytes += record.size() + RECORD_OVERHEAD;
+        bytes <= MAX_ENTRY_BYTES
+    }));
+    // A record that is alone in its batch could be taken for a redriven copy.
+    let [_, .., last] = &records[..] else {
+        return None;
+    };
+    let mut span = Span::new(header, offset.max(header.base_offset));
+    span.add(header, &records);
+    span.end_at(Offset(last.offset.0 + 1));
+    span.build(None, None).ok()
+}
+
 impl Queues {
     /// The batches at `offset` of a queue's read, and the end of what readers may see. Only partitions that this
     /// node leads are cached, because it would not notice when another leader trims its log.
@@ -111,7 +138,11 @@ impl Queues {
         let next = fetched.next.offset;
         let has_rest = read.from.0.saturating_add(read.count.into()) < next.0;
         if let Some(source) = source.filter(|_| has_rest) {
-            cache.insert(source, offset..next, &fetched.batches, Instant::now());
+            let (batches, end) = match decompressed_start(&fetched.batches, offset, read.count) {
+                Some(start) => (start.bytes().clone(), start.header.end_offset()),
+                None => (fetched.batches.clone(), next),
+            };
+            cache.insert(source, offset..end, &batches, Instant::now());
         }
         Ok((fetched.batches, fetched.high_watermark))
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Reader;
 use crate::FetchError;
-use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::record::{Batch, Header, StoredRecord};
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
 use pilgrimage_storage::ReadError;
 
@@ -20,8 +20,9 @@ impl Reader {
     ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
         let fetched = self.fetch_records(topic, partition, at, bytes).await?;
         let (mut batches, mut records) = (fetched.batches, Vec::new());
+        let mut unpacked = 0;
         while !batches.is_empty() {
-            let Some(read) = unpack(&mut batches, at.offset) else {
+            let Some((header, read)) = unpack(&mut batches, at.offset) else {
                 let name = TopicPartition {
                     topic: topic.clone(),
                     partition,
@@ -34,23 +35,25 @@ impl Reader {
                 ));
             };
             records.extend(read);
+            // Compressed batches may hold many times the bytes that were asked for.
+            unpacked += header.unpacked_len as usize;
+            if bytes <= unpacked && !batches.is_empty() {
+                let (offset, epoch) = (header.end_offset(), Some(header.leader_epoch));
+                return Ok((records, FetchPosition { offset, epoch }));
+            }
         }
         Ok((records, fetched.next))
     }
 }
 
-/// The records of the first batch from `at` on. `None`: damaged.
-fn unpack(batches: &mut bytes::Bytes, at: Offset) -> Option<Vec<StoredRecord>> {
+/// The header of the first batch, and its records from `at` on. `None`: damaged.
+fn unpack(batches: &mut bytes::Bytes, at: Offset) -> Option<(Header, Vec<StoredRecord>)> {
     let batch = Batch::take(batches).ok()?;
     let unpacked = batch.unpack().ok()?;
     let records = unpacked
         .records()
         .map(|record| record.map(|record| record.to_stored()));
-    let records = records.collect::<Result<Vec<_>, _>>().ok()?;
-    Some(
-        records
-            .into_iter()
-            .filter(|record| at <= record.offset)
-            .collect(),
-    )
+    let mut records = records.collect::<Result<Vec<_>, _>>().ok()?;
+    records.retain(|record| at <= record.offset);
+    Some((batch.header.clone(), records))
 }

@@ -169,6 +169,10 @@ fn prepared(
     let compress = settings.compression == Compression::Zstd;
     let mut out = Vec::with_capacity(batches.len());
     for (index, batch) in batches.into_iter().enumerate() {
+        // An embedded program may write what it has fetched. Only the Kafka listener vouches for such a payload.
+        let batch = batch
+            .without_kafka_payload()
+            .map_err(|source| ProduceError::Batch { index, source })?;
         validate::batch(settings, index, &batch, now)?;
         let batch = match key {
             Some(key) => batch

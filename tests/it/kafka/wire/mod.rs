@@ -4,6 +4,7 @@ mod acls;
 mod admin;
 mod alter;
 mod cluster;
+mod compression;
 mod configs;
 pub(crate) mod consumer_groups;
 mod epochs;

@@ -15,6 +15,8 @@ use self::read_ahead::ReadAhead;
 use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
+use crate::codecs::Codecs;
+use crate::configs::forbids_compression;
 use crate::epochs;
 use crate::error::Failure;
 use crate::frames::Closed;
@@ -25,6 +27,7 @@ use pilgrimage_broker::budget::{
     BRIEF_TIMEOUT, Budget, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
 };
 use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::record::kafka;
 use pilgrimage_core::types::Offset;
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
@@ -42,6 +45,7 @@ const INLINE_FETCH_BYTES: usize = 1024 * 1024;
 pub(crate) struct Fetches {
     session: FetchSession,
     pub(crate) ahead: ReadAhead,
+    pub(crate) codecs: Codecs,
 }
 
 /// One partition, and what has been read of it.
@@ -55,6 +59,7 @@ struct Cursor {
     known_epoch: i32,
     has_epochs: bool,
     takes_empty_batch: bool,
+    codecs: Codecs,
     /// The end of the log for this client at the last read.
     end: Offset,
     /// Its batches were read ahead, and stand for the next read.
@@ -99,7 +104,7 @@ pub(super) async fn fetch(
             let partition = call.led(&topic, at.partition).await;
             parts.push((
                 at.partition,
-                partition.and_then(|it| Cursor::new(&call, it, &at)),
+                partition.and_then(|it| Cursor::new(&call, it, &at, kept.codecs)),
             ));
         }
         let first = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok());
@@ -237,6 +242,7 @@ impl Cursor {
         call: &Call<'_>,
         partition: LedPartition,
         at: &FetchRequestPartition,
+        codecs: Codecs,
     ) -> Result<Self, Failure> {
         let negative = |_| Failure::new(ErrorCode::OFFSET_OUT_OF_RANGE, "the offset is negative");
         epochs::check(&partition, at.current_leader_epoch)?;
@@ -244,6 +250,7 @@ impl Cursor {
             known_epoch: at.current_leader_epoch,
             has_epochs: call.is_extended(),
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
+            codecs,
             end: partition.known_end(),
             partition,
             next: Offset(at.fetch_offset.try_into().map_err(negative)?),
@@ -291,7 +298,17 @@ impl Cursor {
         }
         // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
         let lacks_marker = self.end == next && self.partition.log().may_have_purged_markers();
+        // A compressed batch cannot be stretched over a gap behind it, so the client must take an empty one.
+        let takes_compressed = self.takes_empty_batch
+            && kafka::has_payloads(&fetched.batches)
+            && !forbids_compression(self.partition.kafka_configs());
         let excerpt = Excerpt {
+            codecs: if takes_compressed {
+                self.codecs
+            } else {
+                Codecs::None
+            },
+            partition_max_bytes: self.max_bytes,
             batches: fetched.batches,
             from,
             next,
@@ -314,7 +331,7 @@ impl Cursor {
     }
 
     async fn write(&mut self, excerpt: Excerpt) -> Result<Written, Failure> {
-        if excerpt.unpacked_len() <= INLINE_FETCH_BYTES {
+        if excerpt.work() <= INLINE_FETCH_BYTES {
             return excerpt.write(&mut self.batches);
         }
         let mut batches = std::mem::take(&mut self.batches);

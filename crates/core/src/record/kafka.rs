@@ -1,0 +1,182 @@
+//! Kafka's records as ours, and batches that keep them as a Kafka producer has compressed them. Layout:
+//! `docs/log_format.md`, "Kafka payload".
+
+use bytes::{Buf, Bytes};
+use serde::de::IgnoredAny;
+
+use super::payload::put_record;
+use super::{Batch, Format, HEADER_LEN, Header, Record, check_json, flags};
+use crate::types::Timestamp;
+use pilgrimage_kafka_wire::{self as wire, Compression, TimestampType};
+
+/// The most headers of one record. A decoded header takes many times the memory of an empty one on the wire.
+const HEADERS: usize = 65_536;
+/// Kafka's records may be at most so many times as long as ours, which bounds the memory for converting them.
+const MAX_GROWTH: usize = 2;
+
+/// Our headers cannot be null, so a null one is stored as an empty value, under its name with this suffix.
+const NULL_SUFFIX: &str = ";null";
+
+/// A produced record, whose bytes are slices of `buffer`.
+#[inline]
+pub fn from_kafka(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, &'static str> {
+    let headers = record.headers.take(HEADERS + 1);
+    let headers = headers.map(|(name, value)| match value {
+        None => Ok((format!("{name}{NULL_SUFFIX}"), Bytes::new())),
+        Some([]) if name.ends_with(NULL_SUFFIX) => {
+            Err("an empty header whose name ends in \";null\" is reserved for null headers")
+        }
+        Some(value) => Ok((name.to_owned(), buffer.slice_ref(value))),
+    });
+    let headers = match headers.len() {
+        0 => Vec::new(),
+        _ => headers.collect::<Result<_, _>>()?,
+    };
+    if HEADERS < headers.len() {
+        return Err("a record may have at most 65536 headers");
+    }
+    Ok(Record {
+        key: record.key.map(|key| buffer.slice_ref(key)),
+        value: record.value.map(|value| buffer.slice_ref(value)),
+        format: (record.value).map_or(Format::Binary, |value| format_of(value, &headers)),
+        headers,
+        timestamp: record.timestamp.map(Timestamp),
+    })
+}
+
+/// Chooses as `/publish` does, except that a value never has to match its content type. A Kafka payload does not store
+/// the result, so a change here would change stored records.
+#[inline]
+fn format_of(value: &[u8], headers: &[(String, Bytes)]) -> Format {
+    // The schema registry's wire format starts with a zero byte, and is often valid UTF-8.
+    let Some(text) = str::from_utf8(value)
+        .ok()
+        .filter(|text| !text.starts_with('\0'))
+    else {
+        return Format::Binary;
+    };
+    let mut headers = headers.iter().rev();
+    let Some((_, kind)) = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"))
+    else {
+        return Format::Text;
+    };
+    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
+    let kind = kind.trim_ascii().to_ascii_lowercase();
+    let says_json = kind == b"application/json" || kind.ends_with(b"+json");
+    if says_json && serde_json::from_str::<IgnoredAny>(text).is_ok() && check_json(text).is_ok() {
+        Format::Json
+    } else if says_json || kind.is_empty() || kind.starts_with(b"text/") {
+        Format::Text
+    } else {
+        Format::Binary
+    }
+}
+
+/// A stored header as Kafka clients have written it.
+#[inline]
+pub fn header_to_kafka<'a>((name, value): (&'a str, &'a [u8])) -> wire::Header<'a> {
+    match name.strip_suffix(NULL_SUFFIX) {
+        Some(name) if value.is_empty() => (name, None),
+        _ => (name, Some(value)),
+    }
+}
+
+/// The compressed records of a produced batch, which consumers can be sent as they are.
+#[derive(Debug)]
+pub struct Payload {
+    stored: Vec<u8>,
+    decompressed_len: usize,
+}
+
+impl Payload {
+    /// None if consumers would read other records from `sent` than the ones that we would store.
+    pub fn of(sent: &wire::Batch, records: &wire::Records) -> Option<Self> {
+        // Consumers take offsets and times from the records, where we would otherwise set them.
+        let is_complete = |(record, index): (Result<wire::Record<'_>, _>, i64)| {
+            record.is_ok_and(|it| {
+                it.timestamp.is_some() && it.offset == sent.base_offset.wrapping_add(index)
+            })
+        };
+        let is_usual = sent.compression != Compression::None
+            && sent.timestamp_type == TimestampType::CreateTime
+            && sent.has_usual_framing(records)
+            && records.iter().zip(0..).all(is_complete);
+        let (codec, base_timestamp) = ([sent.compression as u8], sent.base_timestamp.to_le_bytes());
+        is_usual.then(|| Self {
+            stored: [&codec[..], &base_timestamp, &sent.payload].concat(),
+            decompressed_len: records.bytes().len(),
+        })
+    }
+
+    /// The bytes to store in place of our records of this length; none if ours are the better choice.
+    pub(super) fn stored_for(&self, unpacked_len: usize) -> Option<&[u8]> {
+        let pays = self.stored.len() < unpacked_len;
+        (pays && self.decompressed_len <= MAX_GROWTH * unpacked_len).then_some(&self.stored)
+    }
+}
+
+/// A decrypted batch with a Kafka payload, as a fetch returns it; none for any other.
+pub fn to_kafka(batch: &Batch) -> Option<wire::Batch> {
+    let header = Some(&batch.header).filter(|it| it.has_kafka_payload() && it.key_id == 0)?;
+    let mut payload = batch
+        .bytes()
+        .slice(HEADER_LEN + usize::from(header.extension_len)..);
+    let compression = Compression::from_id(payload.try_get_u8().ok()?.into()).ok()?;
+    let base_timestamp = payload.try_get_i64_le().ok()?;
+    let (timestamp_type, max_timestamp) = match header.log_flags & flags::APPEND_TIME {
+        0 => (TimestampType::CreateTime, header.max_timestamp),
+        _ => (TimestampType::LogAppendTime, header.append_time),
+    };
+    Some(wire::Batch {
+        base_offset: header.base_offset.0.cast_signed(),
+        last_offset_delta: header.last_offset_delta.try_into().ok()?,
+        compression,
+        timestamp_type,
+        is_transactional: false,
+        is_control: false,
+        base_timestamp,
+        max_timestamp: max_timestamp.0,
+        producer: None,
+        record_count: header.record_count as usize,
+        payload,
+    })
+}
+
+/// The records of a Kafka payload, in the bytes that a [`BatchBuilder`](super::BatchBuilder) had made of them. None if
+/// it is damaged.
+pub(super) fn convert(batch: &Batch) -> Option<Vec<u8>> {
+    let (len, base) = (
+        batch.header.unpacked_len as usize,
+        batch.header.base_timestamp,
+    );
+    let sent = wire::Batch {
+        timestamp_type: TimestampType::CreateTime,
+        ..to_kafka(batch)?
+    };
+    let records = sent.records(MAX_GROWTH * len).ok()?;
+    let mut converted = Vec::with_capacity(len.min(MAX_GROWTH * records.bytes().len()));
+    let mut scratch = Vec::new();
+    for (record, index) in records.iter().zip(0..) {
+        let record = from_kafka(record.ok()?, records.bytes()).ok()?;
+        let time_delta = record.timestamp?.0.wrapping_sub(base.0);
+        put_record(&mut converted, &mut scratch, index, time_delta, &record);
+        if len < converted.len() {
+            return None;
+        }
+    }
+    Some(converted)
+}
+
+/// Whether any of these batches has a Kafka payload.
+pub fn has_payloads(mut batches: &[u8]) -> bool {
+    while let Ok(header) = Header::parse(batches) {
+        if header.has_kafka_payload() {
+            return true;
+        }
+        batches = batches.get(header.batch_len as usize..).unwrap_or_default();
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests;

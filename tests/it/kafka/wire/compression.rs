@@ -1,0 +1,283 @@
+//! Compressed batches are stored and fetched as they came, and every reader gets the same records as from plain ones.
+
+use pilgrimage::record::{Batch, split_batches};
+use pilgrimage_kafka_wire::messages::{ApiVersionsRequest, FetchResponsePartition};
+use pilgrimage_kafka_wire::testing::{CODECS, compressed};
+use pilgrimage_kafka_wire::{Batches, Compression, ErrorCode};
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Value, json};
+
+use super::Server;
+use super::admin::create;
+use super::alter::edit;
+use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages, text, values};
+use crate::support::kafka_transactional::Transactional;
+use crate::support::{shell, wait_for};
+
+const JAVA: &str = "apache-kafka-java";
+const PER_BATCH: usize = 10;
+
+async fn client(server: &Server, software: &str) -> Connection {
+    let mut kafka = server.connect().await;
+    let request = ApiVersionsRequest {
+        client_software_name: software.into(),
+        client_software_version: "1".into(),
+    };
+    kafka.call(&request).await;
+    kafka
+}
+
+/// The events of one batch. Half of their keys come again in the next.
+fn events(round: usize) -> Vec<Message> {
+    let now = 1_700_000_000_000;
+    let event = |n: usize| Message {
+        timestamp: Some(now - n as i64),
+        key: Some(format!("{}", round * PER_BATCH / 2 + n).into()),
+        headers: vec![
+            ("content-type".into(), Some("application/json".into())),
+            ("none".into(), None),
+        ],
+        ..text(&json!({"n": n, "round": round, "note": "stocked ".repeat(40)}).to_string())
+    };
+    (0..PER_BATCH).map(event).collect()
+}
+
+/// Writes one batch with each codec to `topic`, or the same records without compression.
+async fn fill(kafka: &mut Connection, topic: &str, compresses: bool) {
+    for (round, codec) in CODECS.into_iter().enumerate() {
+        let codec = if compresses { codec } else { Compression::None };
+        let sent = compressed(codec, batch(None, &events(round)));
+        assert_eq!(kafka.produce(topic, sent).await.error_code, ErrorCode::NONE);
+    }
+}
+
+/// The codecs of the batches that have records.
+fn codecs(fetched: &FetchResponsePartition) -> Vec<Compression> {
+    let batches = Batches::new(fetched.records.clone().unwrap()).map(Result::unwrap);
+    let batches = batches.filter(|it| it.record_count != 0 && !it.is_control);
+    batches.map(|it| it.compression).collect()
+}
+
+/// The batches of a binary response, which must be in the form that released clients know.
+async fn binary(request: RequestBuilder) -> Vec<Batch> {
+    let request = request.header("accept", "application/vnd.pilgrimage.batches");
+    let response = request.send().await.unwrap().error_for_status().unwrap();
+    let batches = split_batches(response.bytes().await.unwrap()).unwrap();
+    assert!(
+        batches
+            .iter()
+            .all(|it| it.verify().is_ok() && it.header.log_flags <= 1)
+    );
+    batches
+}
+
+/// What each kind of reader gets of a topic, with its name left out.
+async fn readings(server: &Server, topic: &str, reader: &str) -> Vec<String> {
+    let (http, name) = (&server.http, format!("{topic}-{reader}"));
+    let records = |batches: Vec<Batch>| {
+        let mut all = Vec::new();
+        for batch in batches {
+            all.extend(
+                batch
+                    .unpack()
+                    .unwrap()
+                    .records()
+                    .map(|it| it.unwrap().to_stored()),
+            );
+        }
+        format!("{all:?}")
+    };
+    let read = format!("/v1/topics/{topic}/partitions/0/records?from=earliest&limit=1000");
+    let poll = json!({"topics": [topic], "limit": 1000, "wait": "20s"});
+    let polling = http.request(Method::POST, &format!("/v1/groups/{name}/poll"));
+    let mut all = vec![
+        http.read(topic).await.success().json()["records"].to_string(),
+        http.get(&format!("/v1/topics/{topic}/keys?key=7"))
+            .await
+            .body,
+        records(binary(http.request(Method::GET, &read)).await),
+        records(binary(polling.json(&poll)).await),
+    ];
+    for software in [JAVA, "kafkajs"] {
+        let fetched = client(server, software).await.fetch(topic, 0).await;
+        all.push(format!("{:?}", messages(&fetched)));
+    }
+    let queue = format!("/v1/queues/{name}.queue");
+    http.put(&queue, json!({"topics": [topic]})).await.success();
+    // One at a time, so that most come from the cache.
+    for _ in 0..2 * PER_BATCH {
+        let acquired = http
+            .post(
+                &format!("{queue}/acquire"),
+                json!({"max": 1, "wait": "20s"}),
+            )
+            .await;
+        let message: Value = acquired.success().json()["messages"][0].take();
+        assert!(message["value"].is_object(), "{message}");
+        all.push(
+            json!(["offset", "key", "value", "headers", "timestamp"].map(|it| &message[it]))
+                .to_string(),
+        );
+    }
+    all.iter().map(|it| it.replace(topic, "")).collect()
+}
+
+#[tokio::test]
+async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    shell::run(dir.path(), &["keys", "generate", "master.key"]).ok();
+    let key = dir.path().join("master.key");
+    let encrypted = Server::start_in(dir, &["--master-key-file", key.to_str().unwrap()]).await;
+    for server in [Server::start().await, encrypted] {
+        let (http, mut kafka) = (&server.http, client(&server, JAVA).await);
+        let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"object"}"#});
+        http.post("/subjects/s/versions", schema).await.success();
+        for (topic, compresses) in [("squeezed", true), ("plainly", false)] {
+            kafka
+                .call(&create(topic, 1, &[("cleanup.policy", "compact")]))
+                .await;
+            let binding = json!({"value": {"subject": "s"}});
+            http.put(&format!("/v1/topics/{topic}/schema"), binding)
+                .await
+                .success();
+            fill(&mut kafka, topic, compresses).await;
+        }
+        let mut bad = events(0);
+        bad[3].value = Some(b"[]".into());
+        let refused = kafka.produce("squeezed", compressed(Compression::Lz4, batch(None, &bad)));
+        assert_eq!(refused.await.error_code, ErrorCode::INVALID_RECORD);
+
+        assert_eq!(codecs(&kafka.fetch("squeezed", 0).await), CODECS);
+        let expected = readings(&server, "plainly", "before").await;
+        assert_eq!(readings(&server, "squeezed", "before").await, expected);
+
+        for topic in ["squeezed", "plainly"] {
+            let compact = http.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
+            compact.send().await.unwrap().error_for_status().unwrap();
+        }
+        assert_eq!(values(&kafka.fetch("squeezed", 0).await).len(), 25);
+        let expected = readings(&server, "plainly", "after").await;
+        assert_eq!(readings(&server, "squeezed", "after").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
+    use Compression::{Lz4, None, Snappy};
+    let server = Server::start().await;
+    server.http.topic("t", &[]).await;
+    let mut java = client(&server, JAVA).await;
+    fill(&mut java, "t", true).await;
+    let all = messages(&java.fetch("t", 0).await);
+    for (software, expected) in [
+        ("confluent-kafka-python", &CODECS[..]),
+        ("librdkafka", &[None, Snappy, Lz4, None]),
+        ("kafka-python", &[None]),
+        ("", &[None]),
+    ] {
+        let fetched = client(&server, software).await.fetch("t", 0).await;
+        assert_eq!(
+            (&codecs(&fetched)[..], &messages(&fetched)),
+            (expected, &all),
+            "{software}"
+        );
+    }
+    let converted = r#"pilgrimage_kafka_converted_batches_total{on="fetch"}"#;
+    assert_eq!(server.metric(converted).await, 10);
+
+    assert_eq!(
+        codecs(&fetched(java.call_in(10, &fetch("t", 0, 0)).await)),
+        [None]
+    );
+    java.call(&edit("t", &[("compression.type", 0, Some("uncompressed"))]))
+        .await;
+    assert_eq!(codecs(&java.fetch("t", 0).await), [None]);
+}
+
+#[tokio::test]
+async fn a_fetch_returns_no_deleted_record_and_keeps_to_its_limit() {
+    use Compression::{Lz4, None, Snappy, Zstd};
+    let server = Server::start().await;
+    server.http.topic("t", &[]).await;
+    let mut kafka = client(&server, JAVA).await;
+    fill(&mut kafka, "t", true).await;
+    let all = messages(&kafka.fetch("t", 0).await);
+    for partition_max_bytes in [1, 300, 600, 2_000] {
+        let mut read = Vec::new();
+        while read.len() < all.len() {
+            let mut request = fetch("t", read.len() as i64, 0);
+            request.topics[0].partitions[0].partition_max_bytes = partition_max_bytes;
+            let fetched = fetched(kafka.call(&request).await);
+            let (page, bytes) = (messages(&fetched), fetched.records.unwrap().len());
+            assert!(page.len() == 1 || (1 < page.len() && bytes <= partition_max_bytes as usize));
+            read.extend(page);
+        }
+        assert_eq!(read, all);
+    }
+
+    server
+        .http
+        .delete("/v1/topics/t/partitions/0/records?before=4")
+        .await
+        .success();
+    let fetched = kafka.fetch("t", 4).await;
+    assert_eq!(
+        (codecs(&fetched), &messages(&fetched)[..]),
+        (vec![None, Snappy, Lz4, Zstd], &all[4..])
+    );
+}
+
+#[tokio::test]
+async fn append_times_replace_the_times_in_a_compressed_batch() {
+    let server = Server::start().await;
+    let mut kafka = client(&server, JAVA).await;
+    kafka
+        .call(&create(
+            "t",
+            1,
+            &[("message.timestamp.type", "LogAppendTime")],
+        ))
+        .await;
+    let sent = compressed(Compression::Zstd, batch(None, &events(0)));
+    let appended = kafka.produce("t", sent).await.log_append_time_ms;
+    let fetched = kafka.fetch("t", 0).await;
+    let times = Vec::from_iter(messages(&fetched).into_iter().map(|(_, it)| it.timestamp));
+    assert_eq!(
+        (codecs(&fetched), times),
+        (vec![Compression::Zstd], vec![Some(appended); PER_BATCH])
+    );
+    assert_eq!(
+        messages(&client(&server, "").await.fetch("t", 0).await),
+        messages(&fetched)
+    );
+}
+
+#[tokio::test]
+async fn compressed_batches_of_transactions_are_hidden_until_their_commit_and_deduplicated() {
+    let server = Server::start().await;
+    server.http.topic("t", &[]).await;
+    let mut producer = Transactional::start(&server.http, "a").await;
+    producer.compression = Compression::Lz4;
+    let [aborted, committed] = ["aborted ", "committed "].map(|it| it.repeat(50));
+    producer.write("t", "k", &aborted).await;
+    assert_eq!(producer.end(false).await, 0);
+    producer.write("t", "k", &committed).await;
+    assert_eq!(producer.produce_at("t", 1, "k", &[&committed]).await, 0);
+    let mut kafka = client(&server, JAVA).await;
+    assert_eq!(codecs(&kafka.fetch("t", 0).await), []);
+    assert_eq!(producer.end(true).await, 0);
+
+    let fetched = wait_for("the commit", || async {
+        let fetched = client(&server, JAVA).await.fetch("t", 0).await;
+        (fetched.last_stable_offset == 4).then_some(fetched)
+    })
+    .await;
+    let batches = Batches::new(fetched.records.clone().unwrap()).map(Result::unwrap);
+    let shapes =
+        Vec::from_iter(batches.map(|it| (it.last_offset(), it.compression, it.is_control)));
+    assert_eq!(
+        shapes,
+        [(2, Compression::Lz4, false), (3, Compression::None, true)]
+    );
+    assert_eq!(server.http.read("t").await.values(), [committed]);
+}
