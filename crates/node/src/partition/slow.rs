@@ -73,3 +73,25 @@ impl PartitionHandle {
         slow.age_ms() < slow.caught_up_ms.load(Ordering::Relaxed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_that_receives_a_backlog_is_behind_until_it_has_stored_all_of_it() {
+        let slow = Slow::default();
+        let counts_as_caught_up_at = |ms| slow.caught_up_ms.load(Ordering::Relaxed) <= ms;
+        let much_later = 100 * SILENCE_MS;
+        slow.began_to_follow();
+        assert!(!counts_as_caught_up_at(0) && counts_as_caught_up_at(much_later));
+        // A slow disk may take longer for the first records than the leader may be silent.
+        slow.received();
+        assert!(!counts_as_caught_up_at(much_later));
+        slow.stored(true);
+        assert!(!counts_as_caught_up_at(much_later));
+        slow.stored(false);
+        slow.received();
+        assert!(counts_as_caught_up_at(0));
+    }
+}
