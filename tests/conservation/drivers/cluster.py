@@ -1,6 +1,8 @@
 """One or three nodes in the current directory."""
 
 import shutil
+import signal
+import threading
 from pathlib import Path
 
 from harness import BINARY, TIMEOUT, Process, free_address, run
@@ -27,6 +29,8 @@ class Cluster:
         self.key_flags = ["--master-key-file", "master.key"] if is_encrypted else []
         if is_encrypted:
             run([BINARY, "keys", "generate", "master.key"])
+        self.starver: tuple[threading.Thread, threading.Event] | None = None
+        self.starvations = 0
         self.found()
 
     def urls(self) -> list[str]:
@@ -54,6 +58,7 @@ class Cluster:
 
     def heal(self) -> None:
         """Starts the nodes that are down, and waits until all replicas are in sync."""
+        self.end_starvation()
         for node in self.nodes:
             if not node.running:
                 self.start(node)
@@ -85,12 +90,33 @@ class Cluster:
 
     def stop(self, nodes: list[Node], gracefully: bool) -> bool:
         """Returns whether all exited with 0."""
+        self.end_starvation()
         self.check_alive()
         processes = [node.running.process for node in nodes]
         for node, process in zip(nodes, processes, strict=True):
             node.running = None
             (process.terminate if gracefully else process.kill)()
         return not any([process.wait(TIMEOUT) for process in processes])
+
+    def starve(self, node: Node) -> None:
+        """Lets a node run only a fifth of the time, until the cluster is healed or stopped."""
+        process, ended = node.running.process, threading.Event()
+
+        def throttle() -> None:
+            while not ended.wait(0.05):
+                process.send_signal(signal.SIGSTOP)
+                ended.wait(0.2)
+                process.send_signal(signal.SIGCONT)
+
+        self.starver = threading.Thread(target=throttle, daemon=True), ended
+        self.starver[0].start()
+        self.starvations += 1
+
+    def end_starvation(self) -> None:
+        if self.starver:
+            (thread, ended), self.starver = self.starver, None
+            ended.set()
+            thread.join()
 
     def erase_disks(self) -> None:
         for node in self.nodes:

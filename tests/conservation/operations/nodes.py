@@ -1,13 +1,14 @@
-"""Restarts, crashes, restores, moves and key rotation."""
+"""Restarts, crashes, slow nodes, restores, moves and key rotation."""
 
 import shutil
 import subprocess
+import time
 from contextlib import suppress
 
 from drivers.waiting import NotYet, eventually, expect
 from harness import BINARY, ENVIRONMENT, TIMEOUT, run
 from model.records import Outcome
-from world import PERCENTS, TOPICS, World, pick
+from world import PERCENTS, TOPICS, Skip, World, pick
 
 from operations.registry import operation
 
@@ -26,6 +27,26 @@ def stop_node(world: World, node: int, gracefully: bool) -> None:
     """The node stays down until a step needs the whole cluster."""
     world.cluster.heal()
     world.cluster.stop([world.cluster.nodes[node]], gracefully)
+
+
+@operation(2, needs={"nodes": 3}, node=NODES)
+def starve_node(world: World, node: int) -> object:
+    """The node is held out for being slow, and stays so until a step needs the whole cluster."""
+    cluster = world.cluster
+    # Each hold lasts twice as long as the one before.
+    if cluster.starvations == 2:
+        raise Skip
+    cluster.heal()
+    starved, witness = cluster.nodes[node], cluster.nodes[node - 1].http
+    cluster.starve(starved)
+    # Nodes measure their delays only while records are written.
+    deadline = time.monotonic() + 20
+    while time.monotonic() < deadline:
+        with suppress(NotYet):
+            witness.once("POST", "/v1/topics/pulse/records", [{"value": 0}])
+            if f"node {starved.name} is slow" in str(witness.once("GET", "/v1/cluster")["findings"]):
+                return None
+    return "the other nodes were as slow, so it was not held out"
 
 
 @operation(4, refusals=["conflict"], needs={"nodes": 3}, topic=TOPICS, partition=PERCENTS)
