@@ -1,36 +1,30 @@
 //! Which compressed batches a consumer can be sent. Kafka's protocol does not say, and some clients need further
 //! libraries for most codecs, so it follows from the name that a client gives in ApiVersions.
 
-use pilgrimage_kafka_wire::Compression;
+use pilgrimage_kafka_wire::Compression::{self, Gzip, Lz4, Snappy, Zstd};
 
 /// The codecs that a client can decompress. Batches with others are sent uncompressed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Codecs {
-    #[default]
-    None,
-    /// The ones whose code librdkafka contains. Builds of it may lack gzip and zstd.
-    SnappyAndLz4,
-    All,
-}
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Codecs(&'static [Compression]);
 
 impl Codecs {
     /// Takes note of a client's software name. Earlier versions of the request have none.
     pub(crate) fn learn(&mut self, software: &str) {
-        *self = match software {
-            "" => *self,
-            "librdkafka" => Self::SnappyAndLz4,
+        const ALL: &[Compression] = &[Gzip, Snappy, Lz4, Zstd];
+        self.0 = match software {
+            "" => self.0,
+            // The other two need native code, which it cannot load without a writable temporary directory.
+            "apache-kafka-java" => &[Gzip, Lz4],
+            // A build may lack the libraries for the other two.
+            "librdkafka" => &[Snappy, Lz4],
             // franz-go calls itself kgo.
-            "apache-kafka-java" | "kgo" | "sarama" => Self::All,
-            _ if software.starts_with("confluent-kafka-") => Self::All,
-            _ => Self::None,
+            "kgo" | "sarama" => ALL,
+            _ if software.starts_with("confluent-kafka-") => ALL,
+            _ => &[],
         };
     }
 
     pub(crate) fn contains(self, codec: Compression) -> bool {
-        match self {
-            Self::None => false,
-            Self::SnappyAndLz4 => matches!(codec, Compression::Snappy | Compression::Lz4),
-            Self::All => true,
-        }
+        self.0.contains(&codec)
     }
 }

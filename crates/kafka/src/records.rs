@@ -5,7 +5,6 @@ use bytes::Bytes;
 use crate::codecs::Codecs;
 use crate::epochs;
 use crate::error::Failure;
-use crate::telemetry::count_converted;
 use pilgrimage_core::record::kafka::{header_to_kafka, to_kafka};
 use pilgrimage_core::record::{Batch, Header, flags};
 use pilgrimage_core::types::{LeaderEpoch, Offset, TimestampType};
@@ -20,8 +19,9 @@ pub(crate) struct Excerpt {
     pub(crate) next: Offset,
     /// The most bytes to write.
     pub(crate) limit: usize,
-    /// What the client takes of the partition in one response.
+    /// What the client takes in one response: of this partition, and in all.
     pub(crate) partition_max_bytes: usize,
+    pub(crate) response_max_bytes: usize,
     /// Whether the first record or compressed batch is written even if it exceeds the limit, so that the consumer makes progress.
     pub(crate) needs_one: bool,
     /// The leader epoch just before `next`; none if clients are not told epochs.
@@ -37,6 +37,8 @@ pub(crate) struct Excerpt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Written {
     pub(crate) records: u64,
+    /// The batches with a Kafka payload that it has decompressed.
+    pub(crate) converted: u64,
     /// Where the consumer continues.
     pub(crate) next: Offset,
 }
@@ -56,10 +58,13 @@ impl Excerpt {
     /// The batch with its producer's compression, if the client can take that. It must not get records before `from`,
     /// which may have been deleted.
     fn as_it_came(&self, batch: &Batch) -> Option<wire::Batch> {
+        // librdkafka inflates zstd in growing steps, and gives up beyond the size of its largest response.
+        let inflates = 4 * batch.header.unpacked_len as usize <= self.response_max_bytes;
         to_kafka(batch).filter(|sent| {
             self.codecs.contains(sent.compression)
                 && self.from <= batch.header.base_offset
-                && sent.encoded_len() <= self.partition_max_bytes
+                && sent.encoded_len() <= self.partition_max_bytes.min(self.response_max_bytes)
+                && (inflates || sent.compression != wire::Compression::Zstd)
         })
     }
 
@@ -83,6 +88,7 @@ impl Excerpt {
         writer.continue_with(shown(self.last_epoch), wire::TimestampType::CreateTime);
         let mut written = Written {
             records: 0,
+            converted: 0,
             next: self.from,
         };
         while !self.batches.is_empty() {
@@ -99,9 +105,7 @@ impl Excerpt {
                 written.next = batch.header.end_offset();
                 continue;
             }
-            if batch.header.has_kafka_payload() {
-                count_converted("fetch");
-            }
+            written.converted += u64::from(batch.header.has_kafka_payload());
             writer.continue_with(shown(epoch), self.timestamp_type_of(&batch.header));
             let unpacked = batch.unpack().map_err(unreadable)?;
             for record in unpacked.records().skip_to(self.from) {
@@ -185,7 +189,8 @@ mod tests {
             last_epoch: None,
             last_producer: None,
             partition_max_bytes: 1 << 20,
-            codecs: Codecs::All,
+            response_max_bytes: 1 << 20,
+            codecs: Codecs::default(),
             timestamp_type: TimestampType::Create,
         }
     }

@@ -32,9 +32,11 @@ pub(crate) struct Telemetry {
     warnings_paid_until: AtomicU64,
 }
 
-/// Counts a compressed batch that a request of this kind could not leave as it came.
-pub(crate) fn count_converted(on: &'static str) {
-    counter!(KAFKA_CONVERTED_BATCHES, "on" => on).increment(1);
+/// Counts compressed batches that a request of this kind could not leave as they came.
+pub(crate) fn count_converted(on: &'static str, batches: u64) {
+    if batches != 0 {
+        counter!(KAFKA_CONVERTED_BATCHES, "on" => on).increment(batches);
+    }
 }
 
 /// Counts as an open connection until it is dropped.

@@ -46,6 +46,9 @@ impl Budgets {
                     .reads()
                     .map(|bytes| Budget::within(plan, bytes, Exhausted::Responses)),
                 largest_batch: Arc::new(FIRST_GUESS_BYTES.into()),
+                conversions: plan.limit().map(|_| {
+                    Arc::new(Semaphore::new(plan.concurrency(2 * limits::BATCH_BYTES, 4)))
+                }),
             },
             responses: Budget::within(plan, plan.responses(), Exhausted::Responses),
         }
@@ -227,6 +230,7 @@ pub(crate) const READ_COPIES: usize = 3;
 pub struct ReadBudget {
     budget: Option<Budget>,
     largest_batch: Arc<AtomicUsize>,
+    conversions: Option<Arc<Semaphore>>,
 }
 
 impl ReadBudget {
@@ -250,6 +254,11 @@ impl ReadBudget {
                 .largest_batch
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
         }
+    }
+
+    /// Waits for a turn to decompress what was read. A few bytes of it may need many times the read's share.
+    pub async fn conversion(&self) -> Option<OwnedSemaphorePermit> {
+        self.conversions.clone()?.acquire_owned().await.ok()
     }
 
     /// Whether so little is left that slow clients should give up their shares.

@@ -2,18 +2,25 @@
 
 use bytes::Bytes;
 
+use crate::AdmittedApp;
 use crate::error::ApiError;
 use pilgrimage_core::record::{BatchError, kafka, split_batches};
 use pilgrimage_core::types::Code;
 
-/// Converts the batches that have a Kafka payload. They stay compressed, so their size hardly changes.
-pub(crate) async fn native(batches: Bytes) -> Result<Bytes, ApiError> {
+/// Converts the batches that have a Kafka payload. They stay compressed, so their size hardly changes, but the caller's
+/// quota pays for all that was decompressed.
+pub(crate) async fn native(app: &AdmittedApp, batches: Bytes) -> Result<Bytes, ApiError> {
     if !kafka::has_payloads(&batches) {
         return Ok(batches);
     }
+    let (turn, user) = (app.budgets.reads.conversion().await, app.user.clone());
     let convert = move || {
-        let mut converted = Vec::with_capacity(batches.len());
+        let (_turn, mut converted) = (turn, Vec::with_capacity(batches.len()));
         for batch in split_batches(batches)? {
+            let header = &batch.header;
+            if let Some(user) = user.as_ref().filter(|_| header.has_kafka_payload()) {
+                user.count_bytes(header.unpacked_len.saturating_sub(header.batch_len).into());
+            }
             converted.extend_from_slice(batch.without_kafka_payload()?.bytes());
         }
         Ok::<_, BatchError>(Bytes::from(converted))

@@ -223,7 +223,7 @@ pub(crate) async fn poll(
     caller.require_reads(assigned).await.map_err(unknown)?;
     if as_batches {
         for piece in &mut pieces {
-            *piece = native(std::mem::take(piece)).await.map_err(unknown)?;
+            *piece = native(&app, std::mem::take(piece)).await.map_err(unknown)?;
         }
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         headers.insert(header::CONTENT_LENGTH, bytes.into());

@@ -259,9 +259,12 @@ pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, Api
 
 /// Bytes of batches that are read and sent on at once.
 const CHUNK: usize = 1024 * 1024;
+/// Bytes of Kafka payloads that are decompressed for one chunk.
+const CONVERTED_CHUNK: usize = 8 * CHUNK;
 
 /// Batches on their way from the log to a client.
 struct Batches {
+    app: AdmittedApp,
     source: Source,
     at: FetchPosition,
     high_watermark: Offset,
@@ -315,11 +318,14 @@ impl Batches {
             fetched => fetched?,
         };
         let mut batches = fetched.batches;
-        let mut kept = 0;
+        let (mut kept, mut converted) = (0, 0);
         while let Ok(header) = Header::parse(&batches[kept..]) {
-            if self.records_left == 0 {
+            let unpacked = header.unpacked_len as usize * usize::from(header.has_kafka_payload());
+            let fits = converted + unpacked <= self.bytes_left.min(CONVERTED_CHUNK);
+            if self.records_left == 0 || (kept != 0 && !fits) {
                 break;
             }
+            converted += unpacked;
             let records = match self.at.offset <= header.base_offset {
                 true => u64::from(header.record_count),
                 false => {
@@ -340,11 +346,11 @@ impl Batches {
         }
         batches.truncate(kept);
         self.high_watermark = fetched.high_watermark;
-        self.bytes_left = self.bytes_left.saturating_sub(kept);
+        self.bytes_left = self.bytes_left.saturating_sub(kept.max(converted));
         if batches.is_empty() {
             return Ok(batches);
         }
-        self.desk.hand_out(room, native(batches).await?)
+        self.desk.hand_out(room, native(&self.app, batches).await?)
     }
 
     async fn wait(&mut self, until: Option<Instant>) -> bool {
@@ -396,6 +402,7 @@ pub(crate) async fn batches(
         .cursor(&app.features, &topic, partition)
         .await?;
     let mut batches = Batches {
+        app: app.clone(),
         source: cursor.source,
         at: cursor.at,
         high_watermark: cursor.high_watermark,

@@ -291,9 +291,7 @@ impl Intake<'_> {
             Some(Ok(records)) => build(partition, &sent, &records, &origin, rules)?,
             _ => build_blocking(partition, sent, origin, rules).await?,
         };
-        if !batch.header.has_kafka_payload() {
-            count_converted("produce");
-        }
+        count_converted("produce", (!batch.header.has_kafka_payload()).into());
         let growth = batch.bytes().len().saturating_sub(sent_len);
         if let Some(user) = self.call.user() {
             user.count_written((batch.header.unpacked_len as usize).saturating_sub(sent_len));

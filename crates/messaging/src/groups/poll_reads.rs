@@ -12,7 +12,7 @@ use super::offsets::Place;
 use super::poll::{AT_ONCE, Cursor, Poll};
 use super::poll_response::{Polled, Portion, Skipped};
 use crate::{FetchError, Fetched};
-use pilgrimage_core::record::{Batch, count_records, without_redriven};
+use pilgrimage_core::record::{Batch, count_records, kafka, without_redriven};
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 impl Groups {
@@ -174,7 +174,7 @@ impl Groups {
                 }
                 let (mut batches, mut next) = (fetched.batches, fetched.next.offset);
                 let mut takes = batches.len();
-                if poll.unpacks {
+                if poll.unpacks || kafka::has_payloads(&batches) {
                     let (end, fitting, unpacked) = first_of(&batches, bytes);
                     if (1..batches.len()).contains(&fitting) {
                         (next, takes) = (end, bytes);

@@ -14,7 +14,8 @@ use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages
 use crate::support::kafka_transactional::Transactional;
 use crate::support::{shell, wait_for};
 
-const JAVA: &str = "apache-kafka-java";
+/// A client that has every codec.
+const SARAMA: &str = "sarama";
 const PER_BATCH: usize = 10;
 
 async fn client(server: &Server, software: &str) -> Connection {
@@ -98,7 +99,7 @@ async fn readings(server: &Server, topic: &str, reader: &str) -> Vec<String> {
         records(binary(http.request(Method::GET, &read)).await),
         records(binary(polling.json(&poll)).await),
     ];
-    for software in [JAVA, "kafkajs"] {
+    for software in [SARAMA, "kafkajs"] {
         let fetched = client(server, software).await.fetch(topic, 0).await;
         all.push(format!("{:?}", messages(&fetched)));
     }
@@ -129,7 +130,7 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
     let key = dir.path().join("master.key");
     let encrypted = Server::start_in(dir, &["--master-key-file", key.to_str().unwrap()]).await;
     for server in [Server::start().await, encrypted] {
-        let (http, mut kafka) = (&server.http, client(&server, JAVA).await);
+        let (http, mut kafka) = (&server.http, client(&server, SARAMA).await);
         let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"object"}"#});
         http.post("/subjects/s/versions", schema).await.success();
         for (topic, compresses) in [("squeezed", true), ("plainly", false)] {
@@ -163,15 +164,16 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
 
 #[tokio::test]
 async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
-    use Compression::{Lz4, None, Snappy};
+    use Compression::{Gzip, Lz4, None, Snappy};
     let server = Server::start().await;
     server.http.topic("t", &[]).await;
-    let mut java = client(&server, JAVA).await;
-    fill(&mut java, "t", true).await;
-    let all = messages(&java.fetch("t", 0).await);
+    let mut kafka = client(&server, SARAMA).await;
+    fill(&mut kafka, "t", true).await;
+    let all = messages(&kafka.fetch("t", 0).await);
     for (software, expected) in [
         ("confluent-kafka-python", &CODECS[..]),
         ("librdkafka", &[None, Snappy, Lz4, None]),
+        ("apache-kafka-java", &[Gzip, None, Lz4, None]),
         ("kafka-python", &[None]),
         ("", &[None]),
     ] {
@@ -183,23 +185,24 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
         );
     }
     let converted = r#"pilgrimage_kafka_converted_batches_total{on="fetch"}"#;
-    assert_eq!(server.metric(converted).await, 10);
+    assert_eq!(server.metric(converted).await, 12);
 
     assert_eq!(
-        codecs(&fetched(java.call_in(10, &fetch("t", 0, 0)).await)),
+        codecs(&fetched(kafka.call_in(10, &fetch("t", 0, 0)).await)),
         [None]
     );
-    java.call(&edit("t", &[("compression.type", 0, Some("uncompressed"))]))
+    kafka
+        .call(&edit("t", &[("compression.type", 0, Some("uncompressed"))]))
         .await;
-    assert_eq!(codecs(&java.fetch("t", 0).await), [None]);
+    assert_eq!(codecs(&kafka.fetch("t", 0).await), [None]);
 }
 
 #[tokio::test]
-async fn a_fetch_returns_no_deleted_record_and_keeps_to_its_limit() {
+async fn reads_keep_to_their_limits_and_return_no_deleted_record() {
     use Compression::{Lz4, None, Snappy, Zstd};
     let server = Server::start().await;
     server.http.topic("t", &[]).await;
-    let mut kafka = client(&server, JAVA).await;
+    let mut kafka = client(&server, SARAMA).await;
     fill(&mut kafka, "t", true).await;
     let all = messages(&kafka.fetch("t", 0).await);
     for partition_max_bytes in [1, 300, 600, 2_000] {
@@ -214,6 +217,21 @@ async fn a_fetch_returns_no_deleted_record_and_keeps_to_its_limit() {
         }
         assert_eq!(read, all);
     }
+
+    // librdkafka takes no larger response than it has asked for, and inflates zstd to no more.
+    for (offset, max_bytes) in [(0, 100), (30, 4_000)] {
+        let mut request = fetch("t", offset, 0);
+        request.max_bytes = max_bytes;
+        assert_eq!(codecs(&fetched(kafka.call(&request).await)), [None]);
+    }
+    let read = "/v1/topics/t/partitions/0/records?from=0&max_bytes=2000";
+    assert_eq!(
+        binary(server.http.request(Method::GET, read)).await.len(),
+        1
+    );
+    let poll = json!({"topics": ["t"], "max_bytes": 2_000, "wait": "20s"});
+    let polling = server.http.request(Method::POST, "/v1/groups/g/poll");
+    assert_eq!(binary(polling.json(&poll)).await.len(), 1);
 
     server
         .http
@@ -230,7 +248,7 @@ async fn a_fetch_returns_no_deleted_record_and_keeps_to_its_limit() {
 #[tokio::test]
 async fn append_times_replace_the_times_in_a_compressed_batch() {
     let server = Server::start().await;
-    let mut kafka = client(&server, JAVA).await;
+    let mut kafka = client(&server, SARAMA).await;
     kafka
         .call(&create(
             "t",
@@ -263,12 +281,12 @@ async fn compressed_batches_of_transactions_are_hidden_until_their_commit_and_de
     assert_eq!(producer.end(false).await, 0);
     producer.write("t", "k", &committed).await;
     assert_eq!(producer.produce_at("t", 1, "k", &[&committed]).await, 0);
-    let mut kafka = client(&server, JAVA).await;
+    let mut kafka = client(&server, SARAMA).await;
     assert_eq!(codecs(&kafka.fetch("t", 0).await), []);
     assert_eq!(producer.end(true).await, 0);
 
     let fetched = wait_for("the commit", || async {
-        let fetched = client(&server, JAVA).await.fetch("t", 0).await;
+        let fetched = client(&server, SARAMA).await.fetch("t", 0).await;
         (fetched.last_stable_offset == 4).then_some(fetched)
     })
     .await;

@@ -22,6 +22,7 @@ use crate::error::Failure;
 use crate::frames::Closed;
 use crate::limits::{FETCH_BYTES, FETCH_WAIT, SHORTAGE_TIMEOUT};
 use crate::records::{Excerpt, Written};
+use crate::telemetry::count_converted;
 use pilgrimage_broker::LedPartition;
 use pilgrimage_broker::budget::{
     BRIEF_TIMEOUT, Budget, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
@@ -60,6 +61,8 @@ struct Cursor {
     has_epochs: bool,
     takes_empty_batch: bool,
     codecs: Codecs,
+    /// The limit that the client has given for the whole response.
+    response_max_bytes: usize,
     /// The end of the log for this client at the last read.
     end: Offset,
     /// Its batches were read ahead, and stand for the next read.
@@ -104,7 +107,9 @@ pub(super) async fn fetch(
             let partition = call.led(&topic, at.partition).await;
             parts.push((
                 at.partition,
-                partition.and_then(|it| Cursor::new(&call, it, &at, kept.codecs)),
+                partition.and_then(|it| {
+                    Cursor::new(&call, it, &at, kept.codecs, size(request.max_bytes))
+                }),
             ));
         }
         let first = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok());
@@ -243,6 +248,7 @@ impl Cursor {
         partition: LedPartition,
         at: &FetchRequestPartition,
         codecs: Codecs,
+        response_max_bytes: usize,
     ) -> Result<Self, Failure> {
         let negative = |_| Failure::new(ErrorCode::OFFSET_OUT_OF_RANGE, "the offset is negative");
         epochs::check(&partition, at.current_leader_epoch)?;
@@ -251,6 +257,7 @@ impl Cursor {
             has_epochs: call.is_extended(),
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
             codecs,
+            response_max_bytes,
             end: partition.known_end(),
             partition,
             next: Offset(at.fetch_offset.try_into().map_err(negative)?),
@@ -306,9 +313,10 @@ impl Cursor {
             codecs: if takes_compressed {
                 self.codecs
             } else {
-                Codecs::None
+                Codecs::default()
             },
             partition_max_bytes: self.max_bytes,
+            response_max_bytes: self.response_max_bytes,
             batches: fetched.batches,
             from,
             next,
@@ -322,7 +330,8 @@ impl Cursor {
             timestamp_type: self.partition.topic().entry().settings.timestamp_type,
         };
         let before = self.batches.len();
-        let written = self.write(excerpt).await?;
+        let written = self.write(excerpt, total.reads).await?;
+        count_converted("fetch", written.converted);
         (self.next, self.records) = (written.next, self.records + written.records);
         total.bytes += self.batches.len() - before;
         total.is_due |= written.next < fetched.high_watermark;
@@ -330,12 +339,19 @@ impl Cursor {
         Ok(())
     }
 
-    async fn write(&mut self, excerpt: Excerpt) -> Result<Written, Failure> {
+    async fn write(&mut self, excerpt: Excerpt, reads: &ReadBudget) -> Result<Written, Failure> {
         if excerpt.work() <= INLINE_FETCH_BYTES {
             return excerpt.write(&mut self.batches);
         }
         let mut batches = std::mem::take(&mut self.batches);
-        let write = tokio::task::spawn_blocking(move || (excerpt.write(&mut batches), batches));
+        let turn = match kafka::has_payloads(&excerpt.batches) {
+            true => reads.conversion().await,
+            false => None,
+        };
+        let write = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            (excerpt.write(&mut batches), batches)
+        });
         let failed = |error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error);
         let (written, batches) = write.await.map_err(failed)?;
         self.batches = batches;

@@ -48,6 +48,7 @@ struct Position {
     max_bytes: usize,
     has_epochs: bool,
     takes_empty_batch: bool,
+    response_max_bytes: usize,
 }
 
 impl Position {
@@ -60,6 +61,7 @@ impl Position {
             max_bytes: cursor.max_bytes,
             has_epochs: cursor.has_epochs,
             takes_empty_batch: cursor.takes_empty_batch,
+            response_max_bytes: cursor.response_max_bytes,
         }
     }
 }
