@@ -14,8 +14,9 @@ use axum::response::IntoResponse;
 use axum::routing::Route;
 use futures_util::FutureExt;
 use metrics::{Counter, Histogram};
+use tower::util::MapResponseLayer;
 use tower::{Layer, Service};
-use tower_http::compression::{CompressionLayer, Predicate};
+use tower_http::compression::{CompressionBody, CompressionLayer, CompressionLevel, Predicate};
 use utoipa::openapi::path::{self, ParameterIn};
 use utoipa::openapi::{OpenApi, PathItem, RefOr};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
@@ -132,6 +133,19 @@ impl ApiRouter {
         self.on(access, (schemas, paths, handler.layer(compress)))
     }
 
+    /// As [`on_list`](Self::on_list), for a handler that delivers records to consumers, who wait for each response.
+    pub(super) fn on_delivery(self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
+        let (schemas, paths, handler) = route;
+        // The fastest level of both gzip and zstd.
+        let compress = CompressionLayer::new().quality(CompressionLevel::Precise(1));
+        let layers = (
+            MapResponseLayer::new(restore_status),
+            compress.compress_when(IsLargeJson),
+            MapResponseLayer::new(save_status),
+        );
+        self.on(access, (schemas, paths, handler.layer(layers)))
+    }
+
     /// The router and its document. What no route takes goes to `fallback`.
     pub(super) fn finish(self) -> (axum::Router<Arc<App>>, OpenApi) {
         let (router, mut document) = self.routes.split_for_parts();
@@ -224,6 +238,23 @@ impl Predicate for IsLargeJson {
                 .exact()
                 .is_none_or(|bytes| 1024 < bytes)
     }
+}
+
+fn save_status(mut response: Response<Body>) -> Response<Body> {
+    let status = response.status();
+    response.extensions_mut().insert(status);
+    response
+}
+
+/// Undoes the 406 that the compression layer gives a client that accepts none of our encodings. By then the request
+/// has committed offsets or locked messages, so the client gets the uncompressed response.
+fn restore_status(
+    mut response: Response<CompressionBody<Body>>,
+) -> Response<CompressionBody<Body>> {
+    if let Some(status) = response.extensions_mut().remove::<StatusCode>() {
+        *response.status_mut() = status;
+    }
+    response
 }
 
 async fn method_not_allowed() -> ApiError {

@@ -91,7 +91,7 @@ impl Broker {
     ) -> Result<Vec<(Partition, Appended)>, ProduceError> {
         self.features
             .writer
-            .produce_batches(topic, partition, batches, how)
+            .produce_batches(topic, partition, batches, how, false)
             .await
     }
 
@@ -167,7 +167,7 @@ impl Broker {
     pub async fn transact(&self, request: &TransactionRequest) -> Result<Transacted, GroupError> {
         self.features
             .transactions
-            .transact_with(request, false, None)
+            .transact_with(request, false, None, false)
             .await
     }
 
@@ -181,7 +181,7 @@ impl Broker {
     ) -> Result<Transacted, GroupError> {
         self.features
             .transactions
-            .transact_with(request, true, None)
+            .transact_with(request, true, None, false)
             .await
     }
 

@@ -51,6 +51,11 @@ impl Encoding {
     }
 }
 
+/// Whether the client compressed the request's body. Its records are then stored compressed.
+pub(crate) fn is_compressed(headers: &HeaderMap) -> bool {
+    matches!(Encoding::of(headers), Ok(Encoding::Gzip | Encoding::Zstd))
+}
+
 enum Codec {
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
     Zstd {

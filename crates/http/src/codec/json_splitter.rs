@@ -1,7 +1,7 @@
 //! Splits a JSON list into records while it arrives: see [`RecordList`].
 
 use axum::body::Body;
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::body::{Progress, announced_length, too_large};
@@ -55,10 +55,9 @@ impl Form {
     }
 }
 
-/// Whether a body may turn out longer than a node holds for others.
+/// Whether an uncompressed body may turn out longer than a node holds for others.
 pub(crate) fn may_be_long(headers: &HeaderMap) -> bool {
-    headers.contains_key(header::CONTENT_ENCODING)
-        || announced_length(headers).is_none_or(|length| (HELD as u64) < length)
+    announced_length(headers).is_none_or(|length| (HELD as u64) < length)
 }
 
 /// Adds the records of a body to the list, in `partition` those that name none. Gives where they stand among all

@@ -15,6 +15,7 @@ use super::actions::QueueActions;
 use super::groups::{place, who};
 use crate::auth::caller::Caller;
 use crate::codec::body::read_admitted;
+use crate::codec::content_encoding::is_compressed;
 use crate::codec::json_in::{Listed, record_of_line, too_many};
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse};
@@ -152,9 +153,10 @@ pub(crate) async fn transact(
     app.count_written(|| asked.records.iter().map(|(.., it)| it.size()).sum());
     let mut durability = Ack::Fsync;
     let trace = trace(&parts.headers);
+    let compress = is_compressed(&parts.headers);
     let done = app
         .transactions
-        .transact_with(&asked, params.encode, trace.as_ref());
+        .transact_with(&asked, params.encode, trace.as_ref(), compress);
     let done = done.await.map_err(|error| refusal(error, &asked.records))?;
     for (topic, placed) in done.places {
         // The weakest of the topics is what holds for all of it.

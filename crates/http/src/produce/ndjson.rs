@@ -24,6 +24,7 @@ use super::records::{ProduceParams, address};
 use crate::AdmittedApp;
 use crate::codec::accept::prefers_to_json;
 use crate::codec::body::{Progress, flowing};
+use crate::codec::content_encoding::is_compressed;
 use crate::codec::json_in::{record_of_line, value_of_line};
 use crate::codec::pieces::Pieces;
 use crate::error::ApiError;
@@ -165,6 +166,7 @@ struct Intake {
     params: ProduceParams,
     common: CommonHeaders,
     trace: Option<TraceContext>,
+    compress: bool,
     is_compacted: bool,
     /// The idempotency key.
     key: Option<String>,
@@ -366,7 +368,8 @@ impl Intake {
             // No later line may be appended.
             self.at_once = 1;
         }
-        let checked = checked.map(|checked| checked.traced(self.trace.clone()));
+        let checked =
+            checked.map(|checked| checked.traced(self.trace.clone()).compressed(self.compress));
         let first_line = lines.first().copied().unwrap_or_default();
         let how = Produce {
             acks: self.params.acks.acks(),
@@ -465,6 +468,7 @@ pub(crate) async fn produce(
     let mut intake = Intake {
         common: CommonHeaders::without_event(headers)?,
         trace: trace(headers),
+        compress: is_compressed(headers),
         is_compacted: app.enforcement.is_compacted(&topic).await?,
         app,
         topic,

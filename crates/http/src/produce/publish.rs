@@ -16,6 +16,7 @@ use super::headers::{CommonHeaders, TraceHeaders, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::AdmittedApp;
 use crate::codec::body::read_admitted;
+use crate::codec::content_encoding::is_compressed;
 use crate::codec::text::as_utf8;
 use crate::codec::{cloudevents, query};
 use crate::conn::middleware::protect;
@@ -87,7 +88,9 @@ pub(crate) async fn append(
         .enforcement
         .check_records(topic, records, encode)
         .await?;
-    let checked = checked.traced(trace(headers));
+    let checked = checked
+        .traced(trace(headers))
+        .compressed(is_compressed(headers));
     let produced = app.writer.produce_checked(topic, checked, how, None);
     Ok(produced.await?)
 }

@@ -19,6 +19,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::scope;
 use crate::codec::body::read_admitted;
 use crate::codec::cloudevents;
+use crate::codec::content_encoding::is_compressed;
 use crate::codec::json_splitter::{Form, may_be_long, read_into};
 use crate::codec::text::as_utf8;
 use crate::error::ApiError;
@@ -213,7 +214,9 @@ async fn produce_list(
         Form::Records => CommonHeaders::without_event(headers)?,
         Form::Events => CommonHeaders::of(headers, false)?,
     };
+    // A streamed list cannot tell its leaders to compress, so the batches of a compressed one are built here.
     if may_be_long(headers)
+        && !is_compressed(headers)
         && common.is_empty()
         && trace(headers).is_none()
         && !params.encode
@@ -370,7 +373,13 @@ async fn produce_batches(
     let counts: Vec<usize> = batches.iter().map(count).collect();
     let appended = app
         .writer
-        .produce_batches(topic, partition, batches, &params.how(once))
+        .produce_batches(
+            topic,
+            partition,
+            batches,
+            &params.how(once),
+            is_compressed(headers),
+        )
         .await
         .map_err(|error| batch_refusal(error, &counts))?;
     let durability = proof(app, topic, params.acks)?;

@@ -39,6 +39,7 @@ pub struct Checked {
     /// The topic did not exist at the check. Another request may create it as a compacted topic.
     pub(crate) was_missing: bool,
     pub(crate) trace: Option<TraceContext>,
+    pub(crate) compress: bool,
 }
 
 impl Checked {
@@ -46,6 +47,12 @@ impl Checked {
     #[must_use]
     pub fn traced(self, trace: Option<TraceContext>) -> Self {
         Self { trace, ..self }
+    }
+
+    /// With `compress`, stores the records compressed even if their topic does not ask for it.
+    #[must_use]
+    pub fn compressed(self, compress: bool) -> Self {
+        Self { compress, ..self }
     }
 
     /// Records that need no check.
@@ -56,6 +63,7 @@ impl Checked {
             refusal: None,
             was_missing: false,
             trace: None,
+            compress: false,
         }
     }
 }
@@ -255,6 +263,7 @@ fn assemble(mut records: Vec<Addressed>, keys: Keys, values: Encoded, encode: bo
         refusal,
         was_missing: false,
         trace: None,
+        compress: false,
     }
 }
 

@@ -110,12 +110,14 @@ impl Transactions {
         })
     }
 
-    /// As `Broker::transact`, and stores the records with their request's trace context.
+    /// As `Broker::transact`, and stores the records with their request's trace context. With
+    /// `compress` they are stored compressed, even in topics that do not ask for it.
     pub async fn transact_with(
         &self,
         request: &TransactionRequest,
         encode: bool,
         trace: Option<&TraceContext>,
+        compress: bool,
     ) -> Result<Transacted, GroupError> {
         self.writer.check_space().map_err(GroupError::Produce)?;
         if let Some(key) = request.key.clone() {
@@ -236,7 +238,7 @@ impl Transactions {
         if let (None, Some(refusal)) = (&judged, refusal) {
             return Err(GroupError::Produce(refusal));
         }
-        let attempt = |id, trace| self.draft(id, &topics, (&once, trace), now, decides);
+        let attempt = |id, trace| self.draft(id, &topics, (&once, trace, compress), now, decides);
         let draft = |id| async move {
             match attempt(id, trace).await {
                 Err(GroupError::TransactionTooLarge) if trace.is_some() => attempt(id, None).await,
@@ -319,7 +321,7 @@ impl Transactions {
         &self,
         id: u128,
         topics: &BTreeMap<&TopicName, OfTopic>,
-        (once, trace): (&Once, Option<&TraceContext>),
+        (once, trace, compress): (&Once, Option<&TraceContext>, bool),
         now: Timestamp,
         decides: Partition,
     ) -> Result<Decided, GroupError> {
@@ -335,7 +337,7 @@ impl Transactions {
                 return Err(refusal.in_request(indexes).into());
             }
             let mut marking = once.marking(records, now, Spread::of(&topic));
-            marking.trace = trace.cloned();
+            (marking.trace, marking.compress) = (trace.cloned(), compress);
             if let Some(key) = &mut marking.extension.key {
                 key.hash = id.to_le_bytes();
             }

@@ -35,7 +35,7 @@ impl Transactions {
         self.draft(
             id,
             &topics,
-            (&Once::Key(key), None),
+            (&Once::Key(key), None, false),
             self.node.now(),
             decides,
         )

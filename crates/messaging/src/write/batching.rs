@@ -127,7 +127,10 @@ fn build(
     pending: Vec<Pending>,
     marking: &Marking,
 ) -> Result<Vec<Built>, ProduceError> {
-    let codec = codec_of(topic);
+    let codec = match marking.compress {
+        true => Codec::Zstd,
+        false => codec_of(topic),
+    };
     let mut built = Vec::with_capacity(pending.len());
     for group in pending {
         let partition = topic.check_partition(Partition(group.partition))?;

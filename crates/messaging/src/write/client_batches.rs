@@ -16,13 +16,15 @@ use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_node::partition::{AppendRequest, Appended};
 
 impl Writer {
-    /// Appends batches as they are, all to one partition and together or not at all.
+    /// Appends batches as they are, all to one partition and together or not at all. With `compress`, those that are
+    /// not compressed yet are stored compressed, as in a topic that asks for it.
     pub async fn produce_batches(
         &self,
         topic: &TopicName,
         partition: Option<Partition>,
         batches: Vec<Batch>,
         how: &Produce,
+        compress: bool,
     ) -> Result<Vec<(Partition, Appended)>, ProduceError> {
         self.check_space_anywhere()?;
         let name = topic;
@@ -99,11 +101,11 @@ impl Writer {
         let now = self.node.now();
         // Checking sums and parses every byte: large bodies leave the async threads alone.
         let batches = if bytes.max(unpacked) < INLINE_CHECK {
-            prepared(batches, settings, key, now)?
+            prepared(batches, settings, key, now, compress)?
         } else {
             let settings = settings.clone();
-            match tokio::task::spawn_blocking(move || prepared(batches, &settings, key, now)).await
-            {
+            let prepare = move || prepared(batches, &settings, key, now, compress);
+            match tokio::task::spawn_blocking(prepare).await {
                 Ok(batches) => batches?,
                 Err(_) => return Err(TopicError::Closing.into()),
             }
@@ -165,8 +167,9 @@ fn prepared(
     settings: &TopicSettings,
     key: Option<Key>,
     now: Timestamp,
+    compress: bool,
 ) -> Result<Vec<BytesMut>, ProduceError> {
-    let compress = settings.compression == Compression::Zstd;
+    let compress = compress || settings.compression == Compression::Zstd;
     let mut out = Vec::with_capacity(batches.len());
     for (index, batch) in batches.into_iter().enumerate() {
         // An embedded program may write what it has fetched. Only the Kafka listener vouches for such a payload.

@@ -60,6 +60,8 @@ pub(crate) struct Marking {
     pub(super) max_record_bytes: Option<u32>,
     /// Added to the records as they are encoded, so that it is no part of their fingerprint (PROTOCOL P7).
     pub(crate) trace: Option<TraceContext>,
+    /// The request was compressed, so its batches are too. Fingerprints cover the records, and do not depend on this.
+    pub(crate) compress: bool,
 }
 
 impl Once {
@@ -156,6 +158,7 @@ impl Once {
             partitions: spread.partitions,
             max_record_bytes: None,
             trace: None,
+            compress: false,
         };
         match self {
             Self::No => {}

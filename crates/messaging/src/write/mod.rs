@@ -141,6 +141,7 @@ impl Writer {
             refusal,
             was_missing,
             trace,
+            compress,
         } = checked;
         let retry = RetryCheck::new(refusal, how.once != Once::No, acks)?;
         how.once.check()?;
@@ -185,6 +186,7 @@ impl Writer {
         let spread = self.spread_of(&topic, &records, &how.once, now, mark);
         let mut marking = mark(spread.await?);
         (marking.max_record_bytes, marking.trace) = (max_record_bytes, trace);
+        marking.compress = compress;
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;
         let mut built = batching::batches(&topic, &records, now, &marking)?;
