@@ -45,6 +45,11 @@ impl Endpoint {
     pub(crate) fn client(&self, options: ClientOptions) -> Result<Client, Failure> {
         Ok(Client::secured(&self.url, options, self.security.clone())?)
     }
+
+    /// The same for benchmarks, whose figures must not depend on how well their generated records compress.
+    pub(crate) fn uncompressed_client(&self, options: ClientOptions) -> Result<Client, Failure> {
+        Ok(self.client(options)?.with_compression(false))
+    }
 }
 
 /// The URLs of a list, validated and in the client's normal form.

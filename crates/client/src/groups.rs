@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::Method;
-use reqwest::header::ACCEPT;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, PolledBatches};
@@ -178,8 +178,10 @@ impl Client {
         key: impl Into<String>,
         request: &TransactionRequest,
     ) -> Result<Transacted, ClientError> {
+        let body = Bytes::from(serde_json::to_vec(request)?);
         self.request(Method::POST, "/v1/transactions")
-            .with(|call| self.coding.on_write(call).json(request))
+            .with(|call| self.with_records(self.coding.on_write(call), body))
+            .with(|call| call.header(CONTENT_TYPE, "application/json"))
             .under(Some(key.into()))
             .json()
             .await

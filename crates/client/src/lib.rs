@@ -24,6 +24,9 @@
 //! **Security.** [`Client::secured`] takes credentials, a CA and a client certificate. Credentials go with every
 //! request, to the given URLs only: the client follows no redirects. A 401 or 403 is not retried.
 //!
+//! **Compression.** Large writes and JSON responses are compressed unless the nodes are on this machine: see
+//! [`Client::with_compression`].
+//!
 //! **Bounds.** Every request has a deadline except those that stream: an upload of lines may take as
 //! long as its source, a follower may wait for ever. Answers, lines and batches beyond the
 //! protocol's bounds are errors, not memory.
@@ -40,6 +43,7 @@ mod batch_body;
 mod brokers;
 mod cluster;
 mod compaction;
+mod compression;
 mod encryption;
 mod error;
 mod exports;
@@ -68,7 +72,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, HeaderValue};
+use reqwest::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 
@@ -154,6 +158,7 @@ pub struct Client {
     options: Arc<ClientOptions>,
     authorization: Option<HeaderValue>,
     exact_values: bool,
+    compresses: bool,
     coding: topic_schemas::Coding,
 }
 
@@ -210,11 +215,12 @@ impl Client {
             // hear nothing for hours.
             .tcp_keepalive(Duration::from_secs(20))
             .redirect(reqwest::redirect::Policy::none());
-        // A proxy would reach its own machine instead, and see the credentials.
-        if nodes.urls().iter().all(|url| {
+        let is_local = nodes.urls().iter().all(|url| {
             url.parse()
                 .is_ok_and(|url| pilgrimage_tls::is_loopback(&url))
-        }) {
+        });
+        // A proxy would reach its own machine instead, and see the credentials.
+        if is_local {
             http = http.no_proxy();
         }
         if options.http2 {
@@ -244,6 +250,7 @@ impl Client {
             options: Arc::new(options),
             authorization: security.credentials.as_ref().map(security::authorization),
             exact_values: false,
+            compresses: !is_local,
             coding: topic_schemas::Coding::default(),
         })
     }
@@ -386,6 +393,9 @@ impl Call<'_> {
     /// Status and whole body of an answer that is not an error.
     async fn answer(mut self) -> Result<(u16, Bytes), ClientError> {
         let (what, timeout, client) = (self.what.clone(), self.timeout, self.client);
+        if client.compresses {
+            self = self.with(|request| request.header(ACCEPT_ENCODING, compression::ENCODING));
+        }
         loop {
             let again = self.once_more();
             let response = self.send().await?;
@@ -523,7 +533,29 @@ async fn attempt(
     Err((error, retry_after))
 }
 
+/// The whole body, decompressed, if it has at most `max` bytes.
 async fn collect(
+    response: Response,
+    max: usize,
+    what: &str,
+    url: &str,
+    timeout: Option<Duration>,
+) -> Result<Bytes, ClientError> {
+    let status = response.status().as_u16();
+    let encoding = response.headers().get(CONTENT_ENCODING);
+    let is_compressed = encoding.is_some_and(|encoding| encoding == compression::ENCODING);
+    let body = receive(response, max, what, url, timeout).await?;
+    if !is_compressed {
+        return Ok(body);
+    }
+    compression::decompress(&body, max).map_err(|error| ClientError::Unexpected {
+        what: what.to_owned(),
+        status,
+        body: format!("the response cannot be decompressed: {error}"),
+    })
+}
+
+async fn receive(
     mut response: Response,
     max: usize,
     what: &str,

@@ -121,7 +121,8 @@ impl Client {
         let key = options.idempotency.key();
         call.under(key)
             .with(|request| {
-                let mut request = options.apply(self, request).body(publish.value.clone());
+                let request = options.apply(self, request);
+                let mut request = self.with_records(request, publish.value.clone());
                 if let Some(key) = &publish.key {
                     request = request.query(&[("key", key)]);
                 }
@@ -167,10 +168,8 @@ impl Client {
         self.request(Method::POST, &path(topic))
             .under(options.idempotency.key())
             .with(|request| {
-                options
-                    .apply(self, request)
+                self.with_records(options.apply(self, request), body)
                     .header(CONTENT_TYPE, "application/json")
-                    .body(body)
             })
             .json()
             .await
@@ -206,10 +205,8 @@ impl Client {
             .under(key)
             .repeatable(known && options.idempotency != Idempotency::Off)
             .with(|request| {
-                options
-                    .apply(self, request)
+                self.with_records(options.apply(self, request), body)
                     .header(CONTENT_TYPE, BATCHES)
-                    .body(body)
             })
             .json()
             .await

@@ -114,7 +114,7 @@ export class Member {
     const lists = Array.from(output, ([topic, records]) => `${JSON.stringify(topic)}:[${records.join(",")}]`);
     const body = `{"records":{${lists.join(",")}},"group":${JSON.stringify(group)}}`;
     try {
-      await this.transport.send("POST", "/v1/transactions", { body, query: { encode }, headers: { "idempotency-key": randomId() } });
+      await this.transport.send("POST", "/v1/transactions", { body, hasRecords: true, query: { encode }, headers: { "idempotency-key": randomId() } });
     } catch (error) {
       // An unknown outcome is safe too: of two transactions with the same input, the coordinator refuses the later.
       if (hasCode(error, "too_large") && inputs > 1) this.#limit = Math.floor(inputs / 2);

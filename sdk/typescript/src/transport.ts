@@ -1,6 +1,7 @@
 // Requests, with credentials, timeouts, failover and retries.
 
 import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
+import { compress, isLoopback } from "./compression.js";
 import { connectionError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import { onlyOptions } from "./options.js";
@@ -15,6 +16,8 @@ export interface ClientOptions {
   timeout?: Duration | undefined;
   /** For how long an operation is retried. Default: 60 s. */
   retryFor?: Duration | undefined;
+  /** Whether large writes and responses are compressed. Default: yes, unless all URLs are loopback. */
+  compress?: boolean | undefined;
   /** Receives the errors after which consumers continue. Default: `console.warn`. */
   onError?: ((error: unknown) => void) | undefined;
   /** Replaces the global `fetch`, for example to trust a private CA. */
@@ -27,6 +30,8 @@ export interface Call {
   headers?: Record<string, string>;
   /** An object, or JSON text. */
   body?: object | string;
+  /** Set if the body has records to store. It may then be compressed. */
+  hasRecords?: boolean;
   /** Set if a second attempt could repeat the effect of the first. */
   unsafe?: boolean;
   /** Shorten the client's `timeout` and `retryFor`. */
@@ -85,11 +90,12 @@ export class Transport {
   readonly #options: ClientOptions;
   readonly #timeout: number;
   readonly #retryFor: number;
+  readonly #compress: boolean;
   /** The node in use. Any node serves any request, so it changes only after a failure. */
   #current = 0;
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
-    onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "onError", "fetch"]);
+    onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "compress", "onError", "fetch"]);
     if (!urls?.length) throw new TypeError("give the URL of at least one node");
     if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
     if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
@@ -99,6 +105,8 @@ export class Transport {
     this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
     this.#retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
     if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
+    this.#compress = options.compress ?? !this.#urls.every((url) => isLoopback(new URL(url).hostname));
+    if (typeof this.#compress !== "boolean") throw new TypeError("compress must be true or false");
     this.report = (error) => {
       try {
         (options.onError ?? console.warn)(error);
@@ -130,14 +138,17 @@ export class Transport {
   }
 
   async #retry(method: string, path: string, call: Call, stopwatch: Stopwatch): Promise<Reply> {
-    const body = typeof call.body === "object" ? stringify(call.body) : call.body;
+    const text = typeof call.body === "object" ? stringify(call.body) : call.body;
+    const compressed = text && call.hasRecords && this.#compress ? await compress(text) : undefined;
+    const body = compressed ?? text;
+    const format = { ...(text && { "content-type": "application/json" }), ...(compressed && { "content-encoding": "gzip" }), ...this.#accepted() };
     const retryFor = Math.min(call.retryFor ?? Infinity, this.#retryFor);
     let node = this.#current;
     let uncertain = false;
     for (let attempt = 1; ; attempt++) {
       const url = this.#urls[node]!;
       const what = `${method} ${url}${path}`;
-      const headers = { ...call.headers, ...(await this.#credentials()), ...(body && { "content-type": "application/json" }) };
+      const headers = { ...call.headers, ...(await this.#credentials()), ...format };
       call.signal?.throwIfAborted();
       const reply = await this.#attempt(what, url + path + queryString(call.query), { method, headers, body }, call);
       const failed = reply instanceof PilgrimageError;
@@ -172,6 +183,13 @@ export class Transport {
     if (!(error instanceof PilgrimageError && error.retryable)) throw error;
     this.report(error);
     await sleep(BACKOFF_MAX / 2, signal);
+  }
+
+  /** Browsers ignore this header, and choose the encodings themselves. */
+  #accepted(): Record<string, string> {
+    if (!this.#compress) return { "accept-encoding": "identity" };
+    // A replacement for `fetch` knows best what it can decompress.
+    return this.#options.fetch ? {} : { "accept-encoding": "gzip" };
   }
 
   async #credentials(): Promise<Record<string, string>> {

@@ -21,9 +21,9 @@ for (const date of ["2023-01-01", "2026-12-01"]) describe(`workerd with the comp
     const node = await start();
     client = new Client(node.url);
     const proxy = await serve({ after: (cleanup) => cleanups.push(cleanup) }, async ({ method, url, headers }, body, response) => {
-      const kept = Object.entries(headers).filter(([name]) => /^(content-type|idempotency-key|pilgrimage-.*)$/.test(name));
+      const kept = Object.entries(headers).filter(([name]) => /^(content-type|content-encoding|idempotency-key|pilgrimage-.*)$/.test(name));
       const forward = () => fetch(node.url + url, { method, headers: kept, body: body.length ? body : undefined });
-      const reply = await (intercept?.(url, forward) ?? forward());
+      const reply = await (intercept?.(url, forward, headers) ?? forward());
       response.writeHead(reply.status, { "content-type": reply.headers.get("content-type") ?? "" }).end(Buffer.from(await reply.arrayBuffer()));
     });
     await tool("esbuild").build({ entryPoints: ["hosts/worker.mjs"], bundle: true, format: "esm", outfile: "bundle.mjs" });
@@ -59,6 +59,15 @@ for (const date of ["2023-01-01", "2026-12-01"]) describe(`workerd with the comp
     assert.equal(await call("send", "shared", [], { then: "flush" }), "ok");
     const stored = await values(client, "shared");
     assert.deepEqual(stored.sort((a, b) => Math.floor(a / 8) - Math.floor(b / 8)), range(64));
+  });
+
+  test("a large write is compressed, because the Worker's URL is not loopback", async () => {
+    const [value, encodings] = ["large ".repeat(2000), []];
+    intercept = (_url, _forward, headers) => void encodings.push(headers["content-encoding"]);
+    assert.deepEqual(await call("send", "large", [value], { then: "result" }), [0]);
+    intercept = undefined;
+    assert.ok(encodings.includes("gzip"));
+    assert.deepEqual(await values(client, "large"), [value]);
   });
 
   test("waitUntil is enough", async () => {

@@ -1,5 +1,6 @@
 //! Producing and reading records over HTTP, and the input that is accepted.
 
+mod compression;
 mod conservation;
 mod exact_input;
 mod faces;

@@ -175,7 +175,7 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
         None => target.endpoint()?,
     };
     let run = Run {
-        client: endpoint.client(Default::default())?,
+        client: endpoint.uncompressed_client(Default::default())?,
         name: format!("bench-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]),
         duration: args.duration,
     };

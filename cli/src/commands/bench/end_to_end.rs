@@ -54,8 +54,8 @@ pub(crate) async fn run(
     rate: f64,
     hasher: &Hasher,
 ) -> Result<Outcome, Failure> {
-    let reader = endpoint.client(load.options.clone())?;
-    let clients = (0..load.connections).map(|_| endpoint.client(load.options.clone()));
+    let reader = endpoint.uncompressed_client(load.options.clone())?;
+    let clients = (0..load.connections).map(|_| endpoint.uncompressed_client(load.options.clone()));
     let clients = clients.collect::<Result<Vec<_>, _>>()?;
     let topic = &load.topics[0];
     let end = Read {

@@ -100,7 +100,7 @@ pub(crate) async fn write(
     hasher: &Hasher,
 ) -> Result<Written, Failure> {
     // A client of its own is a connection of its own. Loading CA certificates is not measured.
-    let clients = (0..load.connections).map(|_| endpoint.client(load.options.clone()));
+    let clients = (0..load.connections).map(|_| endpoint.uncompressed_client(load.options.clone()));
     let clients = clients.collect::<Result<Vec<_>, _>>()?;
     let pacer = Pacer::start()?;
     let begun = Instant::now();

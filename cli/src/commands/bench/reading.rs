@@ -94,7 +94,8 @@ impl Reading {
 
     /// Reads from the node at `endpoint`.
     pub(crate) async fn run(&self, endpoint: &Endpoint, hasher: &Hasher) -> Result<Got, Failure> {
-        let clients = (0..self.connections).map(|_| endpoint.client(self.options.clone()));
+        let clients =
+            (0..self.connections).map(|_| endpoint.uncompressed_client(self.options.clone()));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let begun = Instant::now();
         let this = Arc::new(self.clone());

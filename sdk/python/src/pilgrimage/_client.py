@@ -67,6 +67,7 @@ class AsyncClient:
     """A client of one cluster. Event loops can share it, at once or in turn.
 
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
+    `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
     """
 
     def __init__(
@@ -79,8 +80,9 @@ class AsyncClient:
         timeout: Duration = 30,
         retry_for: Duration = 60,
         tls: ssl.SSLContext | None = None,
+        compress: bool | None = None,
     ) -> None:
-        cluster = cluster_of(urls, timeout, retry_for)
+        cluster = cluster_of(urls, timeout, retry_for, compress)
         blocking = BlockingHttp(client_options(cluster.urls, token, user, password, tls))
         self._http = AsyncHttp(blocking)
         self._transport = Transport(cluster, self._http)

@@ -198,7 +198,7 @@ class Member:
         group: _wire.TransactionGroup = {"group": self._group._name, **self._identity(positions)}
         body = b'{"records":{%b},"group":%b}' % (records, to_json(group))
         try:
-            await self._transport.json("POST", "/v1/transactions", body, query={"encode": self._encode}, idempotency_key=uuid.uuid4().hex)
+            await self._transport.json("POST", "/v1/transactions", body, query={"encode": self._encode}, idempotency_key=uuid.uuid4().hex, has_records=True)
         except PilgrimageError as error:
             # Whatever the outcome, the next poll starts at the committed offsets, and no input can be finished twice.
             # Other errors, such as a missing output topic, would recur for ever.

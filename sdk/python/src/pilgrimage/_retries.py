@@ -20,6 +20,7 @@ class Cluster:
     timeout: float
     retry_for: float
     current: int = 0
+    compress: bool = False
 
 
 class Attempts:

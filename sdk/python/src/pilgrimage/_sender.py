@@ -51,7 +51,9 @@ def _inside() -> Iterator[None]:
 
 async def append(transport: Transport, route: str, records: list[bytes], encode: bool, key: str, **options: Any) -> list[_wire.Position]:
     body = b'{"records":%b}' % json_list(records)
-    produced: _wire.Produced = await transport.json("POST", f"{route}/records", body, query={"encode": encode}, idempotency_key=key, **options)
+    produced: _wire.Produced = await transport.json(
+        "POST", f"{route}/records", body, query={"encode": encode}, idempotency_key=key, has_records=True, **options
+    )
     return produced["records"]
 
 

@@ -190,6 +190,7 @@ class Client:
     """A client of one cluster. Threads can share it, and it works on both sides of a fork.
 
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
+    `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
     """
 
     def __init__(
@@ -202,8 +203,9 @@ class Client:
         timeout: Duration = 30,
         retry_for: Duration = 60,
         tls: ssl.SSLContext | None = None,
+        compress: bool | None = None,
     ) -> None:
-        cluster = cluster_of(urls, timeout, retry_for)
+        cluster = cluster_of(urls, timeout, retry_for, compress)
         self._http = BlockingHttp(client_options(cluster.urls, token, user, password, tls))
         self._transport = Transport(cluster, self._http)
         self._producers = Producers(self._transport)

@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 
 import httpx
 
+from ._compression import compressed, is_loopback
 from ._errors import PilgrimageError, UnavailableError, from_problem, from_status
 from ._forks import halt_if_inherited
 from ._http import Http, Request
@@ -73,12 +74,15 @@ def parse(response: httpx.Response) -> Any:
         raise from_status(f"{response.request.method} {response.url}", response.status_code, response.text) from None
 
 
-def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration) -> Cluster:
+def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration, compress: bool | None) -> Cluster:
     cluster = Cluster([_base_url(url.strip()) for url in (urls.split(",") if isinstance(urls, str) else urls)], seconds(timeout), seconds(retry_for))
     if not cluster.urls:
         raise ValueError("a client needs at least one URL")
     if not cluster.timeout:
         raise ValueError("timeout must be greater than 0")
+    if not isinstance(compress, bool | None):
+        raise TypeError(f"compress must be True, False or None, not {compress!r}")
+    cluster.compress = not all(is_loopback(httpx.URL(url).host) for url in cluster.urls) if compress is None else compress
     return cluster
 
 
@@ -111,6 +115,7 @@ class Transport:
         query: Mapping[str, str | bytes | int | None] | None = None,
         idempotency_key: str | None = None,
         movable: bool = False,
+        has_records: bool = False,
         trace: Mapping[str, str] | None = None,
         idempotent: bool = True,
         timeout: float | None = None,
@@ -120,9 +125,14 @@ class Transport:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`.
 
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
+        A body that `has_records` may be compressed.
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
+        # Left alone, httpx would ask for compression on loopback too.
+        headers["accept-encoding"] = "gzip" if self._cluster.compress else "identity"
+        if has_records and self._cluster.compress and content and (smaller := compressed(content)):
+            content, headers["content-encoding"] = smaller, "gzip"
         headers.update(trace or {})
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key

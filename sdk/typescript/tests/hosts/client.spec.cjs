@@ -38,6 +38,21 @@ test("a flush needs no timer, and leaves none", async () => {
   }
 });
 
+test("a large write is compressed, also with fake timers", async () => {
+  const [value, encodings] = ["large ".repeat(2000), []];
+  const observed = (url, init) => {
+    encodings.push(init.headers["content-encoding"]);
+    return fetch(url, init);
+  };
+  runtime.useFakeTimers();
+  try {
+    await new Client(process.env.NODE_URL, { compress: true, fetch: observed }).publish("large", value);
+  } finally {
+    runtime.useRealTimers();
+  }
+  expect([encodings, (await client.read("large").next()).value.value]).toEqual([["gzip"], value]);
+});
+
 test("the package loads without the globals that jsdom lacks, and names a missing fetch", async () => {
   const { TextEncoder, TextDecoder, fetch } = globalThis;
   Object.assign(globalThis, { TextEncoder: undefined, TextDecoder: undefined, fetch: undefined });
