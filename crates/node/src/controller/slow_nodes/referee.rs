@@ -15,7 +15,7 @@ use crate::node::rpc::{PartitionKey, ask};
 use crate::node::{Node, is_active};
 use pilgrimage_core::replication::slow::{self, Cause, Delays, HUNG_MS, Holds, Recovery, Slowness};
 use pilgrimage_core::types::{Capability, NodeId};
-use pilgrimage_metadata::{CatalogEdit, View};
+use pilgrimage_metadata::{CatalogEdit, NodeEntry, View};
 
 /// How long a slow leader may take to hand over, before the hold is proposed without it.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -138,7 +138,7 @@ impl Referee {
         });
     }
 
-    /// The verdict on each live node that has reported its delays.
+    /// The verdict on each live or hung node that has reported its delays.
     fn verdicts(
         &self,
         local: &Node,
@@ -152,14 +152,17 @@ impl Referee {
             !self.held.contains(&id)
                 && records.any(|it| it.replica(id).is_some() && !it.isr.contains(&id))
         };
-        let live = view
-            .nodes()
-            .filter(|it| it.status.is_live() && delays.contains_key(&it.id));
+        // A node whose disk hangs may be fenced first. Only a hold tells it to let its clients go.
+        let is_judged = |node: &&Arc<NodeEntry>| {
+            let delays = delays.get(&node.id);
+            delays.is_some_and(|it| node.status.is_live() || HUNG_MS <= it.flushing_ms)
+        };
+        let judged = view.nodes().filter(is_judged);
         let verdict = |id| {
             let slowness = slow::judge(id, delays, round_trip_ms);
             slowness.filter(|it| it.cause != Cause::Network || !is_catching_up(id))
         };
-        live.map(|node| (node.id, verdict(node.id))).collect()
+        judged.map(|node| (node.id, verdict(node.id))).collect()
     }
 
     /// A voter that should take the controller role, because this node is slow. The role moves before a flush counts as
