@@ -134,7 +134,8 @@ async fn grow_and_shrink(steady: usize) {
 
     let mut policy = AutoscalerPolicy::new(3, 5);
     policy.target.bytes_in_per_second = Some(10_000);
-    (policy.scale_up_after, policy.scale_down_after) = ("1s".into(), "2s".into());
+    // On a busy machine the load may stall for seconds before the test ends it.
+    (policy.scale_up_after, policy.scale_down_after) = ("1s".into(), "10m".into());
     admin.set_autoscaler(&policy).await.unwrap();
     let status = wait_for_status(&admin, "a decision", |it| !changes(it).is_empty()).await;
     let since = Instant::now();
@@ -160,6 +161,8 @@ async fn grow_and_shrink(steady: usize) {
     for producer in load {
         acknowledged.extend(producer.finish().await);
     }
+    policy.scale_down_after = "2s".into();
+    admin.set_autoscaler(&policy).await.unwrap();
     wait_for_status(&admin, "a scale-in", |it| it.desired < 5).await;
     let since = Instant::now();
     wait_for_size(&admin, 3, 3).await;
