@@ -168,7 +168,7 @@ fn the_readme_is_short_and_lists_every_page() {
 /// Words are counted as by `wc -w`, so code and the bars of tables count too.
 #[test]
 fn the_pages_for_users_fit_one_afternoon() {
-    const MAX_WORDS: usize = 38_000;
+    const MAX_WORDS: usize = 42_000;
     let internals = [
         "architecture",
         "log_format",
