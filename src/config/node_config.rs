@@ -87,6 +87,8 @@ pub struct NodeOptions {
     /// The longest `transaction.timeout.ms` that a Kafka producer may have. Default one hour.
     #[serde(default, deserialize_with = "units::duration")]
     pub kafka_max_transaction_timeout: Option<Duration>,
+    /// Whether Kafka consumers with `read_uncommitted` get the records of open and aborted transactions. Default false.
+    pub kafka_read_uncommitted: Option<bool>,
     /// Where records and metadata are uploaded: `s3://BUCKET/PREFIX` or `file:///DIR`. Default: nowhere.
     pub object_store: Option<String>,
     /// Rebuilds the cluster from the object store, if this node would otherwise found one. Default false.
@@ -135,6 +137,7 @@ const OWN_KEYS: &[&str] = &[
     "kafka_listen",
     "kafka_advertise",
     "kafka_max_transaction_timeout",
+    "kafka_read_uncommitted",
     "object_store",
     "restore",
     "upload_interval",
@@ -224,6 +227,7 @@ impl NodeOptions {
             kafka_max_transaction_timeout: self
                 .kafka_max_transaction_timeout
                 .or(below.kafka_max_transaction_timeout),
+            kafka_read_uncommitted: self.kafka_read_uncommitted.or(below.kafka_read_uncommitted),
             object_store: self.object_store.or(below.object_store),
             restore: self.restore.or(below.restore),
             upload_interval: self.upload_interval.or(below.upload_interval),
@@ -318,6 +322,8 @@ pub struct NodeConfig {
     pub named_kafka: BTreeMap<String, KafkaListener>,
     /// See [`NodeOptions::kafka_max_transaction_timeout`].
     pub kafka_max_transaction_timeout: Duration,
+    /// See [`NodeOptions::kafka_read_uncommitted`].
+    pub kafka_read_uncommitted: bool,
     /// The object store, if there is one.
     pub object_store: Option<ObjectStoreOptions>,
     /// See [`NodeOptions::shutdown_timeout`].
@@ -357,6 +363,7 @@ impl NodeConfig {
             kafka: kafka.remove(""),
             named_kafka: kafka,
             kafka_max_transaction_timeout: kafka::max_transaction_timeout(&options)?,
+            kafka_read_uncommitted: options.kafka_read_uncommitted.unwrap_or(false),
             object_store: object_store::options(&options, memory)?,
             memory_limit: memory.limit(),
             shutdown_timeout: shutdown_timeout(&options)?,
@@ -456,6 +463,7 @@ impl From<Config> for NodeConfig {
             kafka: None,
             named_kafka: BTreeMap::new(),
             kafka_max_transaction_timeout: kafka::MAX_TRANSACTION_TIMEOUT,
+            kafka_read_uncommitted: false,
             object_store: None,
             shutdown_timeout: DEFAULT_TIMEOUT,
             memory_limit: None,

@@ -5,7 +5,7 @@ import { FormError, formDialog } from "./dialog.js";
 import { field, h, iconButton, select, toast } from "./dom.js";
 import { ROLES, checkboxes, securityPage, textInput } from "./security.js";
 
-/** @typedef {{ id: string, principal: string, effect: string, operations: string[], resource: string, name: string }} Acl */
+/** @typedef {{ id: string, principal: string, effect: string, operations: string[], resource: string, name: string, kafka_operation?: string }} Acl */
 
 const OPERATIONS = {
   describe: "See settings and state",
@@ -105,7 +105,7 @@ export function acls(root, signal) {
   const columns = [
     { label: "Principal", align: "main", text: (acl) => acl.principal },
     { label: "Effect", text: (acl) => acl.effect },
-    { label: "Operations", align: "wrap", text: (acl) => acl.operations.join(", ") },
+    { label: "Operations", align: "wrap", text: (acl) => (acl.kafka_operation ? `kafka:${acl.kafka_operation}` : acl.operations.join(", ")) },
     { label: "Resource", text: (acl) => acl.resource },
     { label: "Name", align: "wrap", text: (acl) => acl.name },
     { label: "Delete", align: "end", node: (acl) => iconButton(`Delete ACL: ${summaryOf(acl)}`, "trash", { onclick: () => deleteDialog(acl, reload) }) },

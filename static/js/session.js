@@ -33,7 +33,7 @@ export const isAdmin = () => current === null || current.roles.includes("admin")
  * @param {string} name
  */
 export function may(operation, resource, name) {
-  if (resource === "topic" && name.startsWith("__")) {
+  if (resource === "topic" && (name === "__groups" || name === "__audit")) {
     const isOpen = operation === "read" || (operation === "alter" && name === "__audit");
     if (!isOpen || !isAdmin()) return false;
   }

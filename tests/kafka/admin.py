@@ -49,7 +49,7 @@ def topics() -> None:
 
     create(topic, config)
     equal(refusal(create, topic, config).code(), KafkaError.TOPIC_ALREADY_EXISTS)
-    equal(refusal(create, unique("__reserved"), {}).code(), KafkaError.TOPIC_EXCEPTION)
+    equal(refusal(create, "__consumer_offsets", {}).code(), KafkaError.TOPIC_EXCEPTION)
     settings = http("GET", f"/v1/topics/{topic}")
     equal((settings["partitions"], settings["cleanup"], settings["retention_ms"]), (3, "compact,delete", 3_600_000))
 

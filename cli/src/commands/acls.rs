@@ -164,7 +164,10 @@ pub(crate) async fn run(args: AclArgs, target: &Target, output: Output) -> Resul
 
 fn list(acls: &[Acl]) -> String {
     let rows = acls.iter().map(|Acl { id, rule, .. }| {
-        let operations: Vec<_> = rule.operations.iter().map(output::word).collect();
+        let operations: Vec<_> = match &rule.kafka_operation {
+            Some(operation) => vec![format!("kafka:{operation}")],
+            None => rule.operations.iter().map(output::word).collect(),
+        };
         vec![
             id.clone(),
             rule.principal.clone(),

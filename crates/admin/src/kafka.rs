@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{Admin, Finding, NodeDescription, Severity};
 use pilgrimage_core::types::{Capability, NodeId};
-use pilgrimage_metadata::{Catalog, NodeEntry, View};
+use pilgrimage_metadata::{Catalog, NodeEntry, NodeStatus, View};
 use pilgrimage_node::node::CatalogError;
 
 /// The catalog entry that holds the [`Roster`].
@@ -183,6 +183,18 @@ impl KafkaBrokers {
         Some(self.roster.nodes.get(&node)?.id)
     }
 
+    /// The node that has this id.
+    pub fn node(&self, id: i32) -> Option<NodeId> {
+        let found = self.view.nodes().find(|it| self.id(it.id) == Some(id));
+        found.map(|it| it.id)
+    }
+
+    /// Whether a node may get new replicas and leaderships.
+    pub fn is_active(&self, node: NodeId) -> bool {
+        let node = self.view.node(node);
+        node.is_some_and(|it| it.status == NodeStatus::Active)
+    }
+
     /// The address that a node's latest process has announced, even if it is offline now.
     pub fn address(&self, node: NodeId) -> Option<&KafkaAddress> {
         self.address_of(node, self.listener.as_deref())
@@ -260,7 +272,6 @@ impl KafkaBrokers {
 mod tests {
     use super::*;
     use pilgrimage_core::types::{Incarnation, Timestamp};
-    use pilgrimage_metadata::NodeStatus;
 
     fn node(id: u32, name: &str, process: u128) -> NodeEntry {
         NodeEntry {

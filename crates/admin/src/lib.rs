@@ -11,6 +11,7 @@ mod encryption;
 mod health;
 mod history;
 mod kafka;
+mod kafka_cluster;
 mod level;
 mod load;
 mod object_storage;
@@ -26,6 +27,7 @@ pub use compaction::Compaction;
 pub use encryption::EncryptionKeys;
 pub use health::{Finding, Severity};
 pub use kafka::{AnnounceError, KafkaAddress, KafkaBrokers};
+pub use kafka_cluster::{KafkaCluster, Quorum};
 pub use load::{Load, Process};
 pub use object_storage::{
     ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,

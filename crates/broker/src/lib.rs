@@ -21,9 +21,10 @@ pub use embedded::{Consumer, ConsumerError, GroupRecord, Subscription, UserBroke
 pub use features::Features;
 pub use pilgrimage_admin::{
     AnnounceError, Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition,
-    KafkaAddress, KafkaBrokers, Load, MetadataReport, NodeDescription, NodeReport, ObjectStorage,
-    ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage, Process, Recovered,
-    ReplicaMove, Severity, Status, Timekeeping, TopicStorage, autoscaler, restore_backup,
+    KafkaAddress, KafkaBrokers, KafkaCluster, Load, MetadataReport, NodeDescription, NodeReport,
+    ObjectStorage, ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage,
+    Process, Quorum, Recovered, ReplicaMove, Severity, Status, Timekeeping, TopicStorage,
+    autoscaler, restore_backup,
 };
 pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
@@ -34,13 +35,14 @@ pub use pilgrimage_messaging::{
     ByTopic, ClaimedKey, ConsumeError, DEAD_LETTER_HEADERS, DecodedRecord, Decoder, DelayedMessage,
     DelayedPage, Elsewhere, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
     GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
-    KafkaTransactions, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalTopic,
-    LocalTopics, Logins, LookupError, Message, MessageError, OffsetReset, Once, OrderedAppend,
-    OrderedBatch, Page, PartitionOffset, PartitionStatus, Passed, PassedAnswer, PassedRequest,
-    Place, Placed, Poll, Polled, Portion, Produce, ProduceError, Produced, QueueDescription,
-    QueueMessages, QueuePartition, RecordList, ResetOffsets, SESSION, Schemas, ScramLogin,
-    SingleSignOn, Skipped, Source, SqsEntry, SqsStore, TopicDescription, TopicSchemaError,
-    Transacted, TransactionRequest, budget, connections, gate, kafka_group_id, kafka_group_name,
+    KafkaTransactions, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalReplica,
+    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, OffsetReset, Once,
+    OrderedAppend, OrderedBatch, Page, PartitionOffset, PartitionStatus, Passed, PassedAnswer,
+    PassedRequest, Place, Placed, Poll, Polled, Portion, Produce, ProduceError, Produced,
+    QueueDescription, QueueMessages, QueuePartition, RecordList, ResetOffsets, SESSION, Schemas,
+    ScramLogin, SingleSignOn, Skipped, Source, SqsEntry, SqsStore, TopicDescription,
+    TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate, kafka_group_id,
+    kafka_group_name,
 };
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys};
 pub use pilgrimage_node::node::{

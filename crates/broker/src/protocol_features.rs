@@ -5,7 +5,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::{BrokerError, Brokers, Features, KafkaBrokers, StartOptions};
+use crate::{BrokerError, Brokers, Features, KafkaBrokers, KafkaCluster, StartOptions};
 use pilgrimage_core::types::BrokerId;
 use pilgrimage_messaging::budget::Budgets;
 use pilgrimage_messaging::consumers::Consumers;
@@ -83,6 +83,11 @@ impl KafkaFeatures {
     /// The ids and addresses of the cluster's nodes.
     pub fn brokers(&self) -> KafkaBrokers {
         KafkaBrokers::of(&self.all.admin)
+    }
+
+    /// The placement of replicas and leaders, and the metadata quorum.
+    pub fn cluster(&self) -> KafkaCluster<'_> {
+        KafkaCluster::of(&self.all.admin)
     }
 
     /// The groups on this node, with the rights of `user`.

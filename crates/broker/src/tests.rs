@@ -268,7 +268,7 @@ async fn topics_come_change_and_go() {
         Code::TopicNotFound
     );
     assert_eq!(
-        broker.create_topic("__x", 1).await.unwrap_err().code(),
+        broker.create_topic("__groups", 1).await.unwrap_err().code(),
         Code::InvalidName
     );
     let two = TopicPatch {

@@ -112,6 +112,8 @@ pub const KAFKA_RECEIVED_BYTES: &str = "pilgrimage_kafka_received_bytes_total";
 pub const KAFKA_SENT_BYTES: &str = "pilgrimage_kafka_sent_bytes_total";
 /// Compressed Kafka batches that could not be stored or fetched as they came.
 pub const KAFKA_CONVERTED_BATCHES: &str = "pilgrimage_kafka_converted_batches_total";
+/// Records from Kafka producers whose delay header is no time, so that queues deliver them at once.
+pub const KAFKA_UNREADABLE_DELAYS: &str = "pilgrimage_kafka_unreadable_delays_total";
 /// Record bytes appended.
 pub const BYTES_IN: &str = "pilgrimage_bytes_in_total";
 /// Record bytes handed to readers.

@@ -139,9 +139,15 @@ apis! {
     SaslAuthenticate = 36, 0..=2, Some(2), SaslAuthenticateRequest, SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, Some(2), CreatePartitionsRequest, CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, Some(2), DeleteGroupsRequest, DeleteGroupsResponse;
+    ElectLeaders = 43, 0..=2, Some(2), ElectLeadersRequest, ElectLeadersResponse;
     IncrementalAlterConfigs = 44, 0..=1, Some(1), IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse;
+    AlterPartitionReassignments = 45, 0..=1, Some(0), AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse;
     ListPartitionReassignments = 46, 0..=0, Some(0), ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse;
     OffsetDelete = 47, 0..=0, None, OffsetDeleteRequest, OffsetDeleteResponse;
+    DescribeClientQuotas = 48, 0..=1, Some(1), DescribeClientQuotasRequest, DescribeClientQuotasResponse;
+    AlterClientQuotas = 49, 0..=1, Some(1), AlterClientQuotasRequest, AlterClientQuotasResponse;
+    DescribeUserScramCredentials = 50, 0..=0, Some(0), DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
+    DescribeQuorum = 55, 0..=1, Some(0), DescribeQuorumRequest, DescribeQuorumResponse;
     DescribeCluster = 60, 0..=1, Some(0), DescribeClusterRequest, DescribeClusterResponse;
     DescribeProducers = 61, 0..=0, Some(0), DescribeProducersRequest, DescribeProducersResponse;
     DescribeTransactions = 65, 0..=0, Some(0), DescribeTransactionsRequest, DescribeTransactionsResponse;

@@ -59,6 +59,32 @@ impl Field for ErrorCode {
     }
 }
 
+/// A 64-bit floating-point number. It holds the bits, so that messages can be compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Float(u64);
+
+impl Float {
+    /// Wraps a number.
+    pub const fn new(number: f64) -> Self {
+        Self(number.to_bits())
+    }
+
+    /// The number.
+    pub const fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
+}
+
+impl Field for Float {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        reader.fixed().map(u64::from_be_bytes).map(Self)
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        writer.fixed(&self.0.to_be_bytes());
+    }
+}
+
 impl Field for Uuid {
     fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         reader.fixed().map(Self::from_bytes)

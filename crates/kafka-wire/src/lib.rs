@@ -10,7 +10,9 @@ mod api;
 mod batch;
 mod consumer;
 mod declare;
+mod declined;
 mod error_code;
+mod features;
 mod field;
 mod frame;
 mod header;
@@ -29,7 +31,10 @@ pub use batch::{
     Producer, Record, RecordIter, Records, TimestampType,
 };
 pub use consumer::{Assignment, CONSUMER_PROTOCOL_TYPE, Subscription, TopicPartitions};
+pub use declined::decline;
 pub use error_code::ErrorCode;
+pub use features::WithFeatures;
+pub use field::Float;
 pub use frame::{Frame, FrameError, frame_len};
 pub use header::{
     RequestError, RequestHeader, decode_request, decode_request_within, decode_response,

@@ -114,6 +114,21 @@ impl Writer {
         }
     }
 
+    /// Gives the struct that has just ended these tagged fields, whose tags count from 0. Its version must be flexible.
+    pub(crate) fn replace_tags(&mut self, fields: &[&dyn Fn(&mut Self)]) {
+        self.tail.truncate(self.tail.len().saturating_sub(1));
+        put_varint(|byte| self.tail.put_u8(byte), fields.len() as u64);
+        for (tag, write) in (0..).zip(fields) {
+            let start = self.tail.len();
+            write(self);
+            let field = self.tail.split_off(start);
+            for number in [tag, field.len() as u64] {
+                put_varint(|byte| self.tail.put_u8(byte), number);
+            }
+            self.fixed(&field);
+        }
+    }
+
     pub(crate) fn finish(mut self) -> Result<Frame, EncodeError> {
         if let Some(error) = self.error {
             return Err(error);

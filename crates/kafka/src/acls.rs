@@ -1,7 +1,7 @@
 //! Translates between Kafka's ACLs, which have one operation each, and our rules.
 
 use crate::error::Failure;
-use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, Effect};
+use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, Effect, KafkaOperation};
 use pilgrimage_core::types::{kafka_group_id, kafka_group_name};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{AclBinding, AclFilter};
@@ -33,6 +33,13 @@ const OPERATIONS: [(i8, AclOperation); 7] = [
     (6, AclOperation::Delete),
     (7, AclOperation::Alter),
     (8, AclOperation::Describe),
+];
+/// Those that allow less than any of ours.
+const PARTS: [(i8, KafkaOperation); 4] = [
+    (7, KafkaOperation::Alter),
+    (10, KafkaOperation::DescribeConfigs),
+    (11, KafkaOperation::AlterConfigs),
+    (12, KafkaOperation::IdempotentWrite),
 ];
 const OPERATION_NAMES: &str = "UNKNOWN ANY ALL READ WRITE CREATE DELETE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS \
                                ALTER_CONFIGS IDEMPOTENT_WRITE CREATE_TOKENS DESCRIBE_TOKENS TWO_PHASE_COMMIT";
@@ -72,8 +79,15 @@ pub(crate) fn to_rule(acl: &AclBinding) -> Result<AclRule, Failure> {
         _ => return Err(invalid("the permission must be ALLOW or DENY")),
     };
     let (resource, name) = resource_of(acl)?;
-    let operation = operation_of(acl, resource)?;
-    let rule = AclRule::new(principal, effect, [operation], resource, name);
+    let part = PARTS
+        .iter()
+        .find(|it| it.0 == acl.operation && effect == Effect::Allow);
+    let (operation, part) = match part.and_then(|(_, it)| Some((it.part_of(resource)?, it))) {
+        Some((whole, part)) => (whole, Some(part.name().to_owned())),
+        None => (operation_of(acl, resource)?, None),
+    };
+    let mut rule = AclRule::new(principal, effect, [operation], resource, name);
+    rule.kafka_operation = part;
     let rule = rule.normalized().map_err(invalid)?;
     // For example, the literal name `a*` would become a prefix.
     match to_kafka(&rule, operation).as_ref() == Some(acl) {
@@ -118,10 +132,8 @@ fn operation_of(acl: &AclBinding, resource: AclResource) -> Result<AclOperation,
         | (AclResource::Group, Some(same @ (All | Read | Delete)), _)
         | (AclResource::Transaction, Some(same @ (All | Write)), _)
         | (_, Some(same @ Describe), _) => return Ok(same),
-        (.., "DESCRIBE_CONFIGS") => "DESCRIBE includes it",
-        (.., "IDEMPOTENT_WRITE") => "WRITE on the topic includes it",
-        (AclResource::Topic, _, "ALTER" | "ALTER_CONFIGS") => {
-            "`alter` in `pilgrimage acl` covers partitions, configs and deleting records together"
+        (AclResource::Topic, _, "ALTER" | "ALTER_CONFIGS" | "DESCRIBE_CONFIGS") => {
+            "it can only be allowed; deny `alter` or `describe` with `pilgrimage acl`"
         }
         _ => "no right means the same here",
     };
@@ -157,7 +169,10 @@ pub(crate) fn to_kafka(rule: &AclRule, operation: AclOperation) -> Option<AclBin
             None => format!("User:{}", rule.principal),
         },
         host: "*".into(),
-        operation: OPERATIONS.iter().find(|it| it.1 == operation)?.0,
+        operation: match KafkaOperation::of(rule) {
+            Some(part) => PARTS.iter().find(|it| it.1 == part)?.0,
+            None => OPERATIONS.iter().find(|it| it.1 == operation)?.0,
+        },
         permission_type: if rule.effect == Effect::Allow {
             ALLOW
         } else {

@@ -17,7 +17,8 @@ use crate::admit::{Entry, admit, admit_unacknowledged};
 use crate::frames::{self, Closed, Input, Output, Stream};
 use crate::handlers::{self, Call, Fetches, Reply, Session};
 use crate::limits::{
-    FRAME_BYTES, LOGIN_TIMEOUT, PIPELINED_REQUESTS, SHORTAGE_TIMEOUT, SMALL_FRAME_BYTES,
+    FRAME_BYTES, LOGIN_TIMEOUT, OVERSIZED_FRAME_BYTES, PIPELINED_REQUESTS, SHORTAGE_TIMEOUT,
+    SMALL_FRAME_BYTES,
 };
 use crate::response::{Decoded, decode};
 use crate::sasl::Login;
@@ -57,6 +58,7 @@ pub(crate) async fn serve(
                 peer,
                 user,
                 closing: closing.child_token(),
+                has_sent_unreadable_delay: false.into(),
             };
             let (header, request) =
                 exchange(&session, &login, &mut input, &mut output, &mut fetches).await?;
@@ -147,14 +149,15 @@ async fn read_requests<'a>(
             let next = std::pin::pin!(closing.run_until_cancelled(receive(session, input)));
             fetches.ahead.expire_during(next).await
         };
-        let (entry, frame, share) = received.ok_or(Closed::Quietly)??;
-        let len = frame.len();
+        let (entry, frame, len, share) = received.ok_or(Closed::Quietly)??;
         let (decoded, decoded_share) = decode(session.shared, frame).await?;
         if !matches!(decoded, Decoded::Request(_, Request::Fetch(_))) {
             fetches.ahead.discard();
         }
         let reply = match decoded {
-            Decoded::Negotiation(frame) => std::future::ready(Ok(frame.into())).boxed(),
+            Decoded::Negotiation(frame) | Decoded::Declined(frame) => {
+                std::future::ready(Ok(frame.into())).boxed()
+            }
             // Also with expired credentials: an idle client renews them only when it has something to send.
             Decoded::Request(header, request) if login.takes(&request) => {
                 return Ok((header, request));
@@ -167,7 +170,7 @@ async fn read_requests<'a>(
                     entry => entry,
                 };
                 let call = Call::new(session, header, entry)?;
-                match handlers::produce(call, request, share, decoded_share)
+                match handlers::produce(call, request, FRAME_BYTES < len, share, decoded_share)
                     .boxed()
                     .await?
                 {
@@ -193,26 +196,34 @@ async fn read_requests<'a>(
     }
 }
 
-/// The next frame, its share of the request budget, and its admission. Waiting for the budget or the quota leaves a
+/// The next frame with its admission, its length as it was sent, and its share of the request budget. Waiting for the budget or the quota leaves a
 /// large frame in the socket, which slows the client down.
 async fn receive(
     session: &Session<'_>,
     input: &mut Input<'_>,
-) -> Result<(Result<Entry, AuthError>, Bytes, Share), Closed> {
-    let start = input.start(FRAME_BYTES).await?;
+) -> Result<(Result<Entry, AuthError>, Bytes, usize, Share), Closed> {
+    let start = input.start(OVERSIZED_FRAME_BYTES).await?;
     // Clients would keep asking this node for leaders, which it can no longer learn.
     if session.shared.admission.is_abandoned() {
         return Err(Closed::Quietly);
     }
     let (api, len) = (start.api(), start.len);
+    if FRAME_BYTES < len && api != Some(ApiKey::Produce) {
+        let why = format!("a request of {len} bytes exceeds the limit of {FRAME_BYTES}");
+        return Err(Closed::refused(why));
+    }
     let requests = &session.shared.admission.budgets().requests;
     if SMALL_FRAME_BYTES < len {
         let entry = admit(session, api, len).await;
         if let Err(error @ AuthError::Unauthenticated(_)) = &entry {
             return Err(session.refuse(api, error));
         }
-        let share = requests.take(len).await;
-        return Ok((entry, input.finish(start, true).await?, share));
+        let share = requests.take(len.min(FRAME_BYTES)).await;
+        let frame = match FRAME_BYTES < len {
+            true => input.finish_oversized(start).boxed().await?,
+            false => input.finish(start, true).await?,
+        };
+        return Ok((entry, frame, len, share));
     }
     let frame = input.finish(start, false).await?;
     // Not at once, or leaving would be a way around the quota for acks=0.
@@ -229,7 +240,7 @@ async fn receive(
         Some(ApiKey::Produce) => requests.take(len).await,
         _ => Share::default(),
     };
-    Ok((entry, frame, share))
+    Ok((entry, frame, len, share))
 }
 
 /// Runs a handler, and ends its waits and the connection if the client leaves or others need the request's memory.

@@ -2,14 +2,14 @@
 //! leader, reset its position, or give up.
 
 use pilgrimage_broker::{
-    AuthError, FetchError, KafkaGroupError, KafkaTransactionError, ProduceError, RouteError,
-    TopicError,
+    AuthError, ClusterError, FetchError, KafkaGroupError, KafkaTransactionError, ProduceError,
+    RouteError, TopicError,
 };
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::group::classic::Refusal;
 use pilgrimage_core::record::InvalidRecord;
 use pilgrimage_core::transaction;
-use pilgrimage_core::types::{Code, InvalidSettings};
+use pilgrimage_core::types::{Code, InvalidSettings, limits};
 use pilgrimage_kafka_wire::{ApiKey, BatchError, ErrorCode};
 
 /// Longest message, in characters. Some quote what the client sent, and a string on the wire is bounded.
@@ -37,6 +37,33 @@ impl Failure {
         Self {
             record: Some(index),
             ..Self::new(ErrorCode::INVALID_RECORD, format!("record {index}: {why}"))
+        }
+    }
+
+    /// A record or batch that no `max.message.bytes` allows.
+    pub(crate) fn above_cap() -> Self {
+        let (record, batch) = (limits::RECORD_BYTES_MAX, limits::BATCH_BYTES);
+        let why = format!(
+            "a record has at most {record} bytes here, and a batch or request {batch}, even if max.message.bytes is higher"
+        );
+        Self::new(ErrorCode::MESSAGE_TOO_LARGE, why)
+    }
+
+    /// A change of replicas or leaders that failed. `refused` is the code for one that the partition's state forbids.
+    pub(crate) fn of_move(error: ClusterError, refused: ErrorCode) -> Self {
+        let code = match error.code() {
+            Code::Conflict | Code::InvalidRequest | Code::NodeNotFound => refused,
+            code if code.retryable() => ErrorCode::REQUEST_TIMED_OUT,
+            code => translate(code),
+        };
+        Self::new(code, error)
+    }
+
+    /// A change of users or ACLs that failed.
+    pub(crate) fn of_account(error: AuthError) -> Self {
+        match error.code().retryable() {
+            true => Self::new(ErrorCode::REQUEST_TIMED_OUT, error),
+            false => Self::new(ErrorCode::INVALID_REQUEST, error),
         }
     }
 

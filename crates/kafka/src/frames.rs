@@ -12,6 +12,7 @@ use tokio::io::{
 use tokio::time::timeout;
 
 use crate::limits::{FRAME_TIMEOUT, IDLE_TIMEOUT, SHORTAGE_TIMEOUT};
+use crate::oversized::without_large_batches;
 use crate::server::Shared;
 use pilgrimage_kafka_wire::{ApiKey, frame_len};
 
@@ -144,6 +145,21 @@ impl Input<'_> {
         paced(read, is_short, "send its request").await?;
         let received = &shared.telemetry.received_bytes;
         received.increment((PREFIX_BYTES + len) as u64);
+        Ok(frame.into())
+    }
+
+    /// As [`finish`](Self::finish), for a produce request beyond the limit of frames. Its large batches become null.
+    pub(crate) async fn finish_oversized(&mut self, start: Start) -> Result<Bytes, Closed> {
+        let (shared, mut frame) = (self.shared, Vec::new());
+        let rest = (&mut self.io).take((start.len - start.key.len()) as u64);
+        let read = async {
+            frame = without_large_batches(rest).await?;
+            Ok(())
+        };
+        let is_short = || shared.admission.budgets().requests.is_short();
+        paced(read, is_short, "send its request").await?;
+        let received = &shared.telemetry.received_bytes;
+        received.increment((PREFIX_BYTES + start.len) as u64);
         Ok(frame.into())
     }
 

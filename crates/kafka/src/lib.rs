@@ -8,6 +8,7 @@
 
 mod acls;
 mod admit;
+mod assignments;
 mod codecs;
 mod configs;
 mod connection;
@@ -16,6 +17,7 @@ mod error;
 mod frames;
 mod handlers;
 mod limits;
+mod oversized;
 mod record_rules;
 mod records;
 mod response;

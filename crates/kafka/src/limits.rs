@@ -6,6 +6,8 @@ use pilgrimage_core::types::limits;
 
 /// Largest request. It is at most a quarter of the request budget, so a request that waits makes that count as short.
 pub(crate) const FRAME_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES / 4;
+/// Largest produce request that gets a response. Beyond [`FRAME_BYTES`], its large batches are refused unread.
+pub(crate) const OVERSIZED_FRAME_BYTES: usize = 4 * FRAME_BYTES;
 /// Largest request before authentication. Up to this size, only produce requests and fetched records take from the
 /// memory budgets, so heartbeats never wait for them.
 pub(crate) const SMALL_FRAME_BYTES: usize = 64 * 1024;
@@ -13,6 +15,8 @@ pub(crate) const SMALL_FRAME_BYTES: usize = 64 * 1024;
 pub(crate) const DECOMPRESSED_BYTES: usize = limits::INFLIGHT_PRODUCE_BYTES / 2;
 /// Most produce requests of one connection that wait for their responses.
 pub(crate) const PIPELINED_REQUESTS: u32 = 1024;
+/// Most partitions of one request whose replicas or leaders are changed at once.
+pub(crate) const CONCURRENT_MOVES: usize = 32;
 /// Most bytes of the config values that are set on one topic.
 pub(crate) const CONFIG_BYTES: usize = 16 * 1024;
 /// Most bytes of records in one fetch response, unless its first record is larger.

@@ -4,7 +4,7 @@ use crate::configs::Tolerance;
 use crate::error::Failure;
 use pilgrimage_broker::{LocalTopic, LocalTopics, OrderedBatch};
 use pilgrimage_core::record::Record;
-use pilgrimage_core::types::{Capability, TimestampType, limits};
+use pilgrimage_core::types::{Capability, Code, TimestampType, limits};
 use pilgrimage_kafka_wire::{self as wire, ErrorCode};
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,6 +52,12 @@ impl RecordRules {
                 ..Failure::of_record(index, why)
             });
         }
-        Ok(batch.push(record, self.max_bytes)?)
+        let is_capped = self.max_bytes == Some(limits::RECORD_BYTES_MAX);
+        batch
+            .push(record, self.max_bytes)
+            .map_err(|error| match error.code() {
+                Code::TooLarge if is_capped => Failure::above_cap(),
+                _ => error.into(),
+            })
     }
 }

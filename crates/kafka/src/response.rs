@@ -11,8 +11,8 @@ use crate::server::Shared;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{
-    ApiKey, ErrorCode, Frame, Request, RequestError, RequestHeader, ResponseBody,
-    decode_request_within, unsupported_api_versions,
+    ApiKey, ErrorCode, Frame, Request, RequestError, RequestHeader, ResponseBody, WithFeatures,
+    decline, decode_request_within, unsupported_api_versions,
 };
 
 /// A frame after decoding.
@@ -20,28 +20,31 @@ pub(crate) enum Decoded {
     Request(RequestHeader, Request),
     /// An ApiVersions request of a later version, with its response.
     Negotiation(Frame),
+    /// A call that is not offered, with its error response.
+    Declined(Frame),
 }
 
 /// Also returns the memory that the request takes beyond its frame, for which it may wait.
 pub(crate) async fn decode(shared: &Shared, frame: Bytes) -> Result<(Decoded, Share), Closed> {
     let (budget, mut share) = (&shared.admission.budgets().decoded, Share::default());
     let decoded = loop {
-        let (decoded, bytes) = decode_within(frame.clone(), budget.size())?;
+        let (decoded, bytes) = decode_within(&frame, budget.size())?;
         if budget.cover(&mut share, bytes).is_ok() {
             break decoded;
         }
         drop(decoded);
         share = budget.take(bytes).await;
     };
-    shared.telemetry.request(match &decoded {
-        Decoded::Request(header, _) => header.api,
-        Decoded::Negotiation(_) => ApiKey::ApiVersions,
-    });
+    match &decoded {
+        Decoded::Request(header, _) => shared.telemetry.request(header.api),
+        Decoded::Negotiation(_) => shared.telemetry.request(ApiKey::ApiVersions),
+        Decoded::Declined(_) => {}
+    }
     Ok((decoded, share))
 }
 
-fn decode_within(frame: Bytes, bytes: usize) -> Result<(Decoded, usize), Closed> {
-    match decode_request_within(frame, bytes / ELEMENT_BYTES) {
+fn decode_within(frame: &Bytes, bytes: usize) -> Result<(Decoded, usize), Closed> {
+    match decode_request_within(frame.clone(), bytes / ELEMENT_BYTES) {
         Ok((header, request, elements)) => {
             let uncounted = match header.api {
                 ApiKey::Produce => UNCOUNTED_PRODUCE_ELEMENTS,
@@ -62,7 +65,10 @@ fn decode_within(frame: Bytes, bytes: usize) -> Result<(Decoded, usize), Closed>
                 .map(|frame| (Decoded::Negotiation(frame), 0))
                 .map_err(Closed::refused)
         }
-        Err(error) => Err(Closed::refused(error)),
+        Err(error) => match decline(frame.clone()) {
+            Some(response) => Ok((Decoded::Declined(response), 0)),
+            None => Err(Closed::refused(error)),
+        },
     }
 }
 
@@ -82,6 +88,16 @@ pub(crate) trait Response: ResponseBody {
     fn codes(&self) -> impl Iterator<Item = ErrorCode>;
 
     fn set_throttle(&mut self, _ms: i32) {}
+}
+
+impl Response for WithFeatures {
+    fn codes(&self) -> impl Iterator<Item = ErrorCode> {
+        once(self.0.error_code)
+    }
+
+    fn set_throttle(&mut self, ms: i32) {
+        self.0.throttle_time_ms = ms;
+    }
 }
 
 macro_rules! responses {
@@ -112,8 +128,9 @@ macro_rules! codes {
 responses! {
     AddOffsetsToTxnResponse [throttle_time_ms]: |it| once(it.error_code);
     AddPartitionsToTxnResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
+    AlterClientQuotasResponse [throttle_time_ms]: |it| codes!(it.entries);
     AlterConfigsResponse [throttle_time_ms]: |it| codes!(it.responses);
-    ApiVersionsResponse [throttle_time_ms]: |it| once(it.error_code);
+    AlterPartitionReassignmentsResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.responses, partitions));
     ConsumerGroupDescribeResponse [throttle_time_ms]: |it| codes!(it.groups);
     ConsumerGroupHeartbeatResponse [throttle_time_ms]: |it| once(it.error_code);
     CreateAclsResponse [throttle_time_ms]: |it| codes!(it.results);
@@ -124,12 +141,16 @@ responses! {
     DeleteRecordsResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
     DeleteTopicsResponse [throttle_time_ms]: |it| codes!(it.responses);
     DescribeAclsResponse [throttle_time_ms]: |it| once(it.error_code);
+    DescribeClientQuotasResponse [throttle_time_ms]: |it| once(it.error_code);
     DescribeClusterResponse [throttle_time_ms]: |it| once(it.error_code);
     DescribeConfigsResponse [throttle_time_ms]: |it| codes!(it.results);
     DescribeGroupsResponse [throttle_time_ms]: |it| codes!(it.groups);
     DescribeLogDirsResponse [throttle_time_ms]: |it| once(it.error_code);
     DescribeProducersResponse [throttle_time_ms]: |it| codes!(it.topics, partitions);
+    DescribeQuorumResponse: |it| once(it.error_code).chain(codes!(it.topics, partitions));
     DescribeTransactionsResponse [throttle_time_ms]: |it| codes!(it.transaction_states);
+    DescribeUserScramCredentialsResponse [throttle_time_ms]: |it| once(it.error_code);
+    ElectLeadersResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.replica_election_results, partitions));
     EndTxnResponse [throttle_time_ms]: |it| once(it.error_code);
     FetchResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.responses, partitions));
     FindCoordinatorResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.coordinators));

@@ -38,6 +38,8 @@ pub struct Options {
     pub allow_anonymous: bool,
     /// The longest `transaction.timeout.ms` that a producer may have.
     pub max_transaction_timeout: Duration,
+    /// Whether fetches with `read_uncommitted` get the records of open and aborted transactions.
+    pub read_uncommitted: bool,
 }
 
 /// What all connections share.

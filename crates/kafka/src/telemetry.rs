@@ -12,7 +12,7 @@ use crate::frames::Closed;
 use pilgrimage_core::auth::Rate;
 use pilgrimage_core::telemetry::{
     KAFKA_CONNECTIONS, KAFKA_CONVERTED_BATCHES, KAFKA_ERRORS, KAFKA_RECEIVED_BYTES, KAFKA_REQUESTS,
-    KAFKA_SENT_BYTES,
+    KAFKA_SENT_BYTES, KAFKA_UNREADABLE_DELAYS,
 };
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode};
 
@@ -26,6 +26,7 @@ const WARNINGS: Rate = Rate {
 pub(crate) struct Telemetry {
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
+    pub(crate) unreadable_delays: Counter,
     connections: Gauge,
     requests: BTreeMap<ApiKey, Counter>,
     began: Instant,
@@ -54,6 +55,7 @@ impl Telemetry {
         Self {
             received_bytes: counter!(KAFKA_RECEIVED_BYTES),
             sent_bytes: counter!(KAFKA_SENT_BYTES),
+            unreadable_delays: counter!(KAFKA_UNREADABLE_DELAYS),
             connections: gauge!(KAFKA_CONNECTIONS),
             requests: ApiKey::ALL.iter().map(requests).collect(),
             began: Instant::now(),

@@ -39,7 +39,7 @@ pub use groups::{
 };
 pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
 pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
-pub use local::{LedPartition, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
+pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
 pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};

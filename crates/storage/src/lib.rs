@@ -41,6 +41,7 @@ mod rewrite;
 mod segment;
 mod transactions;
 mod truncate;
+mod uncommitted;
 mod unstable_seek;
 mod walk;
 

@@ -402,6 +402,10 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
             "kafka-max-transaction-timeout",
             format!("{}ms", config.kafka_max_transaction_timeout.as_millis()).into(),
         );
+        say(
+            "kafka-read-uncommitted",
+            config.kafka_read_uncommitted.to_string().into(),
+        );
     }
     if let Some(bytes) = config.memory_limit {
         say("memory-limit", bytes.to_string().into());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use pilgrimage::config::NodeOptions;
 
 // No doc comment: clap would show it as the description of `start`.
@@ -30,6 +30,9 @@ pub(super) struct KafkaArgs {
     /// The longest transaction.timeout.ms that a producer may have [default: 1h].
     #[arg(long, value_name = "DURATION", env = "PILGRIMAGE_KAFKA_MAX_TRANSACTION_TIMEOUT", hide_env_values = true, value_parser = crate::input::span)]
     kafka_max_transaction_timeout: Option<Duration>,
+    /// Give consumers with isolation.level=read_uncommitted the records of open and aborted transactions, as Kafka does.
+    #[arg(long, env = "PILGRIMAGE_KAFKA_READ_UNCOMMITTED", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
+    kafka_read_uncommitted: Option<bool>,
 }
 
 impl KafkaArgs {
@@ -37,5 +40,6 @@ impl KafkaArgs {
         options.kafka_listen = self.kafka_listen.clone();
         options.kafka_advertise = self.kafka_advertise.clone();
         options.kafka_max_transaction_timeout = self.kafka_max_transaction_timeout;
+        options.kafka_read_uncommitted = self.kafka_read_uncommitted;
     }
 }

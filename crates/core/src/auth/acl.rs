@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{AuthError, names};
+use super::{AuthError, KafkaOperation, names};
 use crate::types::{Capability, TopicName};
 
 /// Whether a rule grants or denies. A matching `deny` wins over every grant.
@@ -71,6 +71,9 @@ pub struct AclRule {
     pub resource: AclResource,
     /// A literal name, or a prefix that ends in `*`.
     pub name: String,
+    /// Limits the rule to the Kafka calls of this ACL operation of Kafka, such as `alter_configs`. Needs cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka_operation: Option<String>,
 }
 
 impl AclRule {
@@ -88,6 +91,7 @@ impl AclRule {
             operations: operations.into(),
             resource,
             name: name.into(),
+            kafka_operation: None,
         }
     }
 }
@@ -97,6 +101,7 @@ impl AclRule {
     #[doc(hidden)]
     pub fn cluster_level(&self) -> u32 {
         match self.principal.strip_prefix("role:").map(names::role) {
+            _ if self.kafka_operation.is_some() => Capability::KafkaTools.level(),
             _ if self.resource == AclResource::Transaction => Capability::KafkaTransactions.level(),
             Some(Err(_)) => Capability::AnyRoleNames.level(),
             _ => 0,
@@ -117,6 +122,7 @@ impl AclRule {
         if self.operations.is_empty() {
             return Err(AuthError::invalid("an ACL needs at least one operation"));
         }
+        KafkaOperation::validate(&self)?;
         self.name = self.name.trim().to_owned();
         if self.resource == AclResource::Cluster && self.name != "*" {
             return Err(AuthError::invalid(
@@ -146,7 +152,10 @@ impl AclRule {
             ));
         }
         let is_internal = self.resource == AclResource::Topic
-            && TopicName::try_from(sample).is_ok_and(|name| name.is_internal());
+            && match self.name.strip_suffix('*') {
+                Some(prefix) => TopicName::is_internal_prefix(prefix),
+                None => TopicName::try_from(sample).is_ok_and(|name| name.is_internal()),
+            };
         if is_internal && self.effect == Effect::Allow {
             return Err(AuthError::invalid(
                 "internal topics need the admin role; an ACL cannot allow them",
@@ -168,6 +177,10 @@ impl std::fmt::Display for AclRule {
             operations.join(","),
             word(&self.resource),
             self.name
-        )
+        )?;
+        match &self.kafka_operation {
+            Some(operation) => write!(f, ", only as Kafka's {operation}"),
+            None => Ok(()),
+        }
     }
 }

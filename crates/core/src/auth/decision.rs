@@ -198,7 +198,7 @@ mod tests {
     fn resources() -> [Resource; 6] {
         [
             Resource::Topic("orders".try_into().unwrap()),
-            Resource::Topic("__offsets".try_into().unwrap()),
+            Resource::Topic("__groups".try_into().unwrap()),
             Resource::Group("workers".try_into().unwrap()),
             Resource::Broker("b1".try_into().unwrap()),
             Resource::Cluster,

@@ -13,7 +13,7 @@ use super::credential::Proof;
 pub use super::key_record::{KeyRecord, SigningSecret};
 use super::rights::{ADMIN, Rights, Subject, role_rules};
 use super::scram::Verifiers;
-use super::{AclRule, AuthError, Quota, names};
+use super::{AclRule, AuthError, KafkaRates, Quota, names};
 use crate::types::{Code, Cutoff, Secret, Timestamp};
 
 /// What all of these keys start with in the catalog.
@@ -43,6 +43,9 @@ pub struct UserRecord {
     pub password_hash: Option<Secret>,
     pub roles: Vec<String>,
     pub limits: Quota,
+    /// What `limits.bytes_per_second` is the sum of, if a Kafka client has set it. From cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka_rates: Option<KafkaRates>,
     pub created_at: Timestamp,
     /// Sessions and cached passwords hold only while this stays the same.
     pub epoch: Uuid,
@@ -203,6 +206,7 @@ impl Directory {
         let built_in = subject.roles.iter().flat_map(|role| role_rules(role));
         built_in
             .chain(self.acls.values().filter(applies).cloned())
+            .filter(|rule| rule.kafka_operation.is_none())
             .collect()
     }
 
@@ -257,6 +261,7 @@ impl Directory {
                     password_hash: None,
                     roles: Vec::new(),
                     limits: Quota::default(),
+                    kafka_rates: None,
                     created_at: now,
                     epoch,
                     revoked: BTreeMap::new(),
@@ -283,6 +288,8 @@ impl Directory {
                     "a limit is at least 1; leave it out for no limit",
                 ));
             }
+            user.kafka_rates
+                .take_if(|it| it.total() != limits.bytes_per_second);
             user.limits = limits;
         }
         if change.password_hash.is_some() {

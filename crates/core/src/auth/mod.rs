@@ -9,6 +9,7 @@ pub mod directory;
 mod error;
 pub mod guard;
 mod jwt_crypto;
+mod kafka_operation;
 mod key_record;
 pub mod names;
 mod quota;
@@ -26,6 +27,8 @@ pub use decision::{
 };
 pub use directory::Directory;
 pub use error::AuthError;
+pub use kafka_operation::KafkaOperation;
+pub use quota::KafkaRates;
 pub use quota::Quota;
 pub use quota::Rate;
 pub use rights::ADMIN;

@@ -19,6 +19,28 @@ pub struct Quota {
     pub bytes_per_second: Option<u64>,
 }
 
+/// A user's bytes per second as Kafka divides them. The node applies their sum to both directions together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KafkaRates {
+    pub producer: Option<u64>,
+    pub consumer: Option<u64>,
+}
+
+impl KafkaRates {
+    /// A limit that was set in another way, in halves.
+    pub fn halves(total: Option<u64>) -> Self {
+        Self {
+            producer: total.map(|it| it.div_ceil(2)),
+            consumer: total.map(|it| it / 2).filter(|it| *it != 0),
+        }
+    }
+
+    pub fn total(self) -> Option<u64> {
+        let rates = self.producer.into_iter().chain(self.consumer);
+        rates.reduce(u64::saturating_add)
+    }
+}
+
 /// A rate limit that allows bursts (the generic cell rate algorithm).
 ///
 /// Its whole state is one number, `paid_until`: the time at which everything used so far will have been paid

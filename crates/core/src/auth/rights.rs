@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{AclOperation, AclResource, AclRule, AuthError, Effect, Operation, Quota, Resource};
+use super::{
+    AclOperation, AclResource, AclRule, AuthError, Effect, KafkaOperation, Operation, Quota,
+    Resource,
+};
 
 /// Every request probes several of these, and only admins choose their keys.
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
@@ -92,6 +95,8 @@ pub fn role_rules(role: &str) -> Vec<AclRule> {
 struct Grant {
     allow: Mask,
     deny: Mask,
+    /// The bits of the allowed [`KafkaOperation`]s.
+    kafka: u8,
 }
 
 impl Grant {
@@ -99,6 +104,7 @@ impl Grant {
         Self {
             allow: self.allow | other.allow,
             deny: self.deny | other.deny,
+            kafka: self.kafka | other.kafka,
         }
     }
 }
@@ -166,6 +172,9 @@ impl Rights {
         };
         let operations = rule.operations.iter().fold(0, |all, one| all | mask(*one));
         match rule.effect {
+            Effect::Allow if rule.kafka_operation.is_some() => {
+                grant.kafka |= KafkaOperation::of(rule).map_or(0, KafkaOperation::grants);
+            }
             Effect::Allow => grant.allow |= operations | DESCRIBE,
             Effect::Deny => grant.deny |= operations,
         }
@@ -182,7 +191,13 @@ impl Rights {
         let allow = roles.fold(0, |all, role| all | built_in(role, kind));
         self.rules(subject, kind)
             .flat_map(|rules| rules.matching(kind, name))
-            .fold(Grant { allow, deny: 0 }, Grant::and)
+            .fold(
+                Grant {
+                    allow,
+                    ..Grant::default()
+                },
+                Grant::and,
+            )
     }
 
     /// Whether `subject` may do `operation` on `resource`.
@@ -208,6 +223,23 @@ impl Rights {
             }
         };
         grant.allow & !grant.deny & bit(operation) != 0
+    }
+
+    /// Whether a rule allows `subject` this part of `operation`, and none denies the whole.
+    pub fn allows_part(
+        &self,
+        subject: &Subject,
+        (operation, part): (Operation, KafkaOperation),
+        resource: &Resource,
+    ) -> bool {
+        let grant = match resource {
+            Resource::Topic(topic) if !topic.is_internal() => {
+                self.grant(subject, AclResource::Topic, topic.as_str())
+            }
+            Resource::Cluster => self.grant(subject, AclResource::Cluster, ""),
+            _ => Grant::default(),
+        };
+        grant.kafka & part.bit() != 0 && grant.deny & bit(operation) == 0
     }
 
     /// As [`allows`](Self::allows), with an error that names the operation and the resource.

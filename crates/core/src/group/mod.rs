@@ -21,6 +21,7 @@ pub mod classic;
 pub mod consumer;
 mod pending;
 mod poll;
+mod range;
 mod removed;
 mod schedule;
 mod share;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::balance::{Takers, balance};
 use super::consumer::Wanted;
+use super::range::assign_ranges;
 use super::state::{Change, Group, Member, Plan, Ranges, Shared, Slot};
 use super::{MemberId, Subscription, Topics};
 use crate::types::{Shape, TopicId, TopicName};
@@ -81,7 +82,14 @@ impl Group {
             (*topic, takers)
         });
         let mut takers: Takers = takers.collect();
-        balance(&wants, &mut takers);
+        if members.values().any(|member| member.wants_range()) {
+            // By instance, so that a static member keeps its partitions when its process is replaced.
+            let mut wants = Vec::from_iter(wants);
+            wants.sort_by_key(|(id, _)| members.get(id).map(|member| &member.instance));
+            assign_ranges(&wants, &mut takers);
+        } else {
+            balance(&wants, &mut takers);
+        }
 
         let plans = takers.into_iter().zip(topics.into_values());
         let plans = plans.filter_map(|((id, takers), (name, _))| {

@@ -111,6 +111,13 @@ impl Record {
         check_due_on_append(headers, self.timestamp.unwrap_or(now), settings, now)
     }
 
+    /// Whether it has a delivery header that is no time at all.
+    #[doc(hidden)]
+    pub fn has_unreadable_due(&self, now: Timestamp) -> bool {
+        let mut headers = self.headers.iter();
+        headers.any(|(name, value)| says_when(name) && due(name, value, now).is_none())
+    }
+
     /// Rewrites the delivery times that only earlier releases accepted, such as `5M`, as queues read them.
     #[doc(hidden)]
     pub fn with_clear_due(mut self, sent: Timestamp) -> Self {

@@ -134,28 +134,41 @@ impl Filter {
 
     /// What readers may see, with one batch for each stored one. It ends before the first that is still pending.
     pub fn finish(self) -> Bytes {
-        // The stored bytes in `copied..end` are unchanged, and follow `out`.
-        let (mut out, mut copied, mut end) = (Vec::new(), 0, 0);
-        for batch in each(&self.batches) {
-            if let Some((tag, header)) = tagged(batch) {
-                let Some(is_hidden) = self.is_hidden(tag, &header) else {
+        with_gaps(&self.batches, |tag, header| self.is_hidden(tag, header))
+    }
+}
+
+/// The batches with gaps in the place of markers. Open and aborted records stay.
+pub fn without_markers(batches: &Bytes) -> Bytes {
+    with_gaps(batches, |tag, _| Some(tag.marker.is_some()))
+}
+
+/// Replaces the hidden batches of transactions by gaps, and ends before the first of which that is unknown.
+fn with_gaps(
+    batches: &Bytes,
+    is_hidden: impl Fn(TransactionTag, &Header) -> Option<bool>,
+) -> Bytes {
+    // The stored bytes in `copied..end` are unchanged, and follow `out`.
+    let (mut out, mut copied, mut end) = (Vec::new(), 0, 0);
+    for batch in each(batches) {
+        if let Some((tag, header)) = tagged(batch) {
+            let Some(is_hidden) = is_hidden(tag, &header) else {
+                break;
+            };
+            if is_hidden {
+                let Ok(gap) = Span::gap(&header, header.base_offset, Some(tag)) else {
                     break;
                 };
-                if is_hidden {
-                    let Ok(gap) = Span::gap(&header, header.base_offset, Some(tag)) else {
-                        break;
-                    };
-                    out.extend_from_slice(&self.batches[copied..end]);
-                    out.extend_from_slice(gap.bytes());
-                    copied = end + batch.len();
-                }
+                out.extend_from_slice(&batches[copied..end]);
+                out.extend_from_slice(gap.bytes());
+                copied = end + batch.len();
             }
-            end += batch.len();
         }
-        if copied == 0 {
-            return self.batches.slice(..end);
-        }
-        out.extend_from_slice(&self.batches[copied..end]);
-        out.into()
+        end += batch.len();
     }
+    if copied == 0 {
+        return batches.slice(..end);
+    }
+    out.extend_from_slice(&batches[copied..end]);
+    out.into()
 }

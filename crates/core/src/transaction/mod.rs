@@ -15,7 +15,7 @@ mod tests;
 pub use coordinator::{
     Init, Participants, Phase, ProducerEpoch, Refusal, Rollback, TransactionalId, hash_id,
 };
-pub use filter::{Filter, last_tag};
+pub use filter::{Filter, last_tag, without_markers};
 pub use partition::{OpenTransaction, OpenTransactions};
 
 /// Most bytes of a transactional id.

@@ -157,10 +157,35 @@ impl GroupName {
     }
 }
 
+/// Our own topics, and Kafka's, which its tools would misread.
+const INTERNAL_TOPICS: [&str; 7] = [
+    "__audit",
+    "__groups",
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__remote_log_metadata",
+    "__share_group_state",
+    "__transaction_state",
+];
+/// The starts of further internal names. The first is for those that later versions add.
+const INTERNAL_PREFIXES: [&str; 3] = ["__pilgrimage", BACKING_QUEUE, SCHEDULE_GROUP];
+
 impl TopicName {
-    /// Whether the name is reserved for the system: it starts with `__`, and is not that of Debezium's heartbeats.
+    /// Whether the name is reserved for the system, as `__groups` and Kafka's `__consumer_offsets` are. All such names
+    /// start with `__`.
     pub fn is_internal(&self) -> bool {
-        self.0.starts_with("__") && !self.0.starts_with("__debezium-heartbeat")
+        let name = self.as_str();
+        name.starts_with("__")
+            && (INTERNAL_TOPICS.contains(&name)
+                || INTERNAL_PREFIXES.iter().any(|it| name.starts_with(it)))
+    }
+
+    /// Whether `prefix` starts with `__`, and is the start of some internal name.
+    pub(crate) fn is_internal_prefix(prefix: &str) -> bool {
+        let mut internal = INTERNAL_TOPICS.iter().chain(&INTERNAL_PREFIXES);
+        prefix.starts_with("__")
+            && (internal.any(|it| it.starts_with(prefix))
+                || INTERNAL_PREFIXES.iter().any(|it| prefix.starts_with(it)))
     }
 }
 

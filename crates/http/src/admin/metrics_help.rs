@@ -77,6 +77,10 @@ const HELP: &[(&str, &str)] = &[
     (KAFKA_REQUESTS, "Kafka requests, by API."),
     (KAFKA_SENT_BYTES, "Bytes of Kafka responses."),
     (
+        KAFKA_UNREADABLE_DELAYS,
+        "Records from Kafka producers whose delay header is no time, so that queues deliver them at once.",
+    ),
+    (
         KAFKA_CONVERTED_BATCHES,
         "Compressed Kafka batches that could not be stored or fetched as they came.",
     ),

@@ -137,7 +137,7 @@ async fn numbers_and_names_out_of_range_are_refused_everywhere() {
         "%C3%A9",
         "%ff",
         &"x".repeat(250),
-        "__x",
+        "__consumer_offsets",
     ] {
         let put = node
             .ask("PUT", &format!("/v1/topics/{name}"), &[], b"")

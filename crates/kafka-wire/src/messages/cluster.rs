@@ -1,4 +1,4 @@
-//! DescribeCluster, DescribeLogDirs and ListPartitionReassignments.
+//! DescribeCluster, DescribeLogDirs and DescribeQuorum.
 
 use super::OPERATIONS_OMITTED;
 use crate::ErrorCode;
@@ -68,34 +68,44 @@ messages! {
         is_future_key: bool,
     }
 
-    /// Asks which partitions are moving between brokers.
-    ListPartitionReassignmentsRequest {
-        timeout_ms: i32,
-        /// `None` means all topics.
-        topics: Option<Vec<ListPartitionReassignmentsRequestTopic>>,
+    /// Asks for the state of the metadata quorum.
+    DescribeQuorumRequest {
+        topics: Vec<DescribeQuorumRequestTopic>,
     }
-    /// The requested partitions of one topic.
-    ListPartitionReassignmentsRequestTopic {
-        name: String,
-        partition_indexes: Vec<i32>,
+    /// Kafka's name for its metadata log.
+    DescribeQuorumRequestTopic {
+        topic_name: String,
+        partitions: Vec<DescribeQuorumRequestPartition>,
     }
-    /// The moving partitions.
-    ListPartitionReassignmentsResponse {
-        throttle_time_ms: i32,
-        error_code: ErrorCode,
-        error_message: Option<String>,
-        topics: Vec<ListPartitionReassignmentsResponseTopic>,
-    }
-    /// The moving partitions of one topic.
-    ListPartitionReassignmentsResponseTopic {
-        name: String,
-        partitions: Vec<ListPartitionReassignmentsResponsePartition>,
-    }
-    /// A moving partition.
-    ListPartitionReassignmentsResponsePartition {
+    /// The only partition of that log.
+    DescribeQuorumRequestPartition {
         partition_index: i32,
-        replicas: Vec<i32>,
-        adding_replicas: Vec<i32>,
-        removing_replicas: Vec<i32>,
+    }
+    /// The state of the quorum.
+    DescribeQuorumResponse {
+        error_code: ErrorCode,
+        topics: Vec<DescribeQuorumResponseTopic>,
+    }
+    /// The metadata log.
+    DescribeQuorumResponseTopic {
+        topic_name: String,
+        partitions: Vec<DescribeQuorumResponsePartition>,
+    }
+    /// Its leader and its replicas.
+    DescribeQuorumResponsePartition {
+        partition_index: i32,
+        error_code: ErrorCode,
+        leader_id: i32,
+        leader_epoch: i32,
+        high_watermark: i64,
+        current_voters: Vec<DescribeQuorumResponseReplica>,
+        observers: Vec<DescribeQuorumResponseReplica>,
+    }
+    /// One replica. What is unknown is -1.
+    DescribeQuorumResponseReplica {
+        replica_id: i32,
+        log_end_offset: i64,
+        last_fetch_timestamp: i64 [1..] = -1,
+        last_caught_up_timestamp: i64 [1..] = -1,
     }
 }

@@ -1,7 +1,7 @@
 //! The requests and responses, with the field names of Kafka's protocol guide.
 //!
 //! Build one with `..Default::default()`. A field that a version lacks is not written, and reads as its default. Tagged
-//! fields are skipped and never written; none of those in the supported versions concerns a client of ours.
+//! fields are skipped, and only [`WithFeatures`](crate::WithFeatures) writes any.
 
 mod acls;
 mod alter;
@@ -13,8 +13,10 @@ mod groups;
 mod metadata;
 mod offsets;
 mod produce;
+mod replicas;
 mod topics;
 mod transactions;
+mod users;
 
 pub use acls::*;
 pub use alter::*;
@@ -26,8 +28,10 @@ pub use groups::*;
 pub use metadata::*;
 pub use offsets::*;
 pub use produce::*;
+pub use replicas::*;
 pub use topics::*;
 pub use transactions::*;
+pub use users::*;
 
 /// The value of an `authorized_operations` field that was not requested.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;

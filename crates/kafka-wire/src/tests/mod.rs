@@ -8,7 +8,7 @@ mod messages;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::ErrorCode;
+use crate::{ErrorCode, Float};
 pub(crate) use messages::Case;
 
 /// Where sample values come from.
@@ -105,6 +105,7 @@ samples! {
     i16: |n| n as i16,
     i32: |n| n as i32,
     i64: |n| n as i64,
+    Float: |n| Float::new(n as f64),
     ErrorCode: |n| ErrorCode(n as i16),
     Uuid: |n| Uuid::from_u128(n.into()),
 }

@@ -37,8 +37,8 @@ const FURTHER: &[(&str, Kind, Option<&str>)] = &[
         Some(""),
     ),
     // Without a default, which a tool could write back over a limit that was set through HTTP.
-    ("local.retention.bytes", Kind::Long, None),
-    ("local.retention.ms", Kind::Long, None),
+    (LOCAL_BYTES, Kind::Long, None),
+    (LOCAL_MS, Kind::Long, None),
     (MAX_LAG, Kind::Long, UNLIMITED),
     ("message.downconversion.enable", Kind::Boolean, None),
     ("message.format.version", Kind::String, None),
@@ -57,6 +57,9 @@ const MAX_AFTER: &str = "message.timestamp.after.max.ms";
 const MAX_BEFORE: &str = "message.timestamp.before.max.ms";
 /// The older config for both directions.
 const MAX_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const LOCAL_BYTES: &str = "local.retention.bytes";
+const LOCAL_MS: &str = "local.retention.ms";
+const MIN_INSYNC: &str = "min.insync.replicas";
 const NO_COPY: &str = "remote.log.copy.disable";
 
 /// A record can be compacted once its segment is sealed, so this config lowers `segment_ms`.
@@ -97,7 +100,19 @@ pub(crate) fn patch<'a>(
         };
         set.map_err(|why| invalid(name, why))?;
     }
-    if patch.cleanup.cleanup.unwrap_or(base.cleanup.cleanup) == CleanupPolicy::Compact {
+    // As in Kafka, no more replicas must be in sync than the topic has.
+    if let Some(count) = &mut patch.settings.min_insync_replicas {
+        *count = base.settings.replication_factor.min(*count);
+    }
+    let policy = patch.cleanup.cleanup.unwrap_or(base.cleanup.cleanup);
+    if policy != CleanupPolicy::Delete || !patch.tier.tiered.unwrap_or(base.tier.tiered) {
+        // As in Kafka, these apply only to records that can leave the disk.
+        (
+            patch.tier.local_retention_ms,
+            patch.tier.local_retention_bytes,
+        ) = (None, None);
+    }
+    if policy == CleanupPolicy::Compact {
         // Kafka ignores them too, and tools copy them from topic to topic.
         (patch.settings.retention_ms, patch.settings.retention_bytes) = (None, None);
     }
@@ -152,7 +167,7 @@ fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'st
             });
         }
         "min.compaction.lag.ms" => cleanup.min_compaction_lag_ms = Some(number(value)?),
-        "min.insync.replicas" => settings.min_insync_replicas = Some(number(value)?),
+        MIN_INSYNC => settings.min_insync_replicas = Some(number(value)?),
         "retention.bytes" => settings.retention_bytes = Some(limit(value)?),
         "retention.ms" => settings.retention_ms = Some(limit(value)?),
         "segment.bytes" => settings.segment_bytes = Some(number(value)?),
@@ -170,12 +185,8 @@ fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'st
                 tier.tiered = Some(false);
             }
         }
-        // Kafka's default, which tools copy from topic to topic: no limit besides retention.
-        "local.retention.bytes" if value == "-2" => tier.local_retention_bytes = Some(None),
-        "local.retention.ms" if value == "-2" => tier.local_retention_ms = Some(None),
-        "local.retention.bytes" | "local.retention.ms" => {
-            return Err("can only be -2: set local retention through HTTP or the command line");
-        }
+        LOCAL_BYTES => tier.local_retention_bytes = Some(local_limit(value)?),
+        LOCAL_MS => tier.local_retention_ms = Some(local_limit(value)?),
         _ => match kind_of(name).ok_or("is not supported")? {
             Kind::Boolean => boolean(value).map(drop)?,
             Kind::Int => number::<i32>(value).map(drop)?,
@@ -205,6 +216,14 @@ fn limit(value: &str) -> Result<Option<u64>, &'static str> {
     Ok(u64::try_from(number::<i64>(value)?)
         .ok()
         .map(|limit| limit.max(1)))
+}
+
+/// A limit of the disk. -1 is none, and -2 leaves it to retention, which comes to the same.
+fn local_limit(value: &str) -> Result<Option<u64>, &'static str> {
+    match number::<i64>(value)? {
+        ..-2 => Err("must be at least -2"),
+        limit => Ok(limit.try_into().ok()),
+    }
 }
 
 fn unlimited_as_negative(limit: Option<u64>) -> String {

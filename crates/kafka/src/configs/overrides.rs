@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Config, Edit, FURTHER, Kind, MAX_AFTER, MAX_BEFORE, MAX_DIFFERENCE, MAX_LAG, NO_COPY,
-    REMOTE_STORAGE, invalid, kind_of, of_topic, patch,
+    Config, Edit, FURTHER, Kind, LOCAL_BYTES, LOCAL_MS, MAX_AFTER, MAX_BEFORE, MAX_DIFFERENCE,
+    MAX_LAG, MIN_INSYNC, NO_COPY, REMOTE_STORAGE, invalid, kind_of, of_topic, patch,
 };
 use crate::error::Failure;
 use crate::limits::CONFIG_BYTES;
@@ -145,7 +145,14 @@ impl TopicConfigs {
         let actual = of_topic(&self.current);
         let hold = |configs: &[(&str, Option<&str>)]| {
             patch(&self.current, configs.iter().copied()).is_ok_and(|patch| {
-                patch.tier.tiered.is_none_or(|it| Some(it) == self.tiered)
+                let (wanted, tier) = (patch.tier, self.current.tier);
+                wanted.tiered.is_none_or(|it| Some(it) == self.tiered)
+                    && wanted
+                        .local_retention_ms
+                        .is_none_or(|it| it == tier.local_retention_ms)
+                    && wanted
+                        .local_retention_bytes
+                        .is_none_or(|it| it == tier.local_retention_bytes)
                     && self
                         .current
                         .with(&patch)
@@ -259,8 +266,55 @@ impl TopicConfigs {
         changed.retain(|it| !old.contains(it));
         let mut changes = patch(&self.current, pairs(&changed))?;
         let set = edits.iter().filter(|it| it.1 == Operation::SET);
-        changes.tier = patch(&self.current, set.map(|it| (it.0, it.2)))?.tier;
+        changes.tier.tiered = patch(&self.current, set.map(|it| (it.0, it.2)))?
+            .tier
+            .tiered;
+        self.patch_local_limits(&new, &mut changes)?;
         Ok((changes, new))
+    }
+
+    /// Adds the limits of the disk that `new` sets or drops. Those that were set in another way stay.
+    fn patch_local_limits(
+        &self,
+        new: &Overrides,
+        changes: &mut TopicConfigPatch,
+    ) -> Result<(), Failure> {
+        let mut after = self.current.with(changes)?;
+        after.tier.tiered = changes.tier.tiered.unwrap_or(after.tier.tiered);
+        let limits = new
+            .pairs()
+            .filter(|it| [LOCAL_MS, LOCAL_BYTES].contains(&it.0));
+        let (wanted, tier) = (patch(&after, limits)?.tier, self.current.tier);
+        let change = |name: &str, wanted: Option<Option<u64>>, current| {
+            let removal = self.overrides.0.contains_key(name).then_some(None);
+            wanted.or(removal).filter(|it| *it != current)
+        };
+        changes.tier.local_retention_ms =
+            change(LOCAL_MS, wanted.local_retention_ms, tier.local_retention_ms);
+        changes.tier.local_retention_bytes = change(
+            LOCAL_BYTES,
+            wanted.local_retention_bytes,
+            tier.local_retention_bytes,
+        );
+        Ok(())
+    }
+
+    /// The patch for another replication factor, after which `min.insync.replicas` is still what was set, or the default.
+    pub(crate) fn with_factor(
+        &self,
+        defaults: &TopicConfig,
+        factor: u32,
+    ) -> Result<TopicConfigPatch, Failure> {
+        let mut changes = TopicConfigPatch::default();
+        changes.settings.replication_factor = Some(factor);
+        let usual = defaults.of_new_topic(&changes)?;
+        let own = patch(
+            &usual,
+            self.overrides.pairs().filter(|it| it.0 == MIN_INSYNC),
+        )?;
+        let minimum = own.settings.min_insync_replicas;
+        changes.settings.min_insync_replicas = minimum.or(Some(usual.settings.min_insync_replicas));
+        Ok(changes)
     }
 }
 

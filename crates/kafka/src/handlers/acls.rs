@@ -15,7 +15,7 @@ async fn authorize(call: &Call<'_>) -> Result<(), Failure> {
         let why = "the node has no authentication, so no ACLs apply";
         return Err(Failure::new(ErrorCode::SECURITY_DISABLED, why));
     }
-    call.authorize(Operation::Admin, &Resource::Cluster).await
+    call.authorize_admin().await
 }
 
 /// Runs and audits a change of `rule`.
@@ -24,11 +24,7 @@ async fn change<T>(
     rule: &AclRule,
     work: impl Future<Output = Result<T, AuthError>>,
 ) -> Result<(), Failure> {
-    let failed = |error: AuthError| match error.code().retryable() {
-        true => Failure::new(ErrorCode::REQUEST_TIMED_OUT, error),
-        false => Failure::new(ErrorCode::INVALID_REQUEST, error),
-    };
-    let work = async { work.await.map(drop).map_err(failed) };
+    let work = async { work.await.map(drop).map_err(Failure::of_account) };
     call.audited(Operation::Admin, Resource::Cluster, &rule.to_string(), work)
         .await
 }

@@ -2,12 +2,14 @@
 
 use super::Call;
 use super::call::topic_name;
-use super::topics::{check_on_every_node, configs_of_topic, store_overrides};
+use super::reassignments::{authorize_placement, place};
+use super::topics::{configs_of_topic, store_overrides};
+use crate::assignments;
 use crate::configs::{Overrides, TopicConfigs};
 use crate::error::Failure;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{
-    CleanupPolicy, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
+    CleanupPolicy, NodeId, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
 };
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
@@ -111,6 +113,19 @@ pub(super) async fn change_configs(
             .map(|it| (it.name.as_str(), it.config_operation, it.value.as_deref()));
         let resource = (it.resource_type, it.resource_name);
         let edits: Vec<_> = edits.collect();
+        let only_deletes =
+            (edits.iter()).all(|it| it.1 == IncrementalAlterConfigsRequestConfig::DELETE);
+        // A broker has no dynamic config to delete. `kafka-reassign-partitions.sh --verify` deletes the throttles.
+        if resource.0 == DescribeConfigsRequestResource::BROKER && only_deletes {
+            let (error_code, error_message) = outcome(call.authorize_admin().await);
+            response.responses.push(AlterConfigsResponseResource {
+                error_code,
+                error_message,
+                resource_type: resource.0,
+                resource_name: resource.1,
+            });
+            continue;
+        }
         let edited = edit_configs(call, resource, request.validate_only, |topic| {
             topic.edited(&edits)
         });
@@ -125,9 +140,7 @@ pub(super) async fn create_partitions(
 ) -> CreatePartitionsResponse {
     let mut response = CreatePartitionsResponse::default();
     for wanted in request.topics {
-        let decide =
-            |it: &TopicConfigs| Ok((grown(call, &it.current, &wanted)?, it.stored.clone()));
-        let altered = alter(call, &wanted.name, request.validate_only, decide).await;
+        let altered = grow(call, &wanted, request.validate_only).await;
         let (error_code, error_message) = outcome(altered);
         response.results.push(CreatePartitionsResponseResult {
             name: wanted.name,
@@ -138,23 +151,44 @@ pub(super) async fn create_partitions(
     response
 }
 
-fn grown(
+async fn grow(
     call: &Call<'_>,
+    wanted: &CreatePartitionsRequestTopic,
+    validate_only: bool,
+) -> Result<(), Failure> {
+    let ids = wanted.assignments.iter().flatten().map(|it| &it.broker_ids);
+    let lists = assignments::of_new_partitions(&call.brokers(), ids)?;
+    let placed = authorize_placement(call, lists.clone()).await?;
+    let decide = |it: &TopicConfigs| Ok((grown(&it.current, wanted, &lists)?, it.stored.clone()));
+    alter(call, &wanted.name, validate_only, decide).await?;
+    if validate_only {
+        return Ok(());
+    }
+    let topic = call.topics().by_name(&topic_name(&wanted.name)?).await?;
+    let first = wanted.count.cast_unsigned() - placed.len() as u32;
+    place(call, topic.entry().id, first, &placed).await
+}
+
+fn grown(
     current: &TopicConfig,
     wanted: &CreatePartitionsRequestTopic,
+    lists: &[Vec<NodeId>],
 ) -> Result<TopicConfigPatch, Failure> {
     let (settings, count) = (&current.settings, wanted.count.max(0).cast_unsigned());
     if count <= settings.partitions {
         let why = format!("the topic already has {} partitions", settings.partitions);
         return Err(Failure::new(ErrorCode::INVALID_PARTITIONS, why));
     }
-    if let Some(assignments) = wanted.assignments.as_ref().filter(|it| !it.is_empty()) {
-        let nodes = check_on_every_node(call, assignments.iter().map(|it| &it.broker_ids))?;
-        let added = (count - settings.partitions) as usize;
-        if assignments.len() != added || (settings.replication_factor as usize) < nodes {
-            let why = "an assignment has an entry for each new partition, with the topic's number of replicas";
-            return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
-        }
+    let shape = (
+        (count - settings.partitions) as usize,
+        settings.replication_factor as usize,
+    );
+    if lists
+        .first()
+        .is_some_and(|nodes| (lists.len(), nodes.len()) != shape)
+    {
+        let why = "an assignment has an entry for each new partition, with the topic's number of replicas";
+        return Err(assignments::invalid(why));
     }
     let patch = TopicPatch {
         partitions: Some(count),

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -18,7 +19,7 @@ use pilgrimage_broker::{
     Admitted, AuthError, Authenticated, KafkaBrokers, KafkaFeatures, KafkaGroupError, KafkaGroups,
     KafkaTransactions, LedPartition, LocalTopic, LocalTopics, TopicError, kafka_group_name,
 };
-use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::auth::{KafkaOperation, Operation, Resource};
 use pilgrimage_core::types::{Capability, Partition, TopicName};
 use pilgrimage_kafka_wire::messages::OPERATIONS_OMITTED;
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, Frame, RequestHeader};
@@ -31,6 +32,8 @@ pub(crate) struct Session<'a> {
     pub(crate) user: Option<Authenticated>,
     /// Ends waits and the reading of requests.
     pub(crate) closing: CancellationToken,
+    /// That is logged once for each connection.
+    pub(crate) has_sent_unreadable_delay: AtomicBool,
 }
 
 impl Session<'_> {
@@ -199,10 +202,27 @@ impl<'a> Call<'a> {
         let Some(user) = self.user() else {
             return Ok(());
         };
-        user.authorize(operation, resource).await.map_err(|error| {
-            self.audit_denial(&error);
-            Failure::denied(resource, &error)
-        })
+        let Err(error) = user.authorize(operation, resource).await else {
+            return Ok(());
+        };
+        let part = match self.header.api {
+            ApiKey::DescribeConfigs => Some(KafkaOperation::DescribeConfigs),
+            ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
+                Some(KafkaOperation::AlterConfigs)
+            }
+            ApiKey::CreatePartitions => Some(KafkaOperation::Alter),
+            _ => None,
+        };
+        if part.is_some_and(|part| user.may_in_part((operation, part), resource)) {
+            return Ok(());
+        }
+        self.audit_denial(&error);
+        Err(Failure::denied(resource, &error))
+    }
+
+    /// Checks the role that placing replicas, users and ACLs need, as over HTTP.
+    pub(super) async fn authorize_admin(&self) -> Result<(), Failure> {
+        self.authorize(Operation::Admin, &Resource::Cluster).await
     }
 
     fn audit_denial(&self, error: &AuthError) {

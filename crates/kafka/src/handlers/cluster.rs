@@ -1,15 +1,17 @@
-//! DescribeCluster, DescribeLogDirs and ListPartitionReassignments.
+//! DescribeCluster, DescribeLogDirs and DescribeQuorum.
 
 use std::collections::{HashMap, HashSet};
 
 use super::Call;
 use super::metadata::listed_brokers;
 use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::NodeId;
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
+const METADATA_LOG: &str = "__cluster_metadata";
 
 /// Needs no right, because Metadata shows the same.
 pub(super) fn describe(
@@ -94,62 +96,59 @@ pub(super) async fn log_dirs(
     response
 }
 
-pub(super) async fn reassignments(
+pub(super) async fn quorum(
     call: &Call<'_>,
-    request: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
-    let mut response = ListPartitionReassignmentsResponse::default();
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    let mut response = DescribeQuorumResponse::default();
     if let Err(failure) = call
         .authorize(Operation::Describe, &Resource::Cluster)
         .await
     {
-        (response.error_code, response.error_message) = (failure.code, Some(failure.message));
+        response.error_code = failure.code;
         return response;
     }
-    let wanted: Option<HashSet<_>> = request.topics.as_ref().map(|topics| {
-        let each = topics.iter().flat_map(|it| {
-            it.partition_indexes
-                .iter()
-                .map(|at| (it.name.as_str(), *at))
-        });
-        each.collect()
+    let named = request.topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter();
+        indexes.map(|it| (&topic.topic_name, it.partition_index))
     });
-    let brokers = call.brokers();
-    for topic in call.topics().all() {
-        let name = &topic.entry().name;
-        let partitions = topic.records().zip(0..).filter_map(|(record, index)| {
-            let is_moving = !(record.adding.is_empty() && record.removing.is_empty());
-            let is_wanted = || {
-                wanted
-                    .as_ref()
-                    .is_none_or(|it| it.contains(&(name.as_str(), index)))
-            };
-            (is_moving && is_wanted()).then(|| ListPartitionReassignmentsResponsePartition {
-                partition_index: index,
-                replicas: record
-                    .replicas
-                    .iter()
-                    .filter_map(|it| brokers.id(it.node))
-                    .collect(),
-                adding_replicas: record
-                    .adding
-                    .iter()
-                    .filter_map(|it| brokers.id(*it))
-                    .collect(),
-                removing_replicas: record
-                    .removing
-                    .iter()
-                    .filter_map(|it| brokers.id(*it))
-                    .collect(),
-            })
-        });
-        let partitions: Vec<_> = partitions.collect();
-        if !partitions.is_empty() && call.may(Operation::Describe, &Resource::Topic(name.clone())) {
-            let name = name.to_string();
-            response
-                .topics
-                .push(ListPartitionReassignmentsResponseTopic { name, partitions });
-        }
-    }
+    let [(name, partition_index)] = named.take(2).collect::<Vec<_>>()[..] else {
+        response.error_code = ErrorCode::INVALID_REQUEST;
+        return response;
+    };
+    let described = match (name.as_str(), partition_index) {
+        (METADATA_LOG, 0) => described_quorum(call)
+            .await
+            .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        _ => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+    };
+    let partition = described.unwrap_or_else(|error_code| DescribeQuorumResponsePartition {
+        partition_index,
+        error_code,
+        ..DescribeQuorumResponsePartition::default()
+    });
+    response.topics.push(DescribeQuorumResponseTopic {
+        topic_name: name.clone(),
+        partitions: vec![partition],
+    });
     response
+}
+
+async fn described_quorum(call: &Call<'_>) -> Option<DescribeQuorumResponsePartition> {
+    let (quorum, brokers) = (call.features.cluster().quorum().await?, call.brokers());
+    let replica = |(node, length): &(NodeId, Option<u64>)| {
+        Some(DescribeQuorumResponseReplica {
+            replica_id: brokers.id(*node)?,
+            log_end_offset: length.map_or(-1, u64::cast_signed),
+            ..DescribeQuorumResponseReplica::default()
+        })
+    };
+    Some(DescribeQuorumResponsePartition {
+        leader_id: brokers.id(quorum.leader)?,
+        leader_epoch: i32::try_from(quorum.term).unwrap_or(i32::MAX),
+        high_watermark: quorum.committed.cast_signed(),
+        current_voters: quorum.voters.iter().filter_map(replica).collect(),
+        observers: quorum.observers.iter().filter_map(replica).collect(),
+        ..DescribeQuorumResponsePartition::default()
+    })
 }

@@ -6,9 +6,11 @@ use uuid::Uuid;
 
 use super::Call;
 use super::call::topic_name;
+use pilgrimage_broker::KafkaGroupError;
 use pilgrimage_core::group::Subscription;
-use pilgrimage_core::group::consumer::{ASSIGNOR, Described, Heartbeat, Partitions, Pattern};
-use pilgrimage_core::types::{Partition, TopicId};
+use pilgrimage_core::group::classic::Refusal;
+use pilgrimage_core::group::consumer::{Described, Heartbeat, Partitions, Pattern, RANGE_ASSIGNOR};
+use pilgrimage_core::types::{Capability, Partition, TopicId};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -68,11 +70,16 @@ pub(super) async fn heartbeat(
         owned: request.topic_partitions.map(owned),
     };
     let mut response = ConsumerGroupHeartbeatResponse::default();
-    match call
-        .groups()
-        .consumer_heartbeat(&request.group_id, heartbeat)
-        .await
-    {
+    let wants_range = heartbeat.assignor.as_deref() == Some(RANGE_ASSIGNOR);
+    let assigned = match wants_range && !call.topics().allows(Capability::KafkaTools) {
+        true => Err(KafkaGroupError::Refused(Refusal::UnsupportedAssignor)),
+        false => {
+            call.groups()
+                .consumer_heartbeat(&request.group_id, heartbeat)
+                .await
+        }
+    };
+    match assigned {
         Ok(assigned) => {
             response.member_id = Some(member);
             response.member_epoch = assigned.epoch;
@@ -154,7 +161,7 @@ fn described_group(described: Described) -> ConsumerGroupDescribeResponseGroup {
         group_state: state(described.is_stable).into(),
         group_epoch: described.epoch,
         assignment_epoch: described.epoch,
-        assignor_name: ASSIGNOR.into(),
+        assignor_name: described.assignor.into(),
         members: members.collect(),
         ..ConsumerGroupDescribeResponseGroup::default()
     }

@@ -5,15 +5,18 @@ mod alter;
 mod call;
 mod cluster;
 mod consumer_groups;
+mod elections;
 mod fetch;
 mod groups;
 mod log_offsets;
 mod metadata;
 mod offsets;
 mod produce;
+mod reassignments;
 mod topics;
 mod transaction_admin;
 mod transactions;
+mod users;
 
 pub(crate) use call::{Call, Reply, Session};
 pub(crate) use fetch::Fetches;
@@ -23,7 +26,7 @@ use crate::frames::Closed;
 use pilgrimage_kafka_wire::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
-use pilgrimage_kafka_wire::{ErrorCode, Request};
+use pilgrimage_kafka_wire::{ErrorCode, Request, WithFeatures};
 
 /// Handles any request but Produce.
 pub(crate) async fn handle(
@@ -34,7 +37,7 @@ pub(crate) async fn handle(
     match request {
         Request::ApiVersions(it) => {
             fetches.codecs.learn(&it.client_software_name);
-            call.respond(ApiVersionsResponse::supported())
+            call.respond(WithFeatures(ApiVersionsResponse::supported()))
         }
         Request::Metadata(it) => call.respond(metadata::metadata(&call, it).await),
         Request::InitProducerId(it) => call.respond(produce::init_producer_id(&call, it).await),
@@ -58,7 +61,17 @@ pub(crate) async fn handle(
         Request::CreateAcls(it) => call.respond(acls::create(&call, it).await),
         Request::DeleteAcls(it) => call.respond(acls::delete(&call, it).await),
         Request::ListPartitionReassignments(it) => {
-            call.respond(cluster::reassignments(&call, it).await)
+            call.respond(reassignments::list(&call, it).await)
+        }
+        Request::AlterPartitionReassignments(it) => {
+            call.respond(reassignments::alter(&call, it).await)
+        }
+        Request::ElectLeaders(it) => call.respond(elections::elect(&call, it).await),
+        Request::DescribeQuorum(it) => call.respond(cluster::quorum(&call, it).await),
+        Request::DescribeClientQuotas(it) => call.respond(users::describe_quotas(&call, it).await),
+        Request::AlterClientQuotas(it) => call.respond(users::alter_quotas(&call, it).await),
+        Request::DescribeUserScramCredentials(it) => {
+            call.respond(users::describe_scram(&call, it).await)
         }
         Request::OffsetCommit(it) => call.respond(offsets::commit(&call, it).await),
         Request::OffsetFetch(it) => call.respond(offsets::committed(&call, it).await),

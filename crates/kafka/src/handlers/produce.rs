@@ -1,5 +1,6 @@
 //! Produce and InitProducerId.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,10 +39,12 @@ struct Part {
     append: Result<(LedPartition, OrderedAppend), Failure>,
 }
 
-/// Enqueues the request's batches, and returns what waits for their acknowledgements; none with `acks=0`.
+/// Enqueues the request's batches, and returns what waits for their acknowledgements; none with `acks=0`. If it
+/// `is_oversized`, its null batches are those that were too large to read.
 pub(crate) async fn produce(
     call: Call<'_>,
     request: ProduceRequest,
+    is_oversized: bool,
     frame_share: Share,
     share: Share,
 ) -> Result<Option<BoxFuture<'_, Result<Reply, Closed>>>, Closed> {
@@ -74,6 +77,9 @@ pub(crate) async fn produce(
             let append = async {
                 let acks = acks.clone()?;
                 let partition = call.led(&topic, data.index).await?;
+                if is_oversized && data.records.is_none() {
+                    return Err(Failure::above_cap());
+                }
                 let batch = intake
                     .convert(&partition, data.records.unwrap_or_default())
                     .await?;
@@ -193,7 +199,7 @@ async fn acknowledge(
     };
     if let Err(failure) = acknowledged.await {
         // librdkafka and older clients show only the code.
-        if failure.code == ErrorCode::INVALID_RECORD {
+        if [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE].contains(&failure.code) {
             call.warn(&failure.message);
         }
         let error = failure.record.map(|index| ProduceResponseRecordError {
@@ -210,6 +216,13 @@ async fn acknowledge(
 struct Origin {
     once: Once,
     transaction: Option<TransactionKey>,
+}
+
+/// A converted batch.
+struct Built {
+    batch: Batch,
+    /// Its records with a delay header that is no time.
+    unreadable_delays: u64,
 }
 
 /// Converts the batches of one request, and accounts for their memory.
@@ -248,18 +261,35 @@ impl Intake<'_> {
             transaction: self.verifier.verify(self.call, partition, &sent).await?,
         };
         let rules = RecordRules::new(self.call.topics(), partition.topic(), &sent);
-        if sent.compression != Compression::None {
-            return self.decompress(partition, sent, origin, rules).await;
+        let built = if sent.compression != Compression::None {
+            self.decompress(partition, sent, origin, rules).await?
+        } else if sent.payload.len() <= INLINE_BYTES {
+            let records = sent.records(INLINE_BYTES)?;
+            build(partition, &sent, &records, &origin, rules)?
+        } else {
+            build_blocking(partition, sent, origin, rules).await?
+        };
+        if built.unreadable_delays != 0 {
+            self.report_delays(partition, built.unreadable_delays);
         }
-        match sent.payload.len() <= INLINE_BYTES {
-            true => build(
-                partition,
-                &sent,
-                &sent.records(INLINE_BYTES)?,
-                &origin,
-                rules,
-            ),
-            false => build_blocking(partition, sent, origin, rules).await,
+        Ok(built.batch)
+    }
+
+    /// Such a header may mean something else to its producer, so the record is stored all the same.
+    fn report_delays(&self, partition: &LedPartition, records: u64) {
+        let (session, topic) = (self.call.session, &partition.name().topic);
+        let telemetry = &session.shared.telemetry;
+        telemetry.unreadable_delays.increment(records);
+        if !session
+            .has_sent_unreadable_delay
+            .swap(true, Ordering::Relaxed)
+        {
+            let client = self.call.header.client_id.as_deref().unwrap_or_default();
+            let text = format!(
+                "Kafka client {client:.100} sends topic {topic} a deliver-after or deliver-at header that is no time, so \
+                 queues and subscriptions deliver the record at once: write 90s or 2026-12-24T18:00:00Z"
+            );
+            telemetry.warn(session.peer, text.escape_debug());
         }
     }
 
@@ -269,7 +299,7 @@ impl Intake<'_> {
         sent: wire::Batch,
         origin: Origin,
         rules: RecordRules,
-    ) -> Result<Batch, Failure> {
+    ) -> Result<Built, Failure> {
         let retry = || Failure::new(ErrorCode::REQUEST_TIMED_OUT, Exhausted::Requests);
         if DECOMPRESSED_BYTES <= self.decompressed {
             return Err(retry());
@@ -287,10 +317,11 @@ impl Intake<'_> {
         let sent_len = sent.payload.len();
         // A small batch takes less time than the way to another thread and back.
         let small = (sent_len <= INLINE_BYTES).then(|| sent.records(4 * INLINE_BYTES));
-        let batch = match small {
+        let built = match small {
             Some(Ok(records)) => build(partition, &sent, &records, &origin, rules)?,
             _ => build_blocking(partition, sent, origin, rules).await?,
         };
+        let batch = &built.batch;
         count_converted("produce", (!batch.header.has_kafka_payload()).into());
         let growth = batch.bytes().len().saturating_sub(sent_len);
         if let Some(user) = self.call.user() {
@@ -306,7 +337,7 @@ impl Intake<'_> {
         // Requests that took turns batch by batch could fill a small budget before any of them ends.
         self.turn = turn.filter(|_| budgets.is_limited());
         self.decompressed = before + batch.header.unpacked_len as usize;
-        Ok(batch)
+        Ok(built)
     }
 }
 
@@ -329,7 +360,7 @@ async fn build_blocking(
     sent: wire::Batch,
     origin: Origin,
     rules: RecordRules,
-) -> Result<Batch, Failure> {
+) -> Result<Built, Failure> {
     let partition = partition.clone();
     let built = tokio::task::spawn_blocking(move || {
         build(
@@ -350,7 +381,7 @@ fn build(
     records: &wire::Records,
     origin: &Origin,
     rules: RecordRules,
-) -> Result<Batch, Failure> {
+) -> Result<Built, Failure> {
     // Without the batch's base timestamp, which kafkajs sets again when it retries.
     let fingerprint = || {
         let mut sum = Fingerprint::default();
@@ -363,15 +394,18 @@ fn build(
         origin.transaction,
         fingerprint,
     )?;
+    let mut unreadable_delays = 0;
     for (index, record) in records.iter().enumerate() {
         let record = from_kafka(record?, records.bytes());
-        rules.push(
-            &mut batch,
-            index,
-            record.map_err(|why| Failure::of_record(index, why))?,
-        )?;
+        let record = record.map_err(|why| Failure::of_record(index, why))?;
+        unreadable_delays += u64::from(record.has_unreadable_due(batch.now()));
+        rules.push(&mut batch, index, record)?;
     }
-    (batch.finish(Payload::of(sent, records))).ok_or_else(|| wire::BatchError::NotOneBatch.into())
+    let batch = batch.finish(Payload::of(sent, records));
+    Ok(Built {
+        batch: batch.ok_or(wire::BatchError::NotOneBatch)?,
+        unreadable_delays,
+    })
 }
 
 /// Without a transactional id it needs no right, as over HTTP: the producer id is of no use without the right to write to a topic.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use super::Call;
 use super::call::topic_name;
+use super::reassignments::{authorize_placement, place};
+use crate::assignments;
 use crate::configs::{self, Config, Overrides, TopicConfigs};
 use crate::error::Failure;
 use pilgrimage_broker::{KafkaBrokers, LocalTopic, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{TopicConfig, TopicConfigPatch, TopicId, TopicName};
+use pilgrimage_core::types::{NodeId, TopicConfig, TopicConfigPatch, TopicId, TopicName};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -37,7 +39,8 @@ pub(super) fn by_id(call: &Call<'_>, id: TopicId) -> Result<LocalTopic, Failure>
 
 pub(super) fn configs_of_topic(call: &Call<'_>, topic: &LocalTopic) -> TopicConfigs {
     let (topics, id) = (call.topics(), topic.entry().id);
-    let config = (topic.entry().settings.clone(), topic.cleanup()).into();
+    let mut config = TopicConfig::from((topic.entry().settings.clone(), topic.cleanup()));
+    config.tier = topics.tier(id);
     topic_configs(
         call,
         config,
@@ -115,7 +118,7 @@ async fn create_one(
     let (config, is_untiered) = if validate_only {
         call.authorize(Operation::Create, &Resource::Topic(name.clone()))
             .await?;
-        let patch = patch(call, &name, wanted).await?;
+        let (patch, _) = patch(call, &name, wanted).await?;
         let config = call.topics().defaults().of_new_topic(&patch)?;
         call.topics()
             .check_tier(&name, &patch.tier, &config.cleanup)
@@ -123,10 +126,11 @@ async fn create_one(
         (config, patch.tier.tiered == Some(false))
     } else {
         let create = async {
-            let patch = patch(call, &name, wanted).await?;
+            let (patch, lists) = patch(call, &name, wanted).await?;
             match call.features.topics.put_topic_with(&name, &patch).await? {
                 (true, created) => {
                     store_overrides(call, created.id, &Overrides::default(), &overrides).await?;
+                    place(call, created.id, 0, &lists).await?;
                     Ok(created)
                 }
                 (false, _) => Err(TopicError::Exists(name.clone()).into()),
@@ -152,18 +156,22 @@ async fn create_one(
     Ok(topic)
 }
 
-/// The settings of a topic that does not exist yet.
+/// The settings of a topic that does not exist yet, and the replica lists by which to place it.
 async fn patch(
     call: &Call<'_>,
     name: &TopicName,
     wanted: &CreateTopicsRequestTopic,
-) -> Result<TopicConfigPatch, Failure> {
+) -> Result<(TopicConfigPatch, Vec<Vec<NodeId>>), Failure> {
     match call.topics().by_name(name).await {
         Ok(_) => return Err(TopicError::Exists(name.clone()).into()),
         Err(TopicError::NotFound(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    let (partitions, replicas) = counts(call, wanted)?;
+    let lists = assigned(call, wanted)?;
+    let (partitions, replicas) = match lists.first() {
+        Some(nodes) => (lists.len() as i32, nodes.len() as i32),
+        None => (wanted.num_partitions, wanted.replication_factor.into()),
+    };
     let count = |count: i32, code| match count {
         -1 => Ok(None),
         1.. => Ok(Some(count.cast_unsigned())),
@@ -172,55 +180,41 @@ async fn patch(
             format!("the count must be positive, or -1 for the default, not {count}"),
         )),
     };
-    let mut patch = configs::patch(&call.topics().defaults(), given(wanted))?;
+    let factor = count(replicas, ErrorCode::INVALID_REPLICATION_FACTOR)?;
+    let mut base = call.topics().defaults();
+    base.settings.replication_factor = factor.unwrap_or(base.settings.replication_factor);
+    base.tier.tiered = call.features.topics.has_object_store();
+    let mut patch = configs::patch(&base, given(wanted))?;
     Overrides::of(given(wanted)).validate(call.is_extended())?;
     patch.settings.partitions = count(partitions, ErrorCode::INVALID_PARTITIONS)?;
-    patch.settings.replication_factor = count(replicas, ErrorCode::INVALID_REPLICATION_FACTOR)?;
-    if patch.settings.replication_factor.is_some() {
+    patch.settings.replication_factor = factor;
+    if factor.is_some() {
         check_enough_nodes(call, &patch)?;
     }
-    Ok(patch)
+    Ok((patch, authorize_placement(call, lists).await?))
 }
 
-/// The numbers of partitions and of replicas that a request gives or implies.
-fn counts(call: &Call<'_>, wanted: &CreateTopicsRequestTopic) -> Result<(i32, i32), Failure> {
-    let (given, assignments) = (
-        (wanted.num_partitions, wanted.replication_factor.into()),
-        &wanted.assignments,
-    );
-    if assignments.is_empty() {
-        return Ok(given);
-    }
-    let mut indexes: Vec<_> = assignments.iter().map(|it| it.partition_index).collect();
-    indexes.sort_unstable();
-    let partitions = indexes.len() as i32;
-    if given != (-1, -1) {
+/// The nodes that a request assigns to each partition, if it does.
+fn assigned(
+    call: &Call<'_>,
+    wanted: &CreateTopicsRequestTopic,
+) -> Result<Vec<Vec<NodeId>>, Failure> {
+    let mut lists = Vec::from_iter(&wanted.assignments);
+    if !lists.is_empty() && (wanted.num_partitions, wanted.replication_factor) != (-1, -1) {
         let why = "an assignment comes with -1 for both counts";
         return Err(Failure::new(ErrorCode::INVALID_REQUEST, why));
     }
-    if !indexes.into_iter().eq(0..partitions) {
-        let why = "an assignment names each partition once";
-        return Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+    lists.sort_by_key(|it| it.partition_index);
+    if lists
+        .iter()
+        .zip(0..)
+        .any(|(it, at)| it.partition_index != at)
+    {
+        return Err(assignments::invalid(
+            "an assignment names each partition once",
+        ));
     }
-    let replicas = check_on_every_node(call, assignments.iter().map(|it| &it.broker_ids))?;
-    Ok((partitions, replicas as i32))
-}
-
-/// The cluster places replicas itself, so it can follow only an assignment that leaves no choice. Returns the number of
-/// nodes.
-pub(super) fn check_on_every_node<'a>(
-    call: &Call<'_>,
-    mut assignments: impl Iterator<Item = &'a Vec<i32>>,
-) -> Result<usize, Failure> {
-    let brokers = call.brokers();
-    let (all, nodes): (Vec<_>, _) = (brokers.all_reachable().collect(), brokers.node_count());
-    let names_all =
-        |ids: &Vec<i32>| ids.len() == nodes && all.iter().all(|(id, ..)| ids.contains(id));
-    if all.len() == nodes && assignments.all(names_all) {
-        return Ok(nodes);
-    }
-    let why = "the cluster places replicas itself: give no assignment, or name every broker for each partition";
-    Err(Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
+    assignments::of_new_partitions(&call.brokers(), lists.iter().map(|it| &it.broker_ids))
 }
 
 /// Refuses a topic that could take no write with `acks=all`. Its producers would only time out.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::Call;
 use super::transactions::{code, failure};
 use crate::error::Failure;
-use pilgrimage_broker::LedPartition;
+use pilgrimage_broker::LocalReplica;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::Decision;
 use pilgrimage_core::transaction::{Phase, TransactionalId};
+use pilgrimage_core::types::Partition;
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -157,7 +158,14 @@ pub(super) async fn describe_producers(
                 partition_index,
                 ..DescribeProducersResponsePartition::default()
             };
-            let found = async { producers(call, &call.led(&topic, partition_index).await?).await };
+            let found = async {
+                let topic = topic.as_ref().map_err(Failure::clone)?;
+                producers(
+                    call,
+                    &topic.replica(Partition(partition_index.cast_unsigned()))?,
+                )
+                .await
+            };
             match found.await {
                 Ok(producers) => described.active_producers = producers,
                 Err(failure) => {
@@ -175,7 +183,7 @@ pub(super) async fn describe_producers(
 
 async fn producers(
     call: &Call<'_>,
-    partition: &LedPartition,
+    partition: &LocalReplica,
 ) -> Result<Vec<ProducerState>, Failure> {
     let latest = partition.latest_sequences().await;
     let latest = latest.map_err(|error| Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, error))?;

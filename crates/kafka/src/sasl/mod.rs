@@ -18,7 +18,7 @@ use pilgrimage_broker::{AuthError, Authenticated};
 use pilgrimage_kafka_wire::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
-use pilgrimage_kafka_wire::{ErrorCode, Request, RequestHeader};
+use pilgrimage_kafka_wire::{ErrorCode, Request, RequestHeader, WithFeatures};
 
 /// The longest lifetime that a client is told. Some overflow when they set a timer for a longer one.
 const LONGEST_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -65,10 +65,12 @@ impl<'a> Login<'a> {
         };
         loop {
             match decode(self.shared, frame(input).await?).await?.0 {
-                Decoded::Negotiation(response) => send(output, response).await?,
+                Decoded::Negotiation(response) | Decoded::Declined(response) => {
+                    send(output, response).await?
+                }
                 Decoded::Request(header, Request::ApiVersions(request)) => {
                     codecs.learn(&request.client_software_name);
-                    let response = ApiVersionsResponse::supported();
+                    let response = WithFeatures(ApiVersionsResponse::supported());
                     self.respond(output, &header, response).await?;
                 }
                 Decoded::Request(header, request) if self.takes(&request) => {

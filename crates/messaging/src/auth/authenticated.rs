@@ -12,7 +12,9 @@ use super::gate::Current;
 use super::{Access, AuditEvent};
 use crate::topics::Topics;
 use pilgrimage_api::v1::{Identity, IdentityFields};
-use pilgrimage_core::auth::{AclRule, AuthError, Directory, Operation, Proof, Resource, Subject};
+use pilgrimage_core::auth::{
+    AclRule, AuthError, Directory, KafkaOperation, Operation, Proof, Resource, Subject,
+};
 use pilgrimage_core::types::{Timestamp, TopicName};
 use pilgrimage_schema::SubjectName;
 
@@ -234,6 +236,13 @@ impl Authenticated {
         let directory = self.access.directory();
         let subject = self.subject_in(&directory);
         subject.is_ok_and(|subject| directory.rights.allows(subject, operation, resource))
+    }
+
+    /// As [`may`](Self::may), for the part of an operation that one of Kafka's ACLs allows.
+    #[doc(hidden)]
+    pub fn may_in_part(&self, part: (Operation, KafkaOperation), resource: &Resource) -> bool {
+        self.current()
+            .is_ok_and(|it| it.directory.rights.allows_part(&it.subject, part, resource))
     }
 
     /// Whether an ACL denies the caller this.

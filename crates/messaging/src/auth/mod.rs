@@ -7,6 +7,7 @@ mod authenticate;
 mod authenticated;
 mod consuming;
 pub mod gate;
+mod kafka_quotas;
 mod limiter;
 mod logins;
 mod oidc;

@@ -19,7 +19,7 @@ use crate::write::Writer;
 use pilgrimage_core::record::Producer;
 use pilgrimage_core::types::{
     Capability, CleanupSettings, LeaderEpoch, Offset, Partition, PartitionRecord, TierPatch,
-    Timestamp, TopicConfig, TopicId, TopicName, TopicPartition, TopicPatch,
+    TierSettings, Timestamp, TopicConfig, TopicId, TopicName, TopicPartition, TopicPatch,
 };
 use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{
@@ -93,6 +93,11 @@ impl LocalTopics {
     /// The settings of a topic that is created now without any.
     pub fn defaults(&self) -> TopicConfig {
         self.topics.defaults().into()
+    }
+
+    /// A topic's object storage settings. Without a store, it is not tiered.
+    pub fn tier(&self, id: TopicId) -> TierSettings {
+        self.node.store().catalog().tier_of(id)
     }
 
     /// Whether the cluster level allows it.
@@ -197,6 +202,7 @@ impl LocalTopics {
             local: self.clone(),
             topic: LocalTopic(topic.clone()),
             handle,
+            reads_uncommitted: false,
         })
     }
 }
@@ -226,9 +232,34 @@ impl LocalTopic {
         Ok(&self.0.place(partition)?.record)
     }
 
+    /// This node's replica of a partition, whether it leads or follows.
+    pub fn replica(&self, partition: Partition) -> Result<LocalReplica, RouteError> {
+        let hosted = self.0.place(partition)?.hosted.clone();
+        hosted
+            .map(LocalReplica)
+            .ok_or_else(|| RouteError::NoLeader {
+                partition: self.0.name_of(partition),
+            })
+    }
+
     /// The partition, if the topic has it.
     pub fn check_partition(&self, partition: Partition) -> Result<Partition, UnknownPartition> {
         self.0.check_partition(partition)
+    }
+}
+
+/// A replica on this node, for inspecting it.
+pub struct LocalReplica(PartitionHandle);
+
+impl LocalReplica {
+    /// Its log.
+    pub fn log(&self) -> &LogReader {
+        self.0.reader()
+    }
+
+    /// The last sequence number of each producer, and when it was appended.
+    pub async fn latest_sequences(&self) -> Result<Vec<(Producer, Timestamp)>, MaintainError> {
+        self.0.latest_sequences().await
     }
 }
 
@@ -239,6 +270,7 @@ pub struct LedPartition {
     local: Arc<LocalTopics>,
     topic: LocalTopic,
     handle: PartitionHandle,
+    reads_uncommitted: bool,
 }
 
 impl LedPartition {
@@ -270,11 +302,6 @@ impl LedPartition {
     /// The last stable offset, less the redriven copies just before it. Compaction never lowers it.
     pub async fn end_before_copies(&self) -> Offset {
         self.handle.end_before_copies().await
-    }
-
-    /// The last sequence number of each producer, and when it was appended.
-    pub async fn latest_sequences(&self) -> Result<Vec<(Producer, Timestamp)>, MaintainError> {
-        self.handle.latest_sequences().await
     }
 
     /// Changes whenever readers may see more of a partition of the topic that is led here, or its leaders change.

@@ -19,6 +19,22 @@ impl LedPartition {
         self.handle.start()
     }
 
+    /// With `true`, its reads also return the records of open and aborted Kafka transactions.
+    pub fn reading_uncommitted(self, reads_uncommitted: bool) -> Self {
+        Self {
+            reads_uncommitted,
+            ..self
+        }
+    }
+
+    /// Where its [reads](Self::read) end.
+    pub fn readable_end(&self) -> Offset {
+        match self.reads_uncommitted {
+            true => self.log().end_before_open_parts(),
+            false => self.last_stable_offset(),
+        }
+    }
+
     /// The end of what readers may see, as far as this node knows now.
     pub fn last_stable_offset(&self) -> Offset {
         self.handle.reader().last_stable_offset()
@@ -33,9 +49,9 @@ impl LedPartition {
         resolved.await.map_err(|_| self.not_leader())?
     }
 
-    /// The last stable offset, less the redriven copies just before it as far as they are known without a read.
+    /// The readable end, less the redriven copies just before it as far as they are known without a read.
     pub fn known_end(&self) -> Offset {
-        match (self.handle.known_copies(), self.last_stable_offset()) {
+        match (self.handle.known_copies(), self.readable_end()) {
             (copies, stable) if copies.end == stable => copies.start.max(self.log_start()),
             (_, stable) => stable,
         }
@@ -47,7 +63,7 @@ impl LedPartition {
         role.leads
             && role.caught_up
             && log.high_watermark() == offset
-            && log.last_stable_offset() == offset
+            && self.readable_end() == offset
             && self.local.node.contact().is_current()
     }
 
@@ -64,7 +80,7 @@ impl LedPartition {
         end: Offset,
     ) -> Result<Option<(Offset, Timestamp)>, FetchError> {
         let found = self.handle.offset_for_timestamp(time).await;
-        let found = found.map_err(|error| self.lookup_failed(error))?;
+        let found = found.map_err(|error| self.read_failed(self.log_start(), error))?;
         Ok(found.filter(|(offset, _)| *offset < end))
     }
 
@@ -83,16 +99,16 @@ impl LedPartition {
         let lookup = move || log.unstable_offset_for_timestamp(time, offsets);
         let found = tokio::task::spawn_blocking(lookup).await;
         let found = found.unwrap_or(Err(ReadError::Closed));
-        found.map_err(|error| self.lookup_failed(error))
+        found.map_err(|error| self.read_failed(self.log_start(), error))
     }
 
-    fn lookup_failed(&self, error: ReadError) -> FetchError {
+    fn read_failed(&self, from: Offset, error: ReadError) -> FetchError {
         if let ReadError::Closed = error {
             return self.not_leader();
         }
-        let (local, handle, start) = (&self.local, &self.handle, self.log_start());
-        local.replicas.read_failed(handle, start, &error);
-        local.reader.unread(handle, start, error)
+        let (local, handle) = (&self.local, &self.handle);
+        local.replicas.read_failed(handle, from, &error);
+        local.reader.unread(handle, from, error)
     }
 
     /// About `max_bytes` of batches with the records that a consumer group would get: without gaps, the copies of
@@ -113,12 +129,8 @@ impl LedPartition {
             if !self.handle.role().leads {
                 return Err(self.not_leader());
             }
-            let read = self
-                .local
-                .reader
-                .read_here(&self.handle, from.into(), max_bytes);
-            let batches = match read.await.map_err(|_| self.not_leader())? {
-                Ok((batches, _)) => batches,
+            let batches = match self.read_batches(from, max_bytes).await {
+                Ok(batches) => batches,
                 // The producer may know this offset from `acks=leader`, before it is committed.
                 Err(FetchError::OutOfRange { .. }) if from <= self.handle.reader().log_end() => {
                     Bytes::new()
@@ -148,7 +160,7 @@ impl LedPartition {
             if !batches.is_empty() || next.offset <= from {
                 let returned = end_of(&batches).map_or(asked, |(end, _)| end.offset);
                 // A consumer that passed the copies at the end would be beyond the end that it is told.
-                if returned < next.offset {
+                if returned < next.offset && next.offset <= self.last_stable_offset() {
                     let end = Box::pin(self.handle.end_before_copies()).await;
                     next.offset = end.clamp(returned, next.offset);
                 }
@@ -165,6 +177,20 @@ impl LedPartition {
             epoch = next.epoch;
             (from, max_bytes) = (next.offset, max_bytes.max(GAP_READ_BYTES));
         }
+    }
+
+    async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Bytes, FetchError> {
+        let (reader, handle) = (&self.local.reader, &self.handle);
+        // At the end, both kinds of read need the same checks that this node knows where that is.
+        if !self.reads_uncommitted || self.readable_end() <= from {
+            let read = reader.read_here(handle, from.into(), max_bytes).await;
+            let (batches, _) = read.map_err(|_| self.not_leader())??;
+            if !self.reads_uncommitted || batches.is_empty() {
+                return Ok(batches);
+            }
+        }
+        let read = Box::pin(handle.read_uncommitted(from, max_bytes)).await;
+        read.map_err(|error| self.read_failed(from, error))
     }
 
     /// Counts records and their bytes as returned to a reader.

@@ -153,8 +153,11 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        let is_early = || !self.node.allows(Capability::UnderscoreTopics);
-        if name.is_internal() || (name.as_str().starts_with("__") && is_early()) {
+        let needed = match name.as_str().starts_with("__debezium-heartbeat") {
+            true => Capability::UnderscoreTopics,
+            false => Capability::AnyUnderscores,
+        };
+        if name.is_internal() || (name.as_str().starts_with("__") && !self.node.allows(needed)) {
             return Err(TopicError::Reserved(name.clone()));
         }
         self.put_any_topic(name, patch).await

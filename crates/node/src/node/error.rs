@@ -117,7 +117,7 @@ pub enum TopicError {
     #[error(transparent)]
     InvalidName(#[from] InvalidName),
     /// A name that users may not take.
-    #[error("topic names that begin with \"__\" are reserved: {0}")]
+    #[error("the topic name {0} is reserved{until}", until = if .0.is_internal() { "" } else { " until `pilgrimage cluster finalize`" })]
     Reserved(TopicName),
     /// A setting is out of its bounds.
     #[error(transparent)]

@@ -136,7 +136,7 @@ impl ColdStore {
     }
 }
 
-async fn in_time<T>(
+pub(super) async fn in_time<T>(
     from: Offset,
     read: impl Future<Output = Result<T, ReadError>>,
 ) -> Result<T, ReadError> {
@@ -204,7 +204,11 @@ impl PartitionHandle {
     }
 
     /// Stored batches from the object store.
-    async fn read_cold_stored(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+    pub(super) async fn read_cold_stored(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Bytes, ReadError> {
         let (start, dir) = (self.start(), self.dir());
         let Some(store) = self.shared.cold.get().filter(|_| start <= from) else {
             return Err(ReadError::Trimmed { start });

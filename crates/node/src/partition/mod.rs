@@ -29,6 +29,7 @@ mod tail;
 mod task;
 #[cfg(test)]
 mod tests;
+mod uncommitted;
 
 pub use append::{Enqueued, Reservation};
 pub use cold::{ColdError, ColdStore};

@@ -3,7 +3,7 @@
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
-use super::alter::delete_records;
+use super::alter::{delete_records, edit, grow};
 use super::consumer_groups::as_user;
 use super::kafka_address;
 use crate::security::auth::audit::records_through;
@@ -18,6 +18,10 @@ const PREFIXED: i8 = 4;
 const READ: i8 = 3;
 const WRITE: i8 = 4;
 const DELETE: i8 = 6;
+const ALTER: i8 = 7;
+const DESCRIBE_CONFIGS: i8 = 10;
+const ALTER_CONFIGS: i8 = 11;
+const IDEMPOTENT_WRITE: i8 = 12;
 
 fn allow(operation: i8, resource_type: i8, resource_pattern_type: i8, name: &str) -> AclBinding {
     AclBinding {
@@ -90,7 +94,13 @@ async fn admins_manage_the_acls_that_mean_the_same_and_others_are_refused_by_nam
         ),
         (allow(READ, TOPIC, LITERAL, "t*"), "t*"),
         (allow(WRITE, 6, LITERAL, "t"), "DELEGATION_TOKEN"),
-        (allow(11, TOPIC, LITERAL, "t"), "ALTER_CONFIGS"),
+        (
+            AclBinding {
+                permission_type: 2,
+                ..allow(ALTER_CONFIGS, TOPIC, LITERAL, "t")
+            },
+            "ALTER_CONFIGS",
+        ),
         (allow(2, 4, LITERAL, "kafka-cluster"), "ALL on a CLUSTER"),
     ] {
         let message = create(&mut admin, acl).await.error_message.unwrap();
@@ -174,4 +184,54 @@ async fn a_deny_stops_a_trim_and_a_prefix_ends_where_the_group_id_has_it() {
             .await
             .expect(status);
     }
+}
+
+#[tokio::test]
+async fn kafkas_narrower_operations_allow_their_own_calls_and_nothing_else() {
+    let server = Server::start_with(&["--kafka-listen", "0"]).await;
+    let (http, user) = (&server.admin, server.admin.user("ada", &[]).await);
+    http.topic("t", &["a"]).await;
+    let address = kafka_address(http).await;
+    let mut admin = as_user(&address, "admin", ADMIN_PASSWORD).await;
+    let mut ada = as_user(&address, "ada", user.token()).await;
+    let describe = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsRequestResource {
+            resource_type: DescribeConfigsRequestResource::TOPIC,
+            resource_name: "t".into(),
+            configuration_keys: None,
+        }],
+        ..Default::default()
+    };
+    let change = edit("t", &[("retention.ms", 0, Some("86400000"))]);
+    let mut codes = async |partitions| {
+        [
+            ada.call(&describe).await.results[0].error_code.0,
+            ada.call(&change).await.responses[0].error_code.0,
+            ada.call(&grow(partitions)).await.results[0].error_code.0,
+            delete_records(&mut ada, 0, 1).await.0,
+        ]
+    };
+    for (acl, expected) in [
+        (
+            allow(IDEMPOTENT_WRITE, 4, LITERAL, "kafka-cluster"),
+            [29, 29, 29, 29],
+        ),
+        (
+            allow(DESCRIBE_CONFIGS, TOPIC, LITERAL, "*"),
+            [0, 29, 29, 29],
+        ),
+        (allow(ALTER_CONFIGS, TOPIC, LITERAL, "*"), [0, 0, 29, 29]),
+        (allow(ALTER, TOPIC, LITERAL, "*"), [0, 0, 0, 29]),
+    ] {
+        assert_eq!(create(&mut admin, acl).await.error_message, None);
+        assert_eq!(codes(2).await, expected);
+    }
+    let listed = described(&mut admin, &AclFilter::default()).await;
+    assert_eq!(listed, ["* 7", "* 10", "* 11", "kafka-cluster 12"]);
+    assert!(http.get("/v1/acls").await.body.contains("alter_configs"));
+    user.get("/v1/topics/t").await.expect(403);
+    user.get("/v1/cluster").await.expect(403);
+
+    http.acl("ada deny alter topic t").await;
+    assert_eq!(codes(3).await, [0, 29, 29, 29]);
 }

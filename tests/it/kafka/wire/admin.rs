@@ -44,7 +44,7 @@ async fn topics_are_created_described_and_deleted() {
         (&compacted, 0),
         (&compacted, 36),
         (&validated, 36),
-        (&create("__u", 1, &[]), 17),
+        (&create("__consumer_offsets", 1, &[]), 17),
         (&create("u", 0, &[]), 37),
         (&create("u", 10_001, &[]), 37),
         (&create("u", 1, &[("retention", "1")]), 40),
@@ -124,7 +124,7 @@ async fn a_topic_that_needs_more_nodes_in_sync_than_exist_is_refused() {
 }
 
 #[tokio::test]
-async fn a_replica_assignment_is_accepted_only_if_it_leaves_no_choice() {
+async fn a_replica_assignment_names_each_partition_once_and_only_known_brokers() {
     let server = Server::start().await;
     let mut kafka = server.connect().await;
     let id = kafka.metadata("t", false).await.controller_id;

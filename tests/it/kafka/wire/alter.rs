@@ -7,6 +7,7 @@ use serde_json::json;
 use super::consumer_groups::{as_user, commit, committed, join, joined, leave};
 use super::{Server, kafka_address};
 use crate::security::auth::audit::records_through;
+use crate::support::caller::acl_rule;
 use crate::support::kafka::Connection;
 
 type Edit = IncrementalAlterConfigsRequestConfig;
@@ -30,7 +31,7 @@ pub(super) fn edit(
     }
 }
 
-fn grow(count: i32) -> CreatePartitionsRequest {
+pub(super) fn grow(count: i32) -> CreatePartitionsRequest {
     CreatePartitionsRequest {
         topics: vec![CreatePartitionsRequestTopic {
             name: "t".into(),
@@ -326,21 +327,33 @@ async fn deletions_that_wait_for_dead_letters_fail_retryably() {
 }
 
 #[tokio::test]
-async fn only_debeziums_heartbeat_topics_may_start_with_two_underscores() {
+async fn any_name_but_an_internal_one_may_start_with_two_underscores() {
     let server = crate::support::server::Server::start_with(&["--kafka-listen", "0"]).await;
     let (admin, address) = (&server.admin, kafka_address(&server.admin).await);
-    let mut kafka = as_user(&address, "ada", admin.user("ada", &[]).await.token()).await;
-    admin
-        .acl("ada allow all topic __debezium-heartbeat.*")
-        .await;
+    let ada = admin.user("ada", &["operator"]).await;
+    let mut kafka = as_user(&address, "ada", ada.token()).await;
     for (topic, code) in [
         ("__debezium-heartbeat.shop", 0),
-        ("__debezium", 17),
+        ("__strimzi_canary", 0),
+        ("__audit_trail", 0),
         ("__audit", 17),
+        ("__transaction_state", 17),
+        ("__pilgrimage_next", 17),
     ] {
-        assert_eq!(
-            kafka.metadata(topic, true).await.topics[0].error_code.0,
-            code
-        );
+        let found = kafka.metadata(topic, true).await.topics.remove(0);
+        assert_eq!(found.error_code.0, code, "{topic}");
+    }
+    ada.publish("__strimzi_canary", "a").await.success();
+    assert_eq!(ada.read("__strimzi_canary").await.values(), ["a"]);
+
+    // A group's pattern would reach an internal topic through such a prefix.
+    for (name, status) in [
+        ("__strimzi*", 201),
+        ("__*", 400),
+        ("__au*", 400),
+        ("__audit", 400),
+    ] {
+        let rule = acl_rule(&format!("ada allow read topic {name}"));
+        admin.post("/v1/acls", rule).await.expect(status);
     }
 }

@@ -10,7 +10,7 @@ use crate::support::caller::Reply;
 use crate::support::kafka::Connection;
 
 /// The configs whose source is the topic, as `NAME=VALUE ...`.
-async fn overrides(kafka: &mut Connection, topic: &str) -> String {
+pub(super) async fn overrides(kafka: &mut Connection, topic: &str) -> String {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsRequestResource {
             resource_type: DescribeConfigsRequestResource::TOPIC,
@@ -34,6 +34,8 @@ async fn the_overrides_are_exactly_those_that_were_set() {
         ("compacted", "cleanup.policy=compact"),
         ("tuned", "flush.ms=5 min.cleanable.dirty.ratio=0.25"),
         ("short", "max.compaction.lag.ms=1 segment.ms=10"),
+        ("local", "local.retention.bytes=-1 local.retention.ms=5"),
+        ("in-sync", "min.insync.replicas=2"),
         ("lag", "max.compaction.lag.ms=7000"),
         ("overruled", "max.compaction.lag.ms=7000 segment.ms=9000"),
         (

@@ -183,11 +183,11 @@ async fn a_bad_heartbeat_is_refused_with_its_cause() {
     let server = Server::start().await;
     joined(&server.address, &join("g", "a")).await;
     let mut kafka = server.connect().await;
-    let (mut range, mut regex) = (join("g", "b"), join("g", "b"));
-    range.server_assignor = Some("range".into());
+    let (mut lottery, mut regex) = (join("g", "b"), join("g", "b"));
+    lottery.server_assignor = Some("lottery".into());
     regex.subscribed_topic_regex = Some("(".into());
     for (request, code) in [
-        (range, 112),
+        (lottery, 112),
         (regex, 128),
         (join("g", ""), 42),
         (join("", "b"), 24),
@@ -236,4 +236,41 @@ async fn a_member_gets_only_topics_that_it_may_read() {
         Vec::from_iter(topics.iter().map(|it| it.topic_id)),
         [readable]
     );
+}
+
+#[tokio::test]
+async fn the_range_assignor_gives_a_member_the_same_partitions_of_each_topic() {
+    let server = Server::start().await;
+    for topic in ["/v1/topics/t", "/v1/topics/u"] {
+        let settings = serde_json::json!({"partitions": 3});
+        server.http.put(topic, settings).await.success();
+    }
+    for member in ["b", "a"] {
+        let request = Heartbeat {
+            instance_id: Some(member.into()),
+            server_assignor: Some("range".into()),
+            subscribed_topic_names: Some(vec!["t".into(), "u".into()]),
+            ..join("g", member)
+        };
+        assigned(joined(&server.address, &request).await);
+    }
+    let describe = ConsumerGroupDescribeRequest {
+        group_ids: vec!["g".into()],
+        ..Default::default()
+    };
+    let group = server
+        .connect()
+        .await
+        .call(&describe)
+        .await
+        .groups
+        .remove(0);
+    let targets = group.members.iter().flat_map(|member| {
+        let topics = member.target_assignment.topic_partitions.iter();
+        topics.map(|it| format!("{} {} {:?}", member.member_id, it.topic_name, it.partitions))
+    });
+    let mut targets: Vec<_> = targets.collect();
+    targets.sort();
+    assert_eq!(targets, ["a t [0, 1]", "a u [0, 1]", "b t [2]", "b u [2]"]);
+    assert_eq!(group.assignor_name, "range");
 }

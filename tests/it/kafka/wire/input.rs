@@ -19,7 +19,7 @@ async fn a_frame_that_is_no_request_closes_only_its_connection() {
         ),
         (b"\x16\x03\x01\x02\x00\x01", "started a TLS handshake"),
         (
-            b"\x02\0\0\x01",
+            b"\x02\0\0\x01\0\x03",
             "33554433 bytes exceeds the limit of 33554432",
         ),
         (b"\xff\xff\xff\xff", "4294967295 bytes exceeds the limit"),
@@ -75,4 +75,29 @@ async fn a_client_without_tls_on_a_tls_port_is_named_in_the_log() {
     assert_eq!(kafka.frame().await, None);
     node.wait_for_output("this port speaks TLS, and the client does not")
         .await;
+}
+
+#[tokio::test]
+async fn an_admin_call_that_is_not_offered_gets_an_error_and_keeps_its_connection() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    // DescribeDelegationToken 1, for all owners.
+    kafka
+        .write(b"\0\0\0\x0e\0\x29\0\x01\0\0\0\x07\xff\xff\xff\xff\xff\xff")
+        .await;
+    assert_eq!(
+        kafka.frame().await.unwrap(),
+        &b"\0\0\0\x07\0\x23\0\0\0\0\0\0\0\0"[..]
+    );
+    // AlterUserScramCredentials, deleting a password of ada.
+    kafka
+        .write(b"\0\0\0\x14\0\x33\0\0\0\0\0\x08\xff\xff\0\x02\x04ada\x01\0\x01\0")
+        .await;
+    let response = kafka.frame().await.unwrap();
+    assert!(response.starts_with(b"\0\0\0\x08\0\0\0\0\0\x02\x04ada\0\x23"));
+    assert!(String::from_utf8_lossy(&response).contains("create an API key"));
+
+    kafka.send(&ApiVersionsRequest::default()).await;
+    let versions = kafka.frame().await.unwrap();
+    assert!(versions.ends_with(b"\x11metadata.version\0\x19\0\x19\0"));
 }

@@ -12,13 +12,16 @@ mod fetch;
 mod fetch_state;
 mod input;
 mod produce;
+mod quotas;
 mod record_limits;
 mod redrive;
+mod replicas;
 mod resends;
 pub(crate) mod security;
 mod starts;
 mod tiering;
 mod transactions;
+mod uncommitted;
 
 use std::fs::File;
 

@@ -6,7 +6,7 @@ use pilgrimage_kafka_wire::{Batches, ErrorCode, TimestampType};
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
-use crate::support::kafka::{Message, batch, messages, text};
+use crate::support::kafka::{Message, batch, messages, produce, text, values};
 
 #[tokio::test]
 async fn any_headers_are_stored_and_http_clients_still_read_the_record() {
@@ -117,4 +117,40 @@ async fn a_delay_that_queues_would_not_honour_is_refused() {
         let produced = kafka.produce("t", batch(None, &[sent])).await;
         assert_eq!(produced.error_code, code, "{name}: {value}");
     }
+    server
+        .logs(
+            "Kafka client test sends topic t a deliver-after or deliver-at header that is no time",
+        )
+        .await;
+    assert_eq!(
+        server
+            .metric("pilgrimage_kafka_unreadable_delays_total")
+            .await,
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_record_within_max_message_bytes_but_above_the_cap_is_told_the_cap() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    kafka
+        .call(&create("t", 1, &[("max.message.bytes", "104857600")]))
+        .await;
+    server.http.topic("small", &[]).await;
+    for (version, mebibytes) in [(12, 17), (12, 33), (8, 33)] {
+        let mut request = produce("t", -1, batch(None, &[text(&"x".repeat(mebibytes << 20))]));
+        let small = produce("small", -1, batch(None, &[text("a")]));
+        request.topic_data.extend(small.topic_data);
+        let responses = kafka.call_in(version, &request).await.responses;
+        let [large, small] = [0, 1].map(|at| &responses[at].partition_responses[0]);
+        assert_eq!(
+            (large.error_code, small.error_code),
+            (ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NONE)
+        );
+        let message = large.error_message.as_ref().unwrap();
+        assert!(message.contains("at most 16777216 bytes"), "{message}");
+    }
+    assert_eq!(values(&kafka.fetch("small", 0).await), ["a"; 3]);
+    server.logs("even if max.message.bytes is higher").await;
 }

@@ -6,6 +6,7 @@ use pilgrimage_kafka_wire::messages::*;
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
+use super::configs::overrides;
 use crate::support::kafka::Connection;
 use crate::support::wait_until;
 
@@ -112,5 +113,46 @@ async fn without_a_store_a_topic_can_be_kept_out_and_validation_agrees() {
     }
     for topic in ["t", "u"] {
         assert_eq!(described(&mut kafka, topic).await.as_deref(), Some("false"));
+    }
+}
+
+#[tokio::test]
+async fn local_retention_limits_the_disk_while_the_topic_is_tiered() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = format!("file://{}", dir.path().join("bucket").display());
+    let server = Server::start_in(dir, &["--object-store", &store]).await;
+    let mut kafka = server.connect().await;
+    let topic = async |name: &str| {
+        server
+            .http
+            .get(&format!("/v1/topics/{name}"))
+            .await
+            .success()
+            .json()
+    };
+    kafka.call(&create("first", 1, &[])).await;
+    wait_until("the claim of the store", || async {
+        topic("first").await["tiered"] == true
+    })
+    .await;
+    let local = "local.retention.ms";
+    kafka.call(&create("t", 1, &[(local, "5000")])).await;
+    assert_eq!(topic("t").await["local_retention_ms"], 5000);
+
+    for (name, operation, value, limit, shown) in [
+        (local, Edit::SET, "7000", Some(7000), true),
+        (ENABLE, Edit::SET, "false", None, true),
+        (ENABLE, Edit::SET, "true", Some(7000), true),
+        ("cleanup.policy", Edit::SET, "compact", None, true),
+        ("cleanup.policy", Edit::DELETE, "", Some(7000), true),
+        (local, Edit::DELETE, "", None, false),
+    ] {
+        let request = edit("t", &[(name, operation, Some(value))]);
+        assert_eq!(kafka.call(&request).await.responses[0].error_message, None);
+        let is_shown = overrides(&mut kafka, "t")
+            .await
+            .contains("local.retention.ms=7000");
+        let seen = (topic("t").await["local_retention_ms"].as_u64(), is_shown);
+        assert_eq!(seen, (limit, shown), "{request:?}");
     }
 }

@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use pilgrimage_kafka_wire::ErrorCode;
 
 use super::{Api, extract, reserve_peers};
+use crate::kafka::wire::consumer_groups::join;
 use crate::kafka::wire::kafka_address;
 use crate::support::caller::Caller;
 use crate::support::kafka::{Connection, Message, batch, text};
@@ -62,12 +63,23 @@ async fn leader_epochs_and_further_headers_wait_for_level_4() {
             .unwrap()
             .contains("cluster finalize")
     );
+    // An underscore topic, and the range assignor.
+    let level_5 = async || {
+        let mut kafka = Connection::open(&address).await;
+        let mut member = join("g", "a");
+        member.server_assignor = Some("range".into());
+        let topic = kafka.metadata("__canary", true).await.topics.remove(0);
+        let is_refused = kafka.call(&member).await.error_code == ErrorCode::UNSUPPORTED_ASSIGNOR;
+        (topic.error_code, is_refused)
+    };
+    assert_eq!(level_5().await, (ErrorCode::INVALID_TOPIC_EXCEPTION, true));
     let mut finalize = command(dir.path());
     finalize.args(["cluster", "finalize", "--url", &nodes[0].url()]);
     assert!(finalize.status().unwrap().success());
     wait_until("level 4", || async {
         probe().await == Some((true, ErrorCode::NONE))
             && found().await.error_code == ErrorCode::NONE
+            && level_5().await == (ErrorCode::NONE, false)
     })
     .await;
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
-use super::{Heartbeat, Pattern, SESSION_MS};
+use super::{Heartbeat, Pattern, RANGE_ASSIGNOR, SESSION_MS};
 use crate::group::classic::{Refusal, client_text, printable};
 use crate::group::state::Member;
 use crate::group::{Group, MemberId, Start, Subscription, Topics};
@@ -28,6 +28,9 @@ pub(in crate::group) struct Consumer {
     /// A static member whose process has ended. It keeps its partitions until its session ends.
     #[serde(rename = "l", default, skip_serializing_if = "std::ops::Not::not")]
     has_left: bool,
+    /// It asks for the `range` assignor. From cluster level 5.
+    #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
+    wants_range: bool,
 }
 
 /// Its subscription. A [`Subscription`] has fewer names and no regular expression, and only shows this one over HTTP.
@@ -88,6 +91,7 @@ impl Member {
             rebalance_ms: 0,
             wanted: Wanted::default(),
             has_left: false,
+            wants_range: false,
         };
         let member = Self {
             joined: generation,
@@ -115,6 +119,9 @@ impl Member {
         if let Some(pattern) = &heartbeat.pattern {
             consumer.wanted.pattern = (!pattern.regex.is_empty()).then(|| pattern.clone());
         }
+        if let Some(assignor) = &heartbeat.assignor {
+            consumer.wants_range = assignor == RANGE_ASSIGNOR;
+        }
         if self.consumer.as_ref() == Some(&consumer) {
             return None;
         }
@@ -137,6 +144,10 @@ impl Member {
 
     pub(super) fn has_left(&self) -> bool {
         self.consumer.as_ref().is_some_and(|it| it.has_left)
+    }
+
+    pub(in crate::group) fn wants_range(&self) -> bool {
+        self.consumer.as_ref().is_some_and(|it| it.wants_range)
     }
 
     /// Text counts twice, because it is stored twice or JSON may escape it.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::{ASSIGNOR, LEAVE_STATIC};
+use super::{ASSIGNOR, LEAVE_STATIC, RANGE_ASSIGNOR};
 use crate::group::Subscription;
 use crate::group::classic::Refusal;
 use crate::types::{Partition, TopicId, TopicName, limits};
@@ -82,7 +82,10 @@ impl Heartbeat {
         if self.epoch < LEAVE_STATIC {
             return Err(Refusal::InvalidHeartbeat("a member epoch is at least -2"));
         }
-        if self.assignor.as_ref().is_some_and(|it| it != ASSIGNOR) {
+        if !matches!(
+            self.assignor.as_deref(),
+            None | Some(ASSIGNOR | RANGE_ASSIGNOR)
+        ) {
             return Err(Refusal::UnsupportedAssignor);
         }
         self.pattern
@@ -109,6 +112,8 @@ pub struct Described {
     pub is_stable: bool,
     /// The epoch that members get with their next heartbeat.
     pub epoch: i32,
+    /// The assignor in use.
+    pub assignor: &'static str,
     /// The members.
     pub members: Vec<DescribedMember>,
     /// The names of the assigned topics.

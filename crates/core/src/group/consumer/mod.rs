@@ -23,6 +23,8 @@ use crate::types::{Partition, TopicId, limits};
 
 /// Kafka's name for an assignor that balances all topics together and moves as little as it can.
 pub const ASSIGNOR: &str = "uniform";
+/// Kafka's name for the other assignor. A group uses it while any member asks for it.
+pub const RANGE_ASSIGNOR: &str = "range";
 
 /// The epoch of a heartbeat that joins.
 const JOIN: i32 = 0;

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::member_id;
-use super::{Described, DescribedMember, LEAVE_STATIC, Partitions, Pattern, epoch_of};
+use super::{
+    ASSIGNOR, Described, DescribedMember, LEAVE_STATIC, Partitions, Pattern, RANGE_ASSIGNOR,
+    epoch_of,
+};
 use crate::group::{Group, Phase};
 use crate::types::{Partition, TopicName};
 
@@ -43,6 +46,10 @@ pub fn describe(group: &Group) -> Option<Described> {
     Some(Described {
         is_stable: group.phase() == Phase::Stable,
         epoch: epoch_of(group.generation),
+        assignor: match group.members.values().any(|it| it.wants_range()) {
+            true => RANGE_ASSIGNOR,
+            false => ASSIGNOR,
+        },
         members: members.collect(),
         names: names.collect(),
     })

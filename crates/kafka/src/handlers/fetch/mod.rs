@@ -60,6 +60,8 @@ struct Cursor {
     known_epoch: i32,
     has_epochs: bool,
     takes_empty_batch: bool,
+    /// The client's isolation level.
+    reads_committed: bool,
     codecs: Codecs,
     /// The limit that the client has given for the whole response.
     response_max_bytes: usize,
@@ -99,6 +101,7 @@ pub(super) async fn fetch(
     }
     let wait = Duration::from_millis(size(request.max_wait_ms) as u64);
     let deadline = Instant::now() + wait.min(FETCH_WAIT);
+    let reads_committed = request.isolation_level != 0;
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
     for wanted in request.topics {
         let topic = call.topic(Operation::Read, &wanted.topic).await;
@@ -108,7 +111,14 @@ pub(super) async fn fetch(
             parts.push((
                 at.partition,
                 partition.and_then(|it| {
-                    Cursor::new(&call, it, &at, kept.codecs, size(request.max_bytes))
+                    Cursor::new(
+                        &call,
+                        it,
+                        &at,
+                        kept.codecs,
+                        size(request.max_bytes),
+                        reads_committed,
+                    )
                 }),
             ));
         }
@@ -249,13 +259,17 @@ impl Cursor {
         at: &FetchRequestPartition,
         codecs: Codecs,
         response_max_bytes: usize,
+        reads_committed: bool,
     ) -> Result<Self, Failure> {
+        let is_offered = call.session.shared.options.read_uncommitted;
+        let partition = partition.reading_uncommitted(is_offered && !reads_committed);
         let negative = |_| Failure::new(ErrorCode::OFFSET_OUT_OF_RANGE, "the offset is negative");
         epochs::check(&partition, at.current_leader_epoch)?;
         Ok(Self {
             known_epoch: at.current_leader_epoch,
             has_epochs: call.is_extended(),
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
+            reads_committed,
             codecs,
             response_max_bytes,
             end: partition.known_end(),
@@ -296,7 +310,7 @@ impl Cursor {
         let (fetched, last) = fetched?;
         let next = fetched.next.offset;
         if fetched.batches.is_empty() && (next <= from || !self.takes_empty_batch) {
-            self.end = from.min(self.partition.last_stable_offset());
+            self.end = from.min(self.partition.readable_end());
             return Ok(());
         }
         self.end = fetched.high_watermark.max(next);
@@ -373,13 +387,17 @@ fn respond((partition_index, cursor): Part) -> FetchResponsePartition {
     };
     let partition = cursor.partition;
     partition.count_returned(cursor.records, cursor.batches.len() as u64);
-    // At both isolation levels, the records end at the last stable offset.
     let hidden_end = partition.hidden_end().filter(|_| cursor.takes_empty_batch);
+    // With read_uncommitted, clients count their lag to the high watermark, and Streams waits for all of it.
+    let hidden_end = hidden_end.map(|it| match cursor.reads_committed {
+        true => it,
+        false => it.min(cursor.next),
+    });
     let end = cursor.end.0.cast_signed();
     FetchResponsePartition {
         partition_index,
         high_watermark: hidden_end.map_or(end, |it| end.max(it.0.cast_signed())),
-        last_stable_offset: end,
+        last_stable_offset: end.min(partition.last_stable_offset().0.cast_signed()),
         log_start_offset: partition.log_start().min(cursor.end).0.cast_signed(),
         records: Some(cursor.batches.into()),
         ..FetchResponsePartition::default()

@@ -48,6 +48,7 @@ struct Position {
     max_bytes: usize,
     has_epochs: bool,
     takes_empty_batch: bool,
+    reads_committed: bool,
     response_max_bytes: usize,
 }
 
@@ -61,6 +62,7 @@ impl Position {
             max_bytes: cursor.max_bytes,
             has_epochs: cursor.has_epochs,
             takes_empty_batch: cursor.takes_empty_batch,
+            reads_committed: cursor.reads_committed,
             response_max_bytes: cursor.response_max_bytes,
         }
     }
