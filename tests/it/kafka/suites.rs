@@ -23,6 +23,11 @@ fn franz_go_works_with_default_settings() {
 }
 
 #[test]
+fn admin_calls_that_are_not_announced_get_an_error() {
+    run(&["differential", "calls_that_are_not_announced_get_an_error"]);
+}
+
+#[test]
 fn the_manual_lists_every_accepted_difference_from_kafka() {
     run(&["differential", "the_manual_lists_the_same_differences"]);
 }
@@ -105,4 +110,12 @@ fn random_transactions_show_no_anomaly_through_kills_and_pauses() {
 #[test]
 fn no_open_record_is_committed_after_an_unclean_election() {
     run(&["lost_coordinators"]);
+}
+
+#[test]
+#[ignore = "soak: needs the mirror of Terraform's Kafka provider"]
+fn terraforms_provider_replaces_nothing_and_shows_no_drift() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/terraform/kafka/run");
+    let status = Command::new(script).env("PILGRIMAGE_BIN", BINARY).status();
+    assert!(status.unwrap().success());
 }

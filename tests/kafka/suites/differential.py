@@ -7,21 +7,22 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from harness import ROOT, Kafka, Node, equal, main
 from scenarios import SCENARIOS
 from session import Session
 from transaction_scenarios import TRANSACTION_SCENARIOS
-from wire import covers, schemas
+from wire import Connection, covers, schemas
 
 # Every accepted difference, under the first cell of its row in the manual's "Not offered". Each pattern matches the start of
 # "API, case: field is OURS, in Kafka THEIRS".
 NOT_OFFERED = {
-    "Reading open or aborted records": [
+    "Reading open or aborted records by default": [
         r"Fetch, read_\w+ .*/Records\[(aborted|marker) at \d\] is None,",
-        # Before version 11, the high watermark is the last stable offset too.
-        r"Fetch, read_\w+ while open.*/(Records\[later at 3\] is None|HighWatermark is 2),",
+        # With read_uncommitted and before version 11, the high watermark is the last stable offset too.
+        r"Fetch, read_\w+ while open.*/(Records\[later at 3\] is None|HighWatermark is [23]),",
         r"Fetch, read_committed .*/AbortedTransactions\[\] is None,",
         r"Fetch, read_\w+ after an abort: .*/Records\[marker at 5\]/Marker ",
         "ListOffsets, time of a marker: /Offset is -1,",
@@ -32,38 +33,33 @@ NOT_OFFERED = {
         "WriteTxnMarkers is not announced",
     ],
     "Share groups": [r"\w*Share\w+ is not announced"],
-    "`group.protocol=streams`, `group.remote.assignor=range`": [
-        r"StreamsGroup\w+ is not announced",
-        "ConsumerGroupHeartbeat, range assignor: .* is 112,",
-    ],
+    "`group.protocol=streams`": [r"StreamsGroup\w+ is not announced"],
     "Changing `group.protocol` in a running group": ["JoinGroup, consumer group: .* is 23,"],
     "GSSAPI, delegation tokens, SCRAM channel binding": [r"\w+DelegationToken is not announced"],
-    "Admin calls for SCRAM users, quotas, moving replicas, elections, the quorum, features, group configs and changing broker configs": [
-        r"(\w+ScramCredentials|\w+ClientQuotas|AlterPartitionReassignments|AlterReplicaLogDirs|ElectLeaders) is not announced",
-        r"(DescribeQuorum|\w+RaftVoter|UnregisterBroker|UpdateFeatures|ListConfigResources) is not announced",
+    "Changing SCRAM users, log directories, voters, features and broker configs; group configs": [
+        "(AlterUserScramCredentials|AlterReplicaLogDirs) is not announced",
+        r"(\w+RaftVoter|UnregisterBroker|UpdateFeatures|ListConfigResources) is not announced",
         r"(\w*AlterConfigs, broker|DescribeConfigs, group): .* is 42,",
     ],
+    "Quotas other than the byte rates of a user": ["AlterClientQuotas, (client id|default user|request time|unknown user): .* is 42,"],
     "ACLs without an equivalent here": [
-        "CreateAcls, for (a host|describing configs|every user): .* is 42,",
+        "CreateAcls, for (a host|every user): .* is 42,",
         "(DescribeCluster|Metadata), operations: /ClusterAuthorizedOperations is 1280,",
         "DescribeGroups, operations: .*/AuthorizedOperations is 328,",
     ],
     "Fetching from followers, `DescribeTopicPartitions`, the newest versions of some requests": [
         "DescribeTopicPartitions is not announced",
-        "(Produce|Fetch|ListOffsets|Metadata|OffsetCommit|OffsetFetch|Describe(Groups|LogDirs|Cluster)) lacks newer versions",
+        "(Produce|Fetch|ListOffsets|Metadata|OffsetCommit|OffsetFetch|Describe(Groups|LogDirs|Cluster|Quorum)) lacks newer versions",
     ],
-    "Topics that start with `__`, empty or very long group ids": [
-        "(CreateTopics, underscores|Metadata, offsets topic): .* is 17,",
+    "Kafka's internal topics, empty or very long group ids": [
+        "Metadata, offsets topic: .* is 17,",
         "(FindCoordinator|OffsetCommit|AddOffsetsToTxn|ConsumerGroupHeartbeat), (member, )?(empty|empty id|long id): .* is 24,",
     ],
     "Keys over 64 KiB, an empty header `NAME;null`, records without a timestamp": [
         "Produce, (large key|header like a null): .* is 87,",
         "Fetch, after no timestamp: .*/Content",
     ],
-    "Adding partitions to a compacted topic, `min.insync.replicas` above the replication factor": [
-        "CreatePartitions, compacted: .* is 37,",
-        "AlterConfigs, min.insync.replicas=2: .* is 40,",
-    ],
+    "Adding partitions to a compacted topic": ["CreatePartitions, compacted: .* is 37,"],
     "Kafka's defaults for sizes, segments, timestamp tolerance and tiering": [
         r"DescribeConfigs, defaults: /(max.message.bytes|segment.(bytes|ms)|message.timestamp.after.max.ms|local.retention.\w+|remote.storage.enable) ",
         "Produce, timestamp of tomorrow: .* is 0,",
@@ -145,9 +141,19 @@ def responses_equal_those_of_kafka() -> None:
     assert not problems, "\n" + "\n".join(problems)
 
 
+def calls_that_are_not_announced_get_an_error() -> None:
+    connection = Connection(Node().address)
+    apis = [f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")]
+    for api in [*apis, "UpdateFeatures", "UnregisterBroker", "AddRaftVoter", "RemoveRaftVoter", "ListConfigResources"]:
+        for version in filter(partial(covers, schemas()[api + "Request"]["validVersions"]), range(10)):
+            equal((api, version, connection.call(api, version)["ErrorCode"]), (api, version, 35))
+    response = connection.call("AlterUserScramCredentials", 0, Deletions=[{"Name": "ada"}], Upsertions=[{"Name": "bob", "Salt": b"salt"}])
+    equal([(it["User"], it["ErrorCode"]) for it in response["Results"]], [("ada", 35), ("bob", 35)])
+
+
 def the_manual_lists_the_same_differences() -> None:
     table = (ROOT / "src/docs/kafka.md").read_text().split("## Not offered")[1]
     equal(re.findall(r"(?m)^\| (.+?) \|", table)[1:], list(NOT_OFFERED))
 
 
-main(responses_equal_those_of_kafka, the_manual_lists_the_same_differences)
+main(responses_equal_those_of_kafka, calls_that_are_not_announced_get_an_error, the_manual_lists_the_same_differences)

@@ -132,6 +132,60 @@ def topics(s: Session) -> None:
         s.check("DeleteTopics", label, since=6, Topics=[{"TopicId": s.id(compacted)}], TimeoutMs=30000)
 
 
+def replicas(s: Session) -> None:
+    topic, absent = s.topic("topic"), s.prefix + "absent"
+    for label, (name, index, brokers) in {
+        "ordinary": (topic, 0, [s.broker]),
+        "cancel": (topic, 0, None),
+        "no broker": (topic, 0, []),
+        "broker twice": (topic, 0, [s.broker] * 2),
+        "unknown broker": (topic, 0, [99]),
+        "unknown partition": (topic, 9, [s.broker]),
+        "unknown topic": (absent, 0, [s.broker]),
+    }.items():
+        s.check("AlterPartitionReassignments", label, Topics=[{"Name": name, "Partitions": [{"PartitionIndex": index, "Replicas": brokers}]}])
+    for label, (name, index) in {"ordinary": (topic, 0), "unknown partition": (topic, 9), "unknown topic": (absent, 0)}.items():
+        s.check("ElectLeaders", label, TopicPartitions=[{"Topic": name, "Partitions": [index]}])
+    s.check("ElectLeaders", "unclean", since=1, ElectionType=1, TopicPartitions=[{"Topic": topic, "Partitions": [0]}])
+
+    def members(response: Any) -> Any:
+        (log,) = response["Topics"][0]["Partitions"]
+        return {"ErrorCode": log["ErrorCode"], "Leads": [it["ReplicaId"] for it in log["CurrentVoters"]] == [log["LeaderId"]]}
+
+    for label, name in {"ordinary": "__cluster_metadata", "another topic": topic}.items():
+        s.check("DescribeQuorum", label, members, Topics=[{"TopicName": name, "Partitions": [{}]}])
+
+
+def quotas(s: Session) -> None:
+    def alter(label: str, key: str = "producer_byte_rate", kind: str = "user", name: str | None = "shop", value: float = 1e9, **more: Any) -> None:
+        entity = [{"EntityType": kind, "EntityName": name}]
+        s.check("AlterClientQuotas", label, Entries=[{"Entity": entity, "Ops": [{"Key": key, "Value": value, "Remove": label == "remove"}]}], **more)
+
+    def describe(label: str, kind: str = "user", **more: Any) -> None:
+        s.check("DescribeClientQuotas", label, Components=[{"EntityType": kind} | more])
+
+    alter("ordinary")
+    describe("ordinary", Match="shop")
+    describe("another user", Match="guest")
+    describe("default", MatchType=1)
+    describe("any user", MatchType=2)
+    describe("client ids", "client-id", MatchType=2)
+    alter("remove")
+    describe("removed", Match="shop")
+    for label, more in {
+        "client id": {"kind": "client-id"},
+        "default user": {"name": None},
+        "unknown user": {"name": "absent"},
+        "request time": {"key": "request_percentage", "value": 50},
+        "unknown key": {"key": "colour"},
+        "negative": {"value": -1},
+        "fraction": {"value": 1.5},
+    }.items():
+        alter(label, ValidateOnly=True, **more)
+    s.check("DescribeUserScramCredentials", "ordinary", Users=[{"Name": "shop"}])
+    s.check("DescribeUserScramCredentials", "all", Users=None)
+
+
 def configs(s: Session) -> None:
     topic, absent = s.topic("topic", 1, {"retention.ms": "86400000"}), s.prefix + "absent"
 
@@ -181,7 +235,7 @@ def configs(s: Session) -> None:
         delete.retention.ms=0 min.compaction.lag.ms=1000 max.compaction.lag.ms=60000 min.cleanable.dirty.ratio=0.01
         min.cleanable.dirty.ratio=2 flush.ms=1000 flush.ms=soon preallocate=true unclean.leader.election.enable=true
         message.timestamp.type=LogAppendTime message.timestamp.after.max.ms=3600000 message.timestamp.before.max.ms=86400000
-        remote.storage.enable=false remote.storage.enable=true local.retention.ms=-2 compression.zstd.level=5
+        remote.storage.enable=false remote.storage.enable=true local.retention.ms=-2 local.retention.ms=1000 local.retention.ms=-3 compression.zstd.level=5
     """.split():
         alter("AlterConfigs", setting, resource(topic, Configs=pairs(dict([setting.split("=")]))))
     s.check("ListConfigResources", "ordinary", s.own("ConfigResources", "ResourceName"), ResourceTypes=[TOPIC])
@@ -485,4 +539,4 @@ def acls(s: Session) -> None:
     s.check("DeleteAcls", "the rest", lambda it: it["FilterResults"][0] | {"MatchingAcls": []}, Filters=[everything])
 
 
-SCENARIOS = (cluster, topics, configs, producing, fetching, committing, classic_groups, consumer_groups, acls)
+SCENARIOS = (cluster, topics, replicas, quotas, configs, producing, fetching, committing, classic_groups, consumer_groups, acls)

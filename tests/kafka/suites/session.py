@@ -71,7 +71,7 @@ class Session:
         response = self.connection.call(api, self.versions[api], **fields)
         if response is None:
             self.connection = self.connect("admin")
-        if re.fullmatch("(Create|Delete)(Topics|Partitions|Acls)|.*AlterConfigs", api):
+        if re.fullmatch("(Create|Delete)(Topics|Partitions|Acls)|.*AlterConfigs|AlterClientQuotas", api):
             self.settle()
         return response
 

@@ -16,7 +16,18 @@ from drivers import (
     redrive,
     tool,
 )
-from harness import Kafka, Node, equal, main, numbered, properties, run, scram, wait_for
+from harness import (
+    Cluster,
+    Kafka,
+    Node,
+    equal,
+    main,
+    numbered,
+    properties,
+    run,
+    scram,
+    wait_for,
+)
 
 GROUPS = "consumer.group.ConsumerGroupCommand"
 RESET = f"{GROUPS} --group shop:eu --reset-offsets --execute --topic orders"
@@ -155,7 +166,7 @@ def manage_acls() -> None:
 
     for arguments, name in {
         "--topic orders --operation Read --allow-host 127.0.0.1": "host",
-        "--topic orders --operation AlterConfigs": "alter_configs",
+        "--cluster --operation AlterConfigs": "alter_configs",
     }.items():
         text = acls(f"--add --allow-principal User:shop {arguments}", fails=True)
         assert re.search(f"(?i)InvalidRequestException: .*{name}", text), text
@@ -164,4 +175,48 @@ def manage_acls() -> None:
     equal(listed(), ["READ ALLOW"])
 
 
-main(print_what_they_print_for_kafka, describe_running_groups, list_the_offsets_of_many_partitions, measure_performance, manage_transactions, manage_acls)
+def move_replicas_and_describe_the_cluster() -> None:
+    cluster = Cluster()
+    node, reassign = cluster.node, "reassign.ReassignPartitionsCommand --reassignment-json-file moves.json"
+    output(node.address, "TopicCommand --create --topic orders --replica-assignment 3,2")
+    node.append("orders", [{"value": "tea"}])
+    moves = [{"topic": "orders", "partition": index, "replicas": replicas} for index, replicas in enumerate([[1, 3], [1, 2]])]
+    Path("moves.json").write_text(json.dumps({"version": 1, "partitions": moves}))
+    assert "Successfully started" in output(node.address, f"{reassign} --execute")
+    wait_for("the moves", lambda: output(node.address, f"{reassign} --verify").count("is completed") == 2)
+    output(node.address, "LeaderElectionCommand --election-type preferred --all-topic-partitions")
+    text = output(node.address, "TopicCommand --describe --topic orders")
+    equal(re.findall(r"Leader: (\d) Replicas: (\S+)", text), [("1", "1,3"), ("1", "1,2")])
+    equal(node.values("orders"), ["tea"])
+    equal(output(node.address, "TransactionsCommand find-hanging --broker-id 3").splitlines()[1:], [])
+
+    text = output(node.address, "MetadataQuorumCommand describe --status")
+    equal(sorted(re.findall(r'"id": (\d)', text)), ["1", "2", "3"])
+    text = output(node.address, "MetadataQuorumCommand describe --replication")
+    equal(sorted(line.split()[-1] for line in text.splitlines()[1:]), ["Follower", "Follower", "Leader"])
+    assert re.search(r"metadata.version .* FinalizedVersionLevel: 4.0-IV3", output(node.address, "FeatureCommand describe"))
+
+
+def manage_quotas() -> None:
+    node = Node(secure=True)
+    node.login("shop")
+    users = f"ConfigCommand --command-config {properties('admin', scram(*node.login('root', 'admin')))} --entity-type users"
+    output(node.address, f"{users} --entity-name shop --alter --add-config producer_byte_rate=1024,consumer_byte_rate=2048")
+    equal(node.get("/v1/users/shop")["limits"], {"bytes_per_second": 3072})
+    for name in ("", "--entity-name shop"):
+        text = output(node.address, f"{users} {name} --describe")
+        equal(sorted(re.findall(r"\w+_rate=\d+", text)), ["consumer_byte_rate=2048", "producer_byte_rate=1024"])
+    output(node.address, f"{users} --entity-name shop --alter --delete-config producer_byte_rate,consumer_byte_rate")
+    equal(node.get("/v1/users/shop")["limits"], {})
+
+
+main(
+    print_what_they_print_for_kafka,
+    describe_running_groups,
+    list_the_offsets_of_many_partitions,
+    measure_performance,
+    manage_transactions,
+    manage_acls,
+    move_replicas_and_describe_the_cluster,
+    manage_quotas,
+)
