@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness import BINARY, ROOT
-from model.rules import Gap, Rule
+from model.rules import Rule
 from player import play, shrink
 from sequence import Step, generate, parse
 
@@ -21,7 +21,6 @@ def parse_options() -> argparse.Namespace:
     source.add_argument("--minutes", type=float, help="play fresh seeds for this long")
     source.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="play the steps that a failure printed")
     parser.add_argument("--shrink", type=float, default=300, metavar="SECONDS", help="time for shortening each failure (default: 300)")
-    parser.add_argument("--check", action="append", default=[], choices=[it.value for it in Gap], help="turn on a check that is known to fail")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     return parser.parse_args()
 
@@ -46,18 +45,18 @@ def main() -> None:
     if missing := [rule.value for rule in Rule if rule.value not in guarantees]:
         sys.exit(f"the model makes exceptions that guarantees.md does not state: {missing}")
 
-    checked, has_failed = set(map(Gap, options.check)), False
+    has_failed = False
     for name, steps in chosen_sequences(options):
         began = time.monotonic()
-        if not (failure := play(steps, checked)):
+        if not (failure := play(steps)):
             print(f"{name}: passed {len(steps) - 1} steps in {time.monotonic() - began:.0f} s")
             continue
         has_failed = True
         print(f"{name}: FAILED after {len(failure.steps) - 1} steps and {time.monotonic() - began:.0f} s: {failure.message}")
         if options.shrink:
-            failure = shrink(failure, checked, options.shrink)
+            failure = shrink(failure, options.shrink)
             print(f"Shortened to {len(failure.steps) - 1} steps: {failure.message}", *failure.steps, sep="\n    ")
-        print(f"Replay: PILGRIMAGE_BIN={BINARY} tests/conservation/run --replay {failure.directory}/steps", *(f"--check {it}" for it in options.check))
+        print(f"Replay: PILGRIMAGE_BIN={BINARY} tests/conservation/run --replay {failure.directory}/steps")
         if not options.keep_going:
             break
     sys.exit(has_failed)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from audit import audit
 from drivers.http import Refused
 from harness import cleanup
-from model.rules import Gap, Violation
+from model.rules import Violation
 from operations.registry import OPERATIONS
 from sequence import Step
 from world import Skip, World
@@ -27,12 +27,12 @@ class Failure(NamedTuple):
     directory: Path
 
 
-def play(steps: list[Step], checked: set[Gap]) -> Failure | None:
+def play(steps: list[Step]) -> Failure | None:
     directory, played = Path(tempfile.mkdtemp(prefix="conservation-")), steps[:1]
     with chdir(directory), cleanup, open("steps", "w", buffering=1) as trace:
         try:
             print(steps[0], file=trace)
-            world = World(checked, **steps[0].arguments)
+            world = World(**steps[0].arguments)
             for step in steps[1:]:
                 played.append(step)
                 print(f"{step}  # {time.strftime('%T', time.gmtime())} ", end="", file=trace, flush=True)
@@ -64,7 +64,7 @@ def take(world: World, step: Step) -> object:
     return result
 
 
-def shrink(failure: Failure, checked: set[Gap], seconds: float) -> Failure:
+def shrink(failure: Failure, seconds: float) -> Failure:
     """Removes whole operations and then steps, by delta debugging.
 
     Hypothesis's own shrinker needs thousands of runs and a deterministic failure. Here a run takes seconds, and many failures are races.
@@ -73,7 +73,7 @@ def shrink(failure: Failure, checked: set[Gap], seconds: float) -> Failure:
 
     def still_fails(kept: list[Step]) -> bool:
         nonlocal failure
-        found = time.monotonic() < deadline and play([*steps[:2], *kept], checked)
+        found = time.monotonic() < deadline and play([*steps[:2], *kept])
         if not found:
             return False
         if is_same := found.kind == failure.kind:

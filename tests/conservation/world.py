@@ -17,7 +17,6 @@ from model.letters import Letters
 from model.log import Log
 from model.queue import Queue
 from model.records import Record
-from model.rules import Gap
 
 T = TypeVar("T")
 
@@ -49,8 +48,7 @@ def start_text(start: Start) -> str:
 
 
 class World:
-    def __init__(self, checked: set[Gap], nodes: int = 1, store: bool = False, encrypted: bool = False) -> None:
-        self.checked = checked
+    def __init__(self, nodes: int = 1, store: bool = False, encrypted: bool = False) -> None:
         self.endpoint = Endpoint()
         cleanup.callback(self.endpoint.close)
         self.cluster = Cluster(nodes, store, encrypted)

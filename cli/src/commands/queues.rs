@@ -112,7 +112,7 @@ struct Settings {
     /// Deliver messages with the same key one at a time, in order.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     key_ordered: Option<bool>,
-    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Cannot be changed later.
+    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Cannot be turned off.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     latest_per_key: Option<bool>,
     /// Dead-letter topic; an empty string means none.

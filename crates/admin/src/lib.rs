@@ -383,6 +383,8 @@ impl Admin {
         status
             .findings
             .extend(health::transactions::findings(&open.transactions));
+        let misplaced = health::misplaced_keys::findings(self.queues.topics_with_misplaced_keys());
+        status.findings.extend(misplaced);
         status
             .findings
             .extend(autoscaler::findings(&self.node, &self.readings));

@@ -11,7 +11,7 @@ use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
-use crate::queues::{Queues, retention_floor};
+use crate::queues::{Queues, background_scans, retention_floor};
 use crate::read::Reader;
 use crate::read::positions::{self, Desks};
 use crate::read::remote_watch::{self, Watches};
@@ -129,6 +129,8 @@ impl Messaging {
         tasks.spawn("consumer-history", history);
         let needs = retention_floor::run(Arc::downgrade(&self.queues), interval);
         tasks.spawn("queue-needs", needs);
+        let scans = background_scans::run(Arc::downgrade(&self.queues));
+        tasks.spawn("queue-scans", scans);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::coordinators::stable_offset::{self, Complete};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
+use crate::read::keys::hidden::FindHidden;
 use crate::read::peer::{Bounds, Fetch, Resolve};
 use crate::read::remote_watch;
 use crate::topics::{Describe, Trim, letters};
@@ -107,6 +108,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         Fetch::PATH => on(bytes, |ask, _| reader.serve_fetch(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| reader.serve_resolve(ask)).await,
         FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,
+        FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
         CountScheduled::PATH => plain(bytes, |ask| queues.serve_count_scheduled(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
@@ -178,6 +180,8 @@ carried!(
     queues::health::FindObstacles,
     queues::health::ReadKeptFor,
     queues::latest::ReserveScans,
+    queues::background_scans::FindScanPositions,
+    crate::topics::reminders::FindPending,
     queues::foreign_copies::FindRedundant,
     queues::messages::Cancel,
     queues::messages::FindDelayed,

@@ -143,6 +143,13 @@ impl Subscriptions {
                     .map_err(GroupError::from)?;
             }
         }
+        if draft.settings.latest_per_key {
+            let known = store::find(&catalog, &request.name)?.map(|it| it.settings.topics);
+            for topic in &draft.settings.topics - &known.unwrap_or_default() {
+                let start = draft.start_at(self.node.now());
+                Box::pin(self.queues.check_reminder_start(&topic, start)).await?;
+            }
+        }
         self.coordinators.groups_topic().await?;
         let stored = self.write_subscription(&request.name, |catalog, revision| {
             let (mut definition, secret) = self.patched(user, request, catalog)?;

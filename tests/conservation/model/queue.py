@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from typing import Any
 
-from model.consumer import Consumer
+from model.consumer import Consumer, Start
 from model.log import Log
 from model.records import Position, Record, Seen
-from model.rules import Gap, Rule, require
+from model.rules import Rule, require
 
 # Seconds by which cluster time may differ from the machine's clock.
 CLOCK_TOLERANCE = 5
@@ -24,9 +24,9 @@ class Lease:
 
 
 class Queue(Consumer):
-    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], checked: set[Gap]) -> None:
+    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any]) -> None:
         super().__init__(name, logs)
-        self.settings, self.checked = dict(settings), checked
+        self.settings = dict(settings)
         self.leases: list[Lease] = []
         self.attempts: dict[Record, int] = {}
         # Each acquire whose response was lost may have used a delivery of any message.
@@ -34,6 +34,8 @@ class Queue(Consumer):
         # The records that certainly became messages, and those that a consumer may have accepted.
         self.entered: set[Record] = set()
         self.accepted: set[Record] = set()
+        # The records that may have been cancelled by their offset.
+        self.cancelled: set[Record] = set()
 
     @property
     def keeps_unfinished(self) -> bool:
@@ -42,6 +44,16 @@ class Queue(Consumer):
     def forget_positions(self, topic: str) -> None:
         super().forget_positions(topic)
         self.leases = [it for it in self.leases if it.record.topic != topic]
+        self.cancelled = {it for it in self.cancelled if it.topic != topic}
+
+    def reset(self, topic: str, start: Start, now: float) -> None:
+        """Delivers every record from `start` on again, except for the cancelled ones."""
+        cancelled = self.cancelled
+        certain = {(record, at): since for (record, at), since in self.finished.items() if record in cancelled and at == record.position}
+        self.start_at(topic, start, now)
+        self.cancelled = cancelled
+        self.handled |= cancelled
+        self.finished |= certain
 
     def apply_rules(self) -> None:
         self.entered.update(it for it in self.records() if it.is_committed and it not in self.excused and not it.is_removed)
@@ -75,16 +87,9 @@ class Queue(Consumer):
         require(record.sent_at + record.delay - CLOCK_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
             require(record.size is not None, "a cancellation was delivered", self.name, record)
-            newer = [it for it in self.logs[record.topic].newer(record) if it.committed_at < asked_at and self.must_replace(it, record)]
+            log = self.logs[record.topic]
+            newer = [it for it in log.newer(record) if it.committed_at < asked_at and it.id >= log.first_id]
             require(not newer, "a replaced or cancelled message was delivered", self.name, record, newer)
-
-    def must_replace(self, newer: Record, record: Record) -> bool:
-        log = self.logs[record.topic]
-        if log.may_be_hidden(newer) and Gap.REMINDERS_BEHIND_TRANSACTIONS not in self.checked:
-            return False
-        if log.has_grown and (record.redriven or not newer.shares_partition(record)):
-            return Gap.REMINDERS_ON_GROWN_TOPICS in self.checked
-        return newer.id >= log.first_id
 
     def check_key_order(self, record: Record) -> None:
         if self.settings.get("key_ordered") and record.key and not record.redriven and not self.lost_acquires:
@@ -110,20 +115,14 @@ class Queue(Consumer):
 class Subscription(Queue):
     """Delivers at least once, so an accepted record may come again."""
 
-    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], checked: set[Gap], now: float) -> None:
-        super().__init__(name, logs, settings | {"dead_letter": f"{name}.push-dead-letters"}, checked)
+    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], now: float) -> None:
+        super().__init__(name, logs, settings | {"dead_letter": f"{name}.push-dead-letters"})
         self.created_at = now
-        self.ever_hidden: set[Record] = set()
 
     def apply_rules(self) -> None:
         super().apply_rules()
         if key := self.settings.get("filter", {}).get("key"):
             self.excuse((it for it in self.records() if it.key != key), Rule.FILTER)
-        self.ever_hidden.update(it for log in self.logs.values() if log.open for it in log if log.may_be_hidden(it))
-
-    def must_replace(self, newer: Record, record: Record) -> bool:
-        # The request may have been prepared before the transaction ended.
-        return super().must_replace(newer, record) and (newer not in self.ever_hidden or Gap.REMINDERS_BEHIND_TRANSACTIONS in self.checked)
 
     def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, now: float) -> None:
         record = self.logs[seen.topic].identify(seen)

@@ -18,13 +18,6 @@ class Rule(Enum):
     FORGOTTEN = "A restore can forget the idempotency key of a record that a trim or retention has removed, so a retry appends it again."
 
 
-class Gap(Enum):
-    """A check that the product does not pass yet. It is off unless `--check` names it, and guarantees.md lists it as a limit."""
-
-    REMINDERS_BEHIND_TRANSACTIONS = "reminders-behind-transactions"
-    REMINDERS_ON_GROWN_TOPICS = "reminders-on-grown-topics"
-
-
 class Violation(Exception):
     """A broken promise. Shrinking keeps a sequence that fails with the same `kind`."""
 

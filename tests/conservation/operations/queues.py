@@ -30,6 +30,17 @@ def queue_created(world: World, queue: Queue, topic: str, start: str | int) -> N
     world.letters[queue.name].topics.add(queue.settings["dead_letter"])
 
 
+def create_on_orders(world: World, queue: str, settings: dict[str, Any], start: str | int) -> dict[str, Any]:
+    """Returns the settings, without `latest_per_key` if that is refused because the topic has grown."""
+    try:
+        world.http.call("PUT", world.path(queue), settings | {"topics": ["orders"], "start": start_text(start)})
+    except Refused as error:
+        if not (error.code == "conflict" and world.log("orders").has_grown and settings.get("latest_per_key")):
+            raise
+        return create_on_orders(world, queue, settings | {"latest_per_key": False}, start)
+    return settings
+
+
 def queue_changed(world: World, queue: Queue, changes: dict[str, Any]) -> None:
     letters = world.letters[queue.name]
     if changes.get("dead_letter") not in (None, queue.settings["dead_letter"]):
@@ -45,8 +56,8 @@ def create_queue(world: World, queue: str, ordering: dict[str, bool], max_delive
     start = world.start("orders", start)
     world.http.find("DELETE", world.path(queue))
     settings = ordering | {"max_deliveries": max_deliveries, "dead_letter": f"{queue}.dead-letters", "backoff": "10ms", "max_backoff": "100ms"}
-    world.http.call("PUT", world.path(queue), settings | {"topics": ["orders"], "start": start_text(start)})
-    queue_created(world, Queue(queue, world.logs, settings, world.checked), "orders", start)
+    settings = create_on_orders(world, queue, settings, start)
+    queue_created(world, Queue(queue, world.logs, settings), "orders", start)
 
 
 def redrive_policy(queue: str, max_receives: int | None) -> tuple[dict[str, str], dict[str, Any]]:
@@ -74,7 +85,7 @@ def create_sqs_queue(world: World, queue: str, max_receives: int) -> None:
     world.sqs.call("create_queue", settings["dead_letter"], Attributes=kind)
     world.sqs.call("create_queue", queue, Attributes=kind | policy)
     topic_created(world, queue, 1)
-    queue_created(world, Queue(queue, world.logs, settings | {"key_ordered": bool(kind), "keep_unfinished": False}, world.checked), queue, "earliest")
+    queue_created(world, Queue(queue, world.logs, settings | {"key_ordered": bool(kind), "keep_unfinished": False}), queue, "earliest")
     alter_topic(world, queue, SMALL_SEGMENTS)
 
 
@@ -104,7 +115,8 @@ def alter_queue(world: World, queue: str, changes: dict[str, Any]) -> None:
     queue_changed(world, model, changes)
 
 
-@operation(2, queue=["audit", "audit", SUBSCRIPTION], topics=[["orders"], ["orders", "jobs"], ["orders", "jobs.fifo"], ["jobs"]], start=STARTS)
+# Reminders from before a topic grew are refused, here and in a reset.
+@operation(2, refusals=["conflict"], queue=["audit", "audit", SUBSCRIPTION], topics=[["orders"], ["orders", "jobs"], ["orders", "jobs.fifo"], ["jobs"]], start=STARTS)
 def change_topics(world: World, queue: str, topics: list[str], start: str | int) -> None:
     model = world.queue(queue)
     if not world.logs.keys() >= set(topics):
@@ -114,13 +126,13 @@ def change_topics(world: World, queue: str, topics: list[str], start: str | int)
     model.follow(topics, start, time.time())
 
 
-@operation(2, queue=QUEUES, to=STARTS)
+@operation(2, refusals=["conflict"], queue=QUEUES, to=STARTS)
 def reset_queue(world: World, queue: str, to: str | int) -> None:
     model = world.queue(queue)
     topic = max(model.topics)
     start = world.start(topic, to)
     world.http.call("PUT", f"{world.path(queue)}/offsets", {"topic": topic, "to": start_text(start)})
-    model.start_at(topic, start, time.time())
+    model.reset(topic, start, time.time())
     if start != "latest":
         # A dying message that is delivered again needs no letter.
         world.letters[queue].due -= set(world.log(topic))
@@ -130,4 +142,4 @@ def reset_queue(world: World, queue: str, to: str | int) -> None:
 def purge(world: World, queue: str) -> None:
     model, start = world.queue(queue), world.start(queue, "latest")
     world.sqs.call("purge_queue", queue)
-    model.start_at(queue, start, time.time())
+    model.reset(queue, start, time.time())

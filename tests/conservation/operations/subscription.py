@@ -5,9 +5,9 @@ from typing import Any
 
 from model.letters import Letters
 from model.queue import Subscription
-from world import STARTS, SUBSCRIPTION, World, start_text
+from world import STARTS, SUBSCRIPTION, World
 
-from operations.queues import ORDERINGS, queue_changed, queue_created
+from operations.queues import ORDERINGS, create_on_orders, queue_changed, queue_created
 from operations.registry import each, operation
 
 PATH = World.path(SUBSCRIPTION)
@@ -34,8 +34,8 @@ def create_subscription(world: World, ordering: dict[str, bool], batch: int, sta
     world.http.find("DELETE", PATH)
     world.cluster.await_metadata()
     settings = ordering | {"url": f"{world.endpoint.url}/{next(world.ids)}/", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
-    model = Subscription(SUBSCRIPTION, world.logs, settings, world.checked, time.time())
-    world.http.call("PUT", PATH, settings | {"topics": ["orders"], "start": start_text(start)})
+    now = time.time()
+    model = Subscription(SUBSCRIPTION, world.logs, create_on_orders(world, SUBSCRIPTION, settings, start), now)
     world.cluster.await_metadata()
     world.letters[SUBSCRIPTION] = Letters(world.logs, owner=None)
     queue_created(world, model, "orders", start)

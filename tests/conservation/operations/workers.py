@@ -83,7 +83,9 @@ def acknowledge_sqs(world: World, queue: Queue, handles: list[str], action: str)
 def cancel(world: World, queue: str, which: int) -> object:
     model = world.queue(queue)
     record = pick([it for it in model.owed() if it.position], which)
-    if not cancel_record(world, model, record):
+    # That cancellation would be refused until the transaction ends.
+    must_wait = model.settings.get("latest_per_key") and world.log(record.topic).may_be_hidden(record)
+    if must_wait or not cancel_record(world, model, record):
         raise Skip
     return record
 
@@ -98,6 +100,8 @@ def cancel_record(world: World, queue: Queue, record: Record) -> bool:
             raise
         if world.http.unknown_outcomes > unknown:
             queue.handled.add(record)
+            queue.cancelled.add(record)
         return False
     queue.finish(record, record.position, time.time())
+    queue.cancelled.add(record)
     return True

@@ -2,6 +2,7 @@
 
 pub(super) mod consumers;
 mod damage;
+pub(super) mod misplaced_keys;
 pub(super) mod object_store;
 mod replicas;
 pub(super) mod slow_nodes;

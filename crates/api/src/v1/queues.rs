@@ -34,8 +34,8 @@ pub struct QueuePatch {
     /// Maximum retry backoff; by default 60 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_backoff: Option<String>,
-    /// Deliver messages with the same key one at a time, in partition order. Cannot be changed after the
-    /// queue is created; off by default.
+    /// Deliver messages with the same key one at a time, in partition order. Off by default. It can be turned
+    /// on while no message is unfinished, and never off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_ordered: Option<bool>,
     /// Dead-letter topic; by default `QUEUE.dead-letters`. An empty string means none.
@@ -365,8 +365,8 @@ pub struct QueueConfigPatch {
     /// The other settings.
     #[serde(flatten)]
     pub settings: QueuePatch,
-    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Cannot be changed
-    /// after the queue is created; off by default.
+    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Off by default.
+    /// It can be turned on while no message is unfinished, and never off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latest_per_key: Option<bool>,
 }

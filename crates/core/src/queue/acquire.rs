@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::agenda::{Bench, Look, Reserved};
+use super::hidden::IN_DOUBT;
 use super::latest::TOMBSTONE;
 use super::share::{Entry, Stage};
 use super::{Change, Queue, Ranges, Refusal, Slot, Step, Token};
@@ -147,6 +148,7 @@ impl Queue {
         let pieces = self.per_partition(limits::QUEUE_ENDS);
         // Where a scan has not reached the end of the log, a newer record may have replaced any message.
         let mut unscanned = BTreeSet::new();
+        let mut scanned_to = BTreeMap::new();
         for mut look in reserved.looks {
             let (is_scan, has_room) = (self.latest_per_key && !look.known, 0 < self.room());
             if is_scan {
@@ -170,21 +172,24 @@ impl Queue {
                 let steps = bench.scan(look.offsets.start, found, has_room);
                 if !bench.share.live.is_scanning {
                     unscanned.remove(&look.slot);
+                    scanned_to.insert(look.slot, found.to.0);
                 }
                 (Vec::new(), steps)
             } else if unscanned.contains(&look.slot) {
                 Chosen::default()
             } else if look.known {
-                bench.choose_known(&look, found, room, now, wall)
+                let scanned_to = scanned_to.get(&look.slot).copied();
+                bench.choose_known(&look, found, scanned_to, room, now, wall)
             } else {
                 bench.choose_new(&mut look, found, room, pieces, wall)
             };
             if let Some(finished) = steps.get(&Step::Accepted) {
                 // A tombstone is finished too, but was never a message.
+                let cancelled = &bench.share.cancelled.offsets;
                 let tombstones = found
                     .messages
                     .iter()
-                    .filter(|it| it.deliver_at == TOMBSTONE);
+                    .filter(|it| it.deliver_at == TOMBSTONE || cancelled.contains(it.offset.0));
                 let tombstones = tombstones
                     .filter(|it| finished.contains(it.offset.0))
                     .count() as u64;
@@ -253,17 +258,19 @@ impl Queue {
 type Chosen = (Vec<u64>, BTreeMap<Step, Ranges>);
 
 impl Bench<'_> {
-    /// Chooses among messages that may be delivered again.
+    /// Chooses among messages that may be delivered again. The reservation's scan, if any, ended at `scanned_to`.
     fn choose_known(
         &mut self,
         look: &Look,
         found: &Found,
+        scanned_to: Option<u64>,
         room: usize,
         now: u64,
         wall: Timestamp,
     ) -> Chosen {
         let room = room.min(self.window());
-        let there: BTreeSet<u64> = found.messages.iter().map(|found| found.offset.0).collect();
+        let there = found.messages.iter().map(|it| (it.offset.0, it.deliver_at));
+        let there: BTreeMap<u64, Option<Timestamp>> = there.collect();
         let mut taken = Vec::new();
         let mut steps: BTreeMap<Step, Ranges> = BTreeMap::new();
         let to = found.to.0.min(look.offsets.end);
@@ -282,9 +289,14 @@ impl Bench<'_> {
             if self.share.live.replaced_ahead.contains(offset) {
                 let finished = steps.entry(Step::Accepted).or_default();
                 finished.insert(*offset..offset + 1);
-            } else if !there.contains(offset) {
+            } else if !there.contains_key(offset) {
                 let expired = steps.entry(Step::Expired).or_default();
                 expired.insert(*offset..offset + 1);
+            } else if scanned_to.is_some() && there.get(offset) == Some(&IN_DOUBT) {
+                // If another scan has got further meanwhile, there may be none to end the wait.
+                if Some(self.share.first_unscanned()) <= scanned_to {
+                    self.share.live.in_doubt.insert(*offset);
+                }
             } else if taken.len() < room {
                 taken.push(*offset);
             }

@@ -136,6 +136,7 @@ impl Bench<'_> {
     /// The fold of one step. What does not fit the state is passed over.
     pub(super) fn take(&mut self, step: &Step, offsets: Range<u64>, now: u64) {
         match step {
+            _ if *step == Step::CANCELLED => return self.share.cancelled.offsets.insert(offsets),
             Step::Kept(..) | Step::Leased(_) => {
                 self.share.unseen.remove(offsets.clone());
                 self.share.live.free.remove(offsets.clone());
@@ -350,6 +351,7 @@ impl Bench<'_> {
         }
         self.share.live.ready.remove(&offset);
         self.share.live.undelayed.remove(&offset);
+        self.share.live.in_doubt.remove(&offset);
         self.agenda.exhausted.remove(&(self.slot, offset));
     }
 
@@ -448,7 +450,9 @@ impl Bench<'_> {
             let open = self.share.open.range(look.offsets.clone());
             let open: Vec<(u64, Entry)> = open.map(|(at, entry)| (*at, *entry)).collect();
             for (offset, entry) in open {
-                self.attach(offset, &entry);
+                if !self.share.live.in_doubt.contains(&offset) {
+                    self.attach(offset, &entry);
+                }
             }
         } else {
             self.share.live.looking -= 1;

@@ -57,6 +57,12 @@ pub enum Step {
     Expired,
 }
 
+// `Step` is released and cannot gain variants, so newer steps use a time and a hash that no message has.
+impl Step {
+    /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
+    pub(super) const CANCELLED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX - 1);
+}
+
 /// Why a message is dead.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

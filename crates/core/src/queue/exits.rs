@@ -53,6 +53,15 @@ impl Share {
 }
 
 impl Queue {
+    /// Whether a message of the topic below these ends is still to be delivered or acknowledged.
+    #[doc(hidden)]
+    pub fn has_unfinished(&self, topic: TopicId, ends: &[(Partition, Offset)]) -> bool {
+        ends.iter().any(|(partition, end)| {
+            let share = self.slot(topic, *partition).and_then(|it| self.share(it));
+            share.is_some_and(|share| 0 < share.unfinished(0..end.0.max(share.known_end())))
+        })
+    }
+
     /// The totals, including what is not stored yet.
     #[doc(hidden)]
     pub fn exits(&self) -> Exits {

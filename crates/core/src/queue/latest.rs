@@ -12,7 +12,7 @@ use super::agenda::{Bench, Look};
 use super::reserve::{PARTITIONS, turns};
 use super::share::{End, Share, Stage};
 use super::{Candidate, Found, Position, Queue, Ranges, Read, Reservation, Slot, Step, Token};
-use crate::types::{Offset, Timestamp, limits};
+use crate::types::{Offset, Partition, Timestamp, limits};
 
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
@@ -91,6 +91,20 @@ impl Queue {
             .any(|share| share.live.is_scanning)
     }
 
+    /// With `latest_per_key`, where the next scan of each partition begins.
+    #[doc(hidden)]
+    pub fn scan_positions(&self) -> Vec<Position> {
+        let slots = self.slots().filter(|_| self.latest_per_key);
+        let positions = slots.filter_map(|slot| {
+            Some(Position {
+                topic: self.topics.get(&slot.0)?.id,
+                partition: Partition(slot.1),
+                offset: Offset(self.share(slot)?.first_unscanned()),
+            })
+        });
+        positions.collect()
+    }
+
     /// A reservation without messages that scans all partitions, or those with messages in flight.
     #[doc(hidden)]
     pub fn reserve_scans(&mut self, only_in_flight: bool, now: u64) -> Option<Reservation> {
@@ -163,7 +177,7 @@ impl Share {
     }
 
     /// The first record that may replace an open message without the queue knowing it.
-    fn first_unscanned(&self) -> u64 {
+    pub(super) fn first_unscanned(&self) -> u64 {
         self.first_unseen().max(self.live.scanned_ahead)
     }
 
@@ -200,6 +214,9 @@ impl Bench<'_> {
         found: &Found,
         has_room: bool,
     ) -> BTreeMap<Step, Ranges> {
+        if from < found.to.0 {
+            self.reconsider_doubts();
+        }
         let share = &mut *self.share;
         // If a later end was reported meanwhile, the next scan finds out which is right.
         share.live.end = Some(found.end.0).filter(|end| share.live.end <= Some(*end));
@@ -260,8 +277,17 @@ impl Bench<'_> {
             if !share.unseen.contains(message.offset.0) {
                 continue;
             }
+            // After a reset, a cancelled record acts as a tombstone.
+            let is_cancelled = share.cancelled.offsets.contains(message.offset.0);
+            let message = &match is_cancelled {
+                true => message.replacing(true),
+                false => *message,
+            };
             let Some(key) = message.key.map(|key| key.max(1)) else {
-                step(keep(message, 0), one(message));
+                match is_cancelled {
+                    true => step(Step::Accepted, one(message)),
+                    false => step(keep(message, 0), one(message)),
+                }
                 continue;
             };
             // A dead letter is older than the message that its key has now, unless that is an earlier letter.

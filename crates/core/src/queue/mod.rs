@@ -15,10 +15,13 @@ mod acknowledge;
 mod acquire;
 mod agenda;
 mod cancel;
+mod cancelled;
 mod change;
 mod describe;
 mod exits;
+mod hidden;
 mod idle;
+mod key_modes;
 mod latest;
 mod obstacles;
 mod prepared;
@@ -70,7 +73,9 @@ pub enum Refusal {
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
     /// Messages that are in flight are not known by their keys.
-    #[error("ordering by key cannot be changed after the queue is created")]
+    #[error(
+        "ordering by key cannot be turned off, and can be turned on only while no message is unfinished"
+    )]
     KeyOrderIsFixed,
     /// The queue does not consume that partition.
     #[error("the queue does not consume partition {1} of topic {0}")]

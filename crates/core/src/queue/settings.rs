@@ -22,7 +22,7 @@ pub struct Settings {
     /// Longest pause after a delivery that failed.
     pub backoff_max_ms: u32,
     /// Whether messages of one key are handed out one after another, those of one partition in its order.
-    /// Fixed once the queue is there.
+    /// It cannot be turned off.
     pub key_ordered: bool,
     /// Where copies of dead messages go; none = they are dropped and counted.
     pub dead_letter: Option<TopicName>,

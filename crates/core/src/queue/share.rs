@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::cancelled::Cancelled;
 use super::{Cause, Ranges};
 use crate::types::Timestamp;
 
@@ -47,6 +48,9 @@ pub(super) struct Share {
     /// With `latest_per_key`, the open messages that are redriven dead letters.
     #[serde(rename = "v", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) redriven: BTreeSet<u64>,
+    /// From cluster level 5.
+    #[serde(rename = "c", default, skip_serializing_if = "Cancelled::is_empty")]
+    pub(super) cancelled: Cancelled,
     #[serde(skip)]
     pub(super) live: Live,
 }
@@ -72,6 +76,8 @@ pub(super) struct Live {
     pub(super) scanned_ahead: u64,
     /// Messages that those records replaced while they were in flight. A new coordinator finds them again.
     pub(super) replaced_ahead: BTreeSet<u64>,
+    /// Due messages that a hidden record may replace. They wait until a scan gets further.
+    pub(super) in_doubt: BTreeSet<u64>,
     /// Number of leases that are not over.
     pub(super) leased: usize,
     /// Number of reservations of unseen messages.
@@ -194,6 +200,7 @@ impl Share {
             expired: 0,
             replaced: BTreeSet::new(),
             redriven: BTreeSet::new(),
+            cancelled: Cancelled::default(),
             live: Live::default(),
         }
     }
@@ -208,6 +215,7 @@ impl Share {
         self.replaced.split_off(&end);
         self.redriven.split_off(&end);
         self.ends.split_off(&end);
+        self.cancelled.cut(end);
         self.live.end = None;
     }
 

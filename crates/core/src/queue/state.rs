@@ -27,7 +27,7 @@ pub struct Queue {
     /// What messages are held for, by the transactions' ids.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) prepared: BTreeMap<u128, Prepared>,
-    /// Whether a newer record replaces its key's message. Fixed when the queue is created.
+    /// Whether a newer record replaces its key's message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) latest_per_key: bool,
     /// From cluster level 5.
@@ -242,6 +242,13 @@ impl Queue {
                         anew.dying = std::mem::take(&mut share.dying);
                         // Those from there on live again.
                         anew.dying.split_off(&position.offset.0);
+                        anew.cancelled = std::mem::take(&mut share.cancelled);
+                        // A cancelled record still replaces older ones, so a scan must read it.
+                        if !self.latest_per_key {
+                            for range in anew.cancelled.offsets.iter() {
+                                anew.unseen.remove(range.clone());
+                            }
+                        }
                         *share = anew;
                     }
                 }
@@ -266,6 +273,7 @@ impl Queue {
     /// Has messages take steps.
     pub(super) fn move_all(&mut self, moves: &Moves, now: u64) {
         let ends = self.ends_per_partition();
+        let cancellations = self.per_partition(limits::QUEUE_ENDS);
         for (slot, steps) in moves {
             let Some(mut bench) = self.bench(*slot) else {
                 continue;
@@ -276,6 +284,7 @@ impl Queue {
                 }
             }
             bench.share.forget_ends(ends);
+            bench.share.cancelled.limit(cancellations);
             bench.settle();
         }
     }
@@ -501,7 +510,7 @@ impl Queue {
     }
 
     /// Makes the volatile part anew. Reservations end.
-    fn arrange(&mut self) {
+    pub(super) fn arrange(&mut self) {
         let next_reservation = self.agenda.next_reservation;
         self.agenda = Agenda {
             next_reservation,

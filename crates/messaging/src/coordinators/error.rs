@@ -139,7 +139,9 @@ impl GroupError {
                     {
                         Code::Conflict
                     }
-                    queue::Refusal::Settings(it) if queue::Uncopied::is_cause_of(it) => {
+                    queue::Refusal::Settings(it)
+                        if queue::Uncopied::is_cause_of(it) || it.setting == "cancellation" =>
+                    {
                         Code::Overloaded
                     }
                     queue::Refusal::Settings(_) => Code::InvalidSettings,

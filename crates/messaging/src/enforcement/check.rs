@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::binding::{binding, subject};
-use super::key_forms::{Key, Keys, TopicKeys};
+use super::key_forms::{Key, Keys, TopicKeys, has_one_form};
 use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
@@ -276,7 +276,7 @@ fn set_encoded(record: &mut Record, value: Bytes) {
 }
 
 /// Checks the records of batches. The index of a record counts through all of them. Returns their partition as far
-/// as it is known, and for a compacted topic their first key.
+/// as it is known, and their first key if keys have one form.
 fn check_in_batches(
     schemas: &mut Schemas,
     topic: &Topic,
@@ -287,6 +287,7 @@ fn check_in_batches(
     let mut rules =
         [Part::Key, Part::Value].map(|part| Rule::new(schemas, &topic.entry.name, &bound, part));
     let (mut count, mut partition, mut first) = (0, BatchPartition::new(named), None);
+    let needs_first = has_one_form(&schemas.catalog, topic);
     for (index, batch) in batches.iter().enumerate() {
         let malformed = |source| ProduceError::Batch { index, source };
         batch.verify().map_err(malformed)?;
@@ -297,6 +298,8 @@ fn check_in_batches(
                 let key = record.key.ok_or_else(|| key_refusal(topic, count))?;
                 let placed = partition.check(topic, batch, key);
                 placed.map_err(|message| refusal(count, message))?;
+            }
+            if needs_first {
                 first = first.or_else(|| Key::in_batch(&record));
             }
             for rule in rules.iter_mut().flatten() {
@@ -357,7 +360,7 @@ impl Enforcement {
             keys.map(|(index, key)| (index, Key::new(key, None)))
                 .collect()
         });
-        let is_converted = encode || topic.cleanup.compacts();
+        let is_converted = encode || has_one_form(&self.node.store().catalog(), topic);
         let stored = is_converted.then(|| TopicKeys::of(self, topic)).flatten();
         let keys = match (keys, stored) {
             (Ok(keys), Some(stored)) => {

@@ -1,8 +1,8 @@
 //! Keeps the bytes of a key the same, however it is given and whatever versions its subject gets.
 //!
 //! The first write or lookup records the topic's [`KeyForm`] in the catalog: that of the keys in the log, or else that
-//! of the key being written. A compacted topic converts every key to it. Any other topic only keeps the schema id of
-//! the keys that it encodes, until the subject really changes.
+//! of the key being written. A compacted topic or one with reminders converts every key to it. Any other topic only
+//! keeps the schema id of the keys that it encodes, until the subject really changes.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::schemas::Stored;
 use crate::schemas::key_schemas::{form_entry, form_in};
+use crate::topics::reminders::reminders_entry;
 use crate::{FetchError, ProduceError};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, Format, Record, RecordRef};
@@ -179,7 +180,8 @@ impl Converter {
             _ => "encoded with",
         };
         let message = format!(
-            "the topic is compacted and stores all its keys {form} schema id {}, so that equal keys meet: {why}",
+            "the topic is compacted or has reminders, and stores all its keys {form} schema id {}, so that equal keys \
+             meet: {why}",
             self.form.id
         );
         refusal(index, message)
@@ -200,23 +202,34 @@ fn newest_key(batches: &[Bytes]) -> Option<Key> {
     Some(newest.max_by_key(|(rank, _)| *rank)?.1)
 }
 
+/// Whether all keys of the topic are converted to one form, because a record replaces the earlier ones of its key.
+pub(super) fn has_one_form(catalog: &Catalog, topic: &Topic) -> bool {
+    topic.cleanup.compacts() || catalog.get(&reminders_entry(topic.entry.id)).is_some()
+}
+
 /// The keys of a topic that has a key subject.
 pub(super) struct TopicKeys<'a> {
     enforcement: &'a Enforcement,
     topic: &'a Arc<Topic>,
     subject: SubjectName,
     entry: String,
+    has_one_form: bool,
 }
 
 impl<'a> TopicKeys<'a> {
     /// None if the topic has no key subject.
     pub(super) fn of(enforcement: &'a Enforcement, topic: &'a Arc<Topic>) -> Option<Self> {
-        let bound = binding(&enforcement.node.store().catalog(), topic.entry.id);
+        let catalog = enforcement.node.store().catalog();
+        let (bound, has_one_form) = (
+            binding(&catalog, topic.entry.id),
+            has_one_form(&catalog, topic),
+        );
         Some(Self {
             enforcement,
             topic,
             subject: subject(&bound, Part::Key)?,
-            entry: form_entry(topic.entry.id, topic.cleanup.compacts()),
+            entry: form_entry(topic.entry.id, has_one_form),
+            has_one_form,
         })
     }
 
@@ -228,10 +241,10 @@ impl<'a> TopicKeys<'a> {
         encoded: Vec<(usize, Key)>,
         (is_valid, is_small): (bool, bool),
     ) -> Result<Keys, TopicError> {
-        let is_compacted = self.topic.cleanup.compacts();
+        let has_one_form = self.has_one_form;
         let given = records.iter().enumerate();
         let given = given.filter_map(|(index, (_, record))| Some((index, Key::of(record)?)));
-        let keys: Arc<[(usize, Key)]> = match is_compacted {
+        let keys: Arc<[(usize, Key)]> = match has_one_form {
             true => given.collect(),
             false => encoded.as_slice().into(),
         };
@@ -239,14 +252,14 @@ impl<'a> TopicKeys<'a> {
             return Ok(Ok(encoded));
         };
         let deciding = is_valid.then(|| first.clone());
-        let Some(form) = self.form(deciding, is_compacted).await? else {
+        let Some(form) = self.form(deciding, has_one_form).await? else {
             return Ok(Ok(encoded));
         };
         let latest = match Framed::parse(&first.bytes, None) {
             Ok(Some(Framed {
                 schema: SchemaKey::Id(id),
                 ..
-            })) if !is_compacted => Some(id),
+            })) if !has_one_form => Some(id),
             _ => None,
         };
         if latest == Some(form.id) {
@@ -264,7 +277,7 @@ impl<'a> TopicKeys<'a> {
                 Ok(Ok(encoded))
             }
             // Only a form that was found in stored keys can have others beside it.
-            (Ok(keys), _) if is_compacted && form.layout == Layout::ById && !form.normalize => {
+            (Ok(keys), _) if has_one_form && form.layout == Layout::ById && !form.normalize => {
                 let missed = Box::pin(self.missed_by_tombstone(form, records, &keys)).await?;
                 Ok(missed.map_or(Ok(keys), Err))
             }
@@ -370,12 +383,12 @@ impl<'a> TopicKeys<'a> {
             return Ok(Some(form));
         }
         let (batches, subject) = (self.sample().await?, self.subject.clone());
-        let (is_compacted, is_write) = (self.topic.cleanup.compacts(), first.is_some());
+        let (has_one_form, is_write) = (self.has_one_form, first.is_some());
         let pass = move |schemas: &mut Schemas| {
             let stored = newest_key(&batches).and_then(|key| key.form(schemas, &subject));
             let stored = stored.filter(|form| {
                 let is_version = Registry(&Stored(&schemas.catalog)).has_id(&subject, form.id);
-                is_compacted || (form.layout == Layout::ById && is_version)
+                has_one_form || (form.layout == Layout::ById && is_version)
             });
             stored.or_else(|| {
                 let form = first.as_ref()?.form(schemas, &subject)?;
@@ -387,7 +400,7 @@ impl<'a> TopicKeys<'a> {
         };
         match self.record(None, found).await {
             // Only writes to a compacted topic must not go on without a controller.
-            Err(_) if !(is_write && is_compacted) => Ok(Some(found)),
+            Err(_) if !(is_write && has_one_form) => Ok(Some(found)),
             recorded => recorded.map(Some),
         }
     }
@@ -395,8 +408,7 @@ impl<'a> TopicKeys<'a> {
     /// The form in the catalog, unless the topic is not compacted and its schema is no version of the subject.
     fn recorded(&self, catalog: &Catalog) -> Option<KeyForm> {
         let is_version = |id| Registry(&Stored(catalog)).has_id(&self.subject, id);
-        form_in(catalog, &self.entry)
-            .filter(|form| self.topic.cleanup.compacts() || is_version(form.id))
+        form_in(catalog, &self.entry).filter(|form| self.has_one_form || is_version(form.id))
     }
 
     /// Records `wanted` in place of `seen`, unless another request has recorded a form since. Returns the one in force.
@@ -440,7 +452,7 @@ impl<'a> TopicKeys<'a> {
                 break;
             }
         }
-        match unreachable.filter(|_| batches.is_empty() && self.topic.cleanup.compacts()) {
+        match unreachable.filter(|_| batches.is_empty() && self.has_one_form) {
             Some(error) => Err(error.into()),
             None => Ok(batches),
         }

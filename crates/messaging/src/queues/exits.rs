@@ -58,6 +58,7 @@ question!(ResetQueue, "/queue/reset", (), |asked, desk| {
     // A reset keeps the letters before its positions.
     let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
     let (now, extents) = (desk.now, Vec::from_iter(asked.positions.iter().map(rest)));
+    find(desk, &asked.queue)?.check_reset(&asked.positions)?;
     check_copied(desk, &asked.queue, &extents)?;
     let changes = find(desk, &asked.queue)?.reset(asked.positions, now)?;
     keep(desk, asked.queue, changes, true);
@@ -182,7 +183,16 @@ impl Queues {
                 Box::pin(self.topics.report_bounds(&removed, &queue)).await;
             }
         }
-        self.after_letters(&queue[0], request).await
+        let (topics, is_plain) = (request.settings.topics.clone(), request.only_make);
+        let is_new = self.after_letters(&queue[0], request).await?;
+        if !is_plain && self.queue_details(&queue[0]).await.is_ok_and(|it| it.0) {
+            for topic in topics {
+                if let Some(topic) = self.node.find_topic(&topic) {
+                    Box::pin(self.reminder_topics.mark(topic.entry.id)).await;
+                }
+            }
+        }
+        Ok(is_new)
     }
 
     /// Restarts partitions of a queue at these positions.
@@ -193,6 +203,7 @@ impl Queues {
     ) -> Result<(), GroupError> {
         let topics = BTreeSet::from_iter(positions.iter().map(|at| at.topic));
         for topic in self.node.names(topics.into_iter()).into_values() {
+            Box::pin(self.check_reminder_reset(queue, &topic, &positions)).await?;
             Box::pin(
                 self.topics
                     .report_bounds(&topic, std::slice::from_ref(queue)),

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 
 use super::acquire::{AT_ONCE, TAKE_BYTES};
 use super::{Queues, foreign_copies};
-use crate::{FetchError, From};
+use crate::FetchError;
 use pilgrimage_core::queue::{Candidate, Found, Read};
 use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
 use pilgrimage_core::types::{
@@ -43,9 +43,9 @@ impl Queues {
             let name = names.get(&run[0].topic);
             async move {
                 if run[0].is_scan() {
-                    let (found, retained_from, tails) =
+                    let (found, retained_from, tails, has_hidden) =
                         Box::pin(self.scan(queue, name?, run[0])).await.ok()?;
-                    return Some((found, retained_from, Vec::new(), tails));
+                    return Some((found, retained_from, Vec::new(), tails, has_hidden));
                 }
                 // Each run returns a message, however large. The queue offers the others again in a second.
                 let most = if budget.is_counted() {
@@ -61,7 +61,7 @@ impl Queues {
                     look.2.iter().map(|it| it.record.size()).sum(),
                     Ordering::Relaxed,
                 );
-                Some((look.0, look.1, look.2, Vec::new()))
+                Some((look.0, look.1, look.2, Vec::new(), false))
             }
         });
         let looks: Vec<_> = looks.collect();
@@ -70,14 +70,15 @@ impl Queues {
             .collect()
             .await;
         let (mut found, mut retained_from, mut records) = (Vec::new(), Vec::new(), Records::new());
-        let mut key_tails = Vec::new();
+        let (mut key_tails, mut with_hidden) = (Vec::new(), Vec::new());
         for (look, run) in looks.into_iter().zip(runs) {
             let count = found.len() + run.len();
             retained_from.resize(count, look.as_ref().map_or(Offset::ZERO, |look| look.1));
-            let Some((all, _, stored, tails)) = look else {
+            let Some((all, _, stored, tails, has_hidden)) = look else {
                 found.resize(count, None);
                 continue;
             };
+            with_hidden.extend(has_hidden.then_some(found.len()));
             if !tails.is_empty() {
                 key_tails.resize(found.len(), Vec::new());
                 key_tails.push(tails);
@@ -92,28 +93,76 @@ impl Queues {
                 _ => found.extend(run.iter().map(|read| Some(part_of(&all, read)))),
             }
         }
+        for scan in with_hidden {
+            let marked = self.mark_doubts(&names, reads, scan, &records, &mut found);
+            if Box::pin(marked).await.is_none() {
+                found[scan] = None;
+            }
+        }
         (found, retained_from, key_tails, records)
     }
 
-    /// Reads the keys and due times of the next records.
+    /// Marks the messages whose keys occur in the hidden records after the read `scan`. None if that is unknown.
+    async fn mark_doubts(
+        &self,
+        names: &BTreeMap<TopicId, TopicName>,
+        reads: &[Read],
+        scan: usize,
+        records: &Records,
+        found: &mut [Option<Found>],
+    ) -> Option<()> {
+        let (topic, partition) = (reads[scan].topic, reads[scan].partition);
+        let since = found[scan].as_ref()?.to;
+        let (mut messages, mut keys) = (Vec::new(), Vec::new());
+        for (read, found) in reads.iter().zip(found) {
+            let is_here = (read.topic, read.partition) == (topic, partition) && !read.is_scan();
+            let Some(found) = found.as_mut().filter(|_| is_here) else {
+                continue;
+            };
+            for message in &mut found.messages {
+                let stored = records.get(&(topic, partition, message.offset));
+                if let Some(key) = stored.and_then(|it| it.record.key.as_ref()) {
+                    messages.push(message);
+                    keys.push(key);
+                }
+            }
+        }
+        if !keys.is_empty() {
+            let search = self
+                .reader
+                .find_hidden(names.get(&topic)?, partition, since, &keys);
+            for (message, occurs) in messages.into_iter().zip(search.await.ok()?.1) {
+                if occurs {
+                    message.mark_in_doubt();
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Reads the keys and due times of the next records, and says whether hidden records follow them.
     async fn scan(
         &self,
         queue: &GroupName,
         topic: &TopicName,
         read: Read,
-    ) -> Result<(Found, Offset, Vec<u64>), FetchError> {
+    ) -> Result<(Found, Offset, Vec<u64>, bool), FetchError> {
         // A new leader may not know yet that the last tombstone is committed.
-        let confirmed = self.reader.resolve(topic, read.partition, From::Latest);
-        self.reader
+        let confirmed = self.reader.acknowledged_end(topic, read.partition);
+        let acknowledged = self
+            .reader
             .while_led(topic, read.partition, confirmed)
             .await?;
         let (found, retained_from, records) =
             self.look_at(queue, topic, &[read], READ_BYTES).await?;
+        self.reminder_topics
+            .note_misplaced(topic, read.partition, &records);
         let tail = |key: &[u8]| (u128::from_le_bytes(hash_key(key)) >> 64) as u64;
         let tails = records
             .iter()
             .map(|it| it.record.key.as_deref().map_or(0, tail));
-        Ok((found, retained_from, tails.collect()))
+        let has_hidden = found.end <= found.to && found.end < acknowledged;
+        Ok((found, retained_from, tails.collect(), has_hidden))
     }
 
     /// Reads a run. For a single read it returns `count` messages, from beyond it if the log is compacted. Also returns the

@@ -101,9 +101,12 @@ question!(
     "/queue/cancel",
     Cancellation,
     |asked, desk| {
-        let now = desk.now;
+        let (now, level) = (desk.now, desk.level);
         let queue = find(desk, &asked.0)?;
-        let (outcome, changes) = queue.cancel(asked.1, now)?;
+        let (outcome, changes) = match Capability::FinalCancellations.level() <= level {
+            true => queue.cancel_permanently(asked.1, now)?,
+            false => queue.cancel(asked.1, now)?,
+        };
         // The next message of its key may be free now.
         let stirs = queue.settings().key_ordered && !changes.is_empty();
         keep(desk, asked.0, changes, stirs);
@@ -192,11 +195,12 @@ impl QueueMessages {
         let id = self.partitions().await?.remove(&(topic.clone(), partition));
         let id = id.ok_or_else(|| missing("no such partition is consumed"))?;
         // Otherwise a later record would be cancelled before it is written.
-        let (start, end) = self
+        let end = self
             .queues
             .reader
-            .confirmed_bounds(topic, partition)
+            .acknowledged_end(topic, partition)
             .await?;
+        let (start, _) = self.queues.reader.bounds(topic, partition).await?;
         if !(start..end).contains(&offset) {
             return Err(missing("the partition has no such offset"));
         }

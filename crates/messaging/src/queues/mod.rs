@@ -1,6 +1,7 @@
 //! Work queues: the requests to their coordinators, and their configuration.
 
 mod acquire;
+pub(super) mod background_scans;
 pub(super) mod backlog;
 pub(super) mod chosen_letters;
 mod dead_letter_list;
@@ -18,6 +19,7 @@ pub(super) mod messages;
 pub(super) mod read_cache;
 mod record_cursor;
 mod redrive;
+mod reminder_topics;
 pub(super) mod retention_floor;
 pub(super) mod waiters;
 
@@ -30,6 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use self::backlog::Backlog;
 use self::read_cache::ReadCache;
+use self::reminder_topics::ReminderTopics;
 use self::waiters::Looking;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
@@ -93,14 +96,26 @@ question!(Configure, "/queue/configure", bool, |asked, desk| {
         return Ok(true);
     }
     let queue = find(desk, &asked.queue)?;
-    if asked.latest_per_key == Some(!queue.is_latest_per_key()) {
+    if asked.only_make {
+        return Ok(false);
+    }
+    let (mut settings, is_busy) = (asked.settings, queue.has_work_in_progress());
+    let enables_latest = asked.latest_per_key == Some(!queue.is_latest_per_key());
+    if enables_latest && (is_busy || queue.is_latest_per_key()) {
         return Err(refuse(
             "latest_per_key",
-            "cannot be changed after the queue is created",
+            "cannot be turned off, and can be turned on only while no message is unfinished",
         ));
     }
-    if !asked.only_make {
-        exits::reconfigure(desk, asked.queue, asked.settings, &asked.starts)?;
+    let enables_order = settings.key_ordered && !queue.settings().key_ordered && !is_busy;
+    // The other settings go first, because they may be refused.
+    settings.key_ordered &= !enables_order;
+    exits::reconfigure(desk, asked.queue.clone(), settings, &asked.starts)?;
+    if enables_order || enables_latest {
+        let queue = find(desk, &asked.queue)?;
+        queue.enable_key_modes(enables_order, enables_latest);
+        let whole = Held::Queue(Box::new(queue.clone()));
+        desk.put(subject, whole);
     }
     Ok(false)
 });
@@ -340,6 +355,7 @@ pub struct Queues {
     looking: Looking,
     queue_reads: ReadCache,
     full: full::FullQueues,
+    reminder_topics: ReminderTopics,
 }
 
 impl Queues {
@@ -366,6 +382,7 @@ impl Queues {
             looking: Looking::default(),
             queue_reads: ReadCache::default(),
             full: Default::default(),
+            reminder_topics: ReminderTopics::new(node),
         })
     }
 
@@ -445,6 +462,9 @@ impl Queues {
                     offset: self.reader.resolve(name, partition, start).await?,
                 });
             }
+        }
+        if !only_make {
+            Box::pin(self.check_reminder_settings(queue, &settings, start, latest_per_key)).await?;
         }
         let configure = Configure {
             queue: queue.clone(),

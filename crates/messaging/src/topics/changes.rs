@@ -211,6 +211,9 @@ impl Topics {
     ) -> Result<TopicDescription, TopicError> {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
+        if let Some(partitions) = patch.settings.partitions {
+            Box::pin(self.check_growth(name, partitions)).await?;
+        }
         let alter = Command::AlterTopic {
             name: name.clone(),
             patch: patch.settings.clone(),

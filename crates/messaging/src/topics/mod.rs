@@ -3,6 +3,7 @@
 mod changes;
 mod health;
 pub(crate) mod letters;
+pub(crate) mod reminders;
 mod sqs;
 
 pub use sqs::{SqsEntry, SqsStore};

@@ -130,7 +130,7 @@ async fn a_key_keeps_its_bytes_when_its_schema_is_annotated() {
     let refused = api
         .post("/v1/topics/compact/records?encode=true", json!([wider]))
         .await;
-    refused.refused(&["is compacted and stores all its keys", "field /note"]);
+    refused.refused(&["and stores all its keys", "field /note"]);
     api.write("compact", false, json!({"key": KEY, "value": null}))
         .await;
     assert_eq!(api.look_up("compact", KEY.as_bytes()).await, None);

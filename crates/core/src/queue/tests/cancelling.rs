@@ -196,3 +196,19 @@ fn exactly_the_messages_that_were_not_cancelled_are_delivered_whatever_happens()
         assert_eq!(model.unfinished, BTreeMap::new(), "seed {seed}");
     }
 }
+
+#[test]
+fn a_reset_is_refused_below_the_cancellations_that_the_queue_remembers() {
+    let mut bed = Bed::new(settings(), 1_000);
+    for offset in (0..=200).step_by(2) {
+        let (outcome, changes) = bed.queue.cancel_permanently(position(offset), 0).unwrap();
+        assert_eq!(outcome, Cancelled);
+        bed.queue.cancel(position(offset + 1), 0).unwrap();
+        assert_eq!(changes.len(), 2);
+    }
+    let allowed = [0, 1].map(|offset| bed.queue.check_reset(&[position(offset)]).is_ok());
+    assert_eq!(allowed, [false, true]);
+    bed.queue.reset(vec![position(1)], 0).unwrap();
+    let again = [1, 2, 200].map(|offset| bed.queue.cancel(position(offset), 0).unwrap().0);
+    assert_eq!(again, [Cancelled, Finished, Finished]);
+}

@@ -1,5 +1,6 @@
 //! Finds the latest value of a key for a lookup or a redrive, at the leader of the key's partition.
 
+pub(crate) mod hidden;
 mod index;
 
 use std::convert::Infallible;
@@ -138,13 +139,12 @@ impl KeyIndexes {
         index
     }
 
-    /// The last record with this key. If the caller gives up, the search goes on, so a retry finds more indexed.
-    async fn find(
+    /// Runs a blocking search. If the caller gives up, the search goes on, so a retry finds more indexed.
+    async fn with_index<T: Send + 'static>(
         &self,
         handle: &PartitionHandle,
-        key: Bytes,
-        origin: Option<(Partition, Offset)>,
-    ) -> Result<Option<StoredRecord>, ReadError> {
+        search: impl FnOnce(&mut Index, &PartitionHandle) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
         let mut indexed = self.of(PartitionKey::of(handle)).lock_owned().await;
         let permit = self.lookups.clone().acquire_owned().await;
         let (handle, epoch) = (handle.clone(), handle.role().epoch);
@@ -152,7 +152,7 @@ impl KeyIndexes {
             if std::mem::replace(&mut indexed.epoch, epoch) != epoch {
                 indexed.index.clear();
             }
-            let found = search(&mut indexed.index, &handle, &key, origin);
+            let found = search(&mut indexed.index, &handle);
             indexed.used = Instant::now();
             drop(permit);
             found
@@ -336,7 +336,10 @@ impl Reader {
                 );
             }
         }
-        match self.key_indexes.find(handle, key, how.origin).await {
+        let found = self.key_indexes.with_index(handle, move |index, handle| {
+            search(index, handle, &key, how.origin)
+        });
+        match found.await {
             Ok(None) => Ok((Ok(None), Bytes::new())),
             Ok(Some(stored)) => {
                 let mut builder = BatchBuilder::default();

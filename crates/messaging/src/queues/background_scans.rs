@@ -1,0 +1,87 @@
+//! Scans the queues that this node coordinates, so that their counts are right without a consumer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Queues;
+use crate::coordinators::question;
+use pilgrimage_core::queue::Position;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
+use pilgrimage_node::coordinator::Held;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Lists the queues with `latest_per_key`, and where their next scans begin. Only this node's coordinators are asked.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindScanPositions;
+
+question!(
+    FindScanPositions,
+    "/queue/scan-positions",
+    Vec<(GroupName, Vec<Position>)>,
+    |_asked, desk| {
+        let queues = desk.groups().filter_map(|(name, held)| match held {
+            Held::Queue(queue) if queue.is_latest_per_key() => {
+                Some((name.clone(), queue.scan_positions()))
+            }
+            _ => None,
+        });
+        Ok(queues.collect())
+    }
+);
+
+pub(crate) async fn run(weak: Weak<Queues>) {
+    let Some(stop) = weak.upgrade().map(|it| it.node.tasks().stopping()) else {
+        return;
+    };
+    let scanning = async {
+        let mut has_more = false;
+        loop {
+            if !has_more {
+                tokio::time::sleep(INTERVAL).await;
+            }
+            let Some(queues) = weak.upgrade() else { return };
+            has_more = scan_each(&queues).await;
+            queues.reminder_topics.report_misplaced().await;
+        }
+    };
+    stop.run_until_cancelled(scanning).await;
+}
+
+/// Gives a turn to each queue that is behind its topics, and returns whether one needs another.
+async fn scan_each(queues: &Queues) -> bool {
+    let listed = queues.coordinators.consult_each(FindScanPositions, true);
+    let (mut ends, mut topics, mut has_more) = (BTreeMap::new(), BTreeSet::new(), false);
+    for (queue, positions) in listed.await.all {
+        let mut is_behind = false;
+        for at in positions {
+            topics.insert(at.topic);
+            let key = (at.topic, at.partition);
+            let end = match ends.get(&key) {
+                Some(end) => *end,
+                None => end_of(queues, key).await.unwrap_or(Offset::ZERO),
+            };
+            ends.insert(key, end);
+            is_behind |= at.offset < end;
+        }
+        if is_behind {
+            let state = queues.apply_replacements(&queue, false).await;
+            has_more |= state.is_ok_and(|state| state.is_scanning);
+        }
+    }
+    // A topic may be older than the marks, or was recreated.
+    for topic in topics {
+        queues.reminder_topics.mark(topic).await;
+    }
+    has_more
+}
+
+async fn end_of(queues: &Queues, (topic, partition): (TopicId, Partition)) -> Option<Offset> {
+    let (topic, reader) = (queues.node.topic_by_id(topic)?, &queues.reader);
+    let bounds = reader.bounds(&topic.entry.name, partition);
+    let bounds = reader.while_led(&topic.entry.name, partition, bounds);
+    Some(bounds.await.ok()?.1)
+}

@@ -1,0 +1,82 @@
+//! Keeps each key of a topic with reminders in one partition and one form (PROTOCOL Q16).
+
+use serde::{Deserialize, Serialize};
+
+use super::Topics;
+use crate::coordinators::question;
+use pilgrimage_core::types::{
+    Capability, GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicId, TopicName,
+};
+use pilgrimage_metadata::Catalog;
+use pilgrimage_node::coordinator::Held;
+use pilgrimage_node::node::TopicError;
+
+/// The catalog entry of a topic that a queue with `latest_per_key` consumes, or has consumed. Its value is the time
+/// at which a key was last found in the wrong partition, or 0.
+pub(crate) fn reminders_entry(topic: TopicId) -> String {
+    Catalog::topic_key(topic, "reminders")
+}
+
+/// The value of that entry.
+pub(crate) fn misplaced_at(catalog: &Catalog, topic: TopicId) -> Option<Timestamp> {
+    let value = catalog.get(&reminders_entry(topic))?;
+    value.parse().ok().map(Timestamp)
+}
+
+/// Lists the queues with `latest_per_key` that have unfinished messages below these ends. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindPending(TopicId, Vec<(Partition, Offset)>);
+
+question!(
+    FindPending,
+    "/queue/pending-reminders",
+    Vec<(GroupName, ())>,
+    |asked, desk| {
+        let pending = desk.groups().filter(|(_, held)| {
+            matches!(held, Held::Queue(queue) if queue.is_latest_per_key() && queue.has_unfinished(asked.0, &asked.1))
+        });
+        Ok(pending.map(|(name, _)| (name.clone(), ())).collect())
+    }
+);
+
+impl Topics {
+    /// Refuses more partitions while the topic has pending reminders, whose tombstones would then miss them.
+    pub(super) async fn check_growth(
+        &self,
+        name: &TopicName,
+        partitions: u32,
+    ) -> Result<(), TopicError> {
+        let topic = self.node.known_topic(name).await?;
+        let Some(topic) = topic.filter(|it| it.entry.settings.partitions < partitions) else {
+            return Ok(());
+        };
+        let mut ends = Vec::new();
+        for at in self.partitions(name).await? {
+            let end = at
+                .record
+                .leader
+                .map_or(Offset(u64::MAX), |_| at.high_watermark);
+            ends.push((at.partition, end));
+        }
+        let only_here = !self.node.allows(Capability::FinalCancellations);
+        let request = FindPending(topic.entry.id, ends);
+        let found = self.coordinators.consult_each(request, only_here).await;
+        let why = match (found.all.first(), found.missing) {
+            (Some((queue, ())), _) => {
+                let (kind, name) = queue
+                    .subscription()
+                    .map_or(("queue", queue.as_str()), |name| ("subscription", name));
+                format!(
+                    "cannot grow while {kind} {name}, which has latest_per_key, has unfinished messages here: their \
+                     keys would move to other partitions, where nothing could cancel them"
+                )
+            }
+            (None, Some(error)) => {
+                format!("cannot grow until it is known whether reminders are pending: {error}")
+            }
+            (None, None) => return Ok(()),
+        };
+        let setting = "partitions".into();
+        Err(InvalidSettings { setting, why }.into())
+    }
+}
