@@ -90,6 +90,9 @@ def alter_replication(world: World, topic: str, factor: int) -> None:
 
 @operation(1, refusals=INVALID, topic=TOPICS)
 def grow(world: World, topic: str) -> None:
+    # SQS writes every key of a FIFO queue to partition 0, where other producers would no longer meet it.
+    if topic.endswith(".fifo"):
+        raise Skip
     world.cluster.heal()
     alter_topic(world, topic, {"partitions": min(world.log(topic).settings["partitions"] + 1, 4)})
 

@@ -5,5 +5,6 @@ mod cancellations;
 mod exits;
 pub mod faults;
 mod messages;
+mod parked;
 mod redrive;
 pub mod timers;

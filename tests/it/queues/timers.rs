@@ -202,12 +202,13 @@ async fn the_command_allows_a_long_delay_and_releases_with_a_reason() {
 }
 
 #[tokio::test]
-#[ignore = "soak: fills a queue with 250,000 messages"]
+#[ignore = "soak: fills a queue with a million messages"]
 async fn a_full_queue_is_reported() {
-    let node = Node::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
     let api = Caller::anonymous(&node);
     api.put(QUEUE, json!({"key_ordered": true})).await.success();
-    for batch in 0..26 {
+    for batch in 0..105 {
         let records = (0..10_000).map(|n| json!({"key": format!("{batch}/{n}"), "value": 0, "headers": {"deliver-after": "1d"}}));
         api.post(RECORDS, records.collect()).await.success();
         acquire(&api).await;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::agenda::{Bench, Look, Reserved};
 use super::hidden::IN_DOUBT;
 use super::latest::TOMBSTONE;
+use super::parked::{Parker, Waiting};
 use super::share::{Entry, Stage};
 use super::{Change, Queue, Ranges, Refusal, Slot, Step, Token};
 use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
@@ -16,6 +17,8 @@ use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
 const FAILED_MS: u64 = 1_000;
 /// Most messages that one read looks at beyond those wanted.
 const AHEAD: u32 = 1_000;
+/// The same while messages are being parked.
+const AHEAD_PARKING: u32 = 5_000;
 
 /// Where to look for messages, for one consumer; nobody else is sent there meanwhile. Ends by
 /// itself after 15 seconds.
@@ -150,7 +153,12 @@ impl Queue {
         let mut unscanned = BTreeSet::new();
         let mut scanned_to = BTreeMap::new();
         for mut look in reserved.looks {
-            let (is_scan, has_room) = (self.latest_per_key && !look.known, 0 < self.room());
+            let is_scan = self.latest_per_key && !look.known && !look.is_for_index();
+            let has_room = 0 < self.room();
+            let mut parker = match look.known {
+                true => Parker::default(),
+                false => self.parker(look.slot),
+            };
             if is_scan {
                 unscanned.insert(look.slot);
             }
@@ -162,14 +170,20 @@ impl Queue {
             // What was delivered before and lies beyond the end of the log was cut off by an unclean election.
             let found =
                 found.filter(|found| !look.known || look.offsets.start < found.to.max(found.end).0);
+            let found =
+                found.filter(|found| !look.is_for_index() || look.offsets.start < found.to.0);
             let Some(found) = found else {
                 bench.leave_alone(now.saturating_add(FAILED_MS));
                 bench.give_back(&look);
                 continue;
             };
             let room = reserved.max - leases.len();
-            let (taken, mut steps) = if is_scan {
-                let steps = bench.scan(look.offsets.start, found, has_room);
+            let (taken, mut steps) = if look.is_for_index() {
+                (Vec::new(), bench.extend_index(look.offsets.start, found))
+            } else if !look.known && bench.awaits_index() {
+                Chosen::default()
+            } else if is_scan {
+                let steps = bench.scan(look.offsets.start, found, has_room, &mut parker);
                 if !bench.share.live.is_scanning {
                     unscanned.remove(&look.slot);
                     scanned_to.insert(look.slot, found.to.0);
@@ -181,7 +195,7 @@ impl Queue {
                 let scanned_to = scanned_to.get(&look.slot).copied();
                 bench.choose_known(&look, found, scanned_to, room, now, wall)
             } else {
-                bench.choose_new(&mut look, found, room, pieces, wall)
+                bench.choose_new(&mut look, found, room, pieces, &mut parker, wall)
             };
             if let Some(finished) = steps.get(&Step::Accepted) {
                 // A tombstone is finished too, but was never a message.
@@ -210,6 +224,8 @@ impl Queue {
                 leased.insert(*offset..offset + 1);
             }
             steps.insert(Step::Leased(lock_ms), leased);
+            let (parked, offsets) = parker.finish();
+            steps.insert(Step::PARKED, offsets);
             let steps = steps.into_iter().filter(|(_, offsets)| 0 < offsets.len());
             let steps: Vec<(Step, Ranges)> = steps.collect();
             if !steps.is_empty() {
@@ -224,7 +240,11 @@ impl Queue {
                 leases.extend(self.lease(look.slot, offset, until));
             }
             if let Some(mut bench) = self.bench(look.slot) {
+                parked.into_iter().for_each(|it| bench.index_parked(it));
                 bench.give_back(&look);
+            }
+            if !look.known {
+                self.update_claim();
             }
         }
         let changes = if moves.is_empty() {
@@ -306,7 +326,7 @@ impl Bench<'_> {
 
     /// Chooses among new messages, in their order. What it does not come to is left of `look`.
     ///
-    /// Where most of the memory is taken by messages that are due later, further ones are passed by and stay
+    /// Where none can be parked, and most of the memory is taken by messages that are due later, further ones are passed by and stay
     /// unseen until the first of them is due: they must not keep consumers from those behind them. Not where the
     /// order of keys counts, and only as long as what is unseen is in no more than so many `pieces`.
     fn choose_new(
@@ -315,6 +335,7 @@ impl Bench<'_> {
         found: &Found,
         room: usize,
         pieces: usize,
+        parker: &mut Parker,
         wall: Timestamp,
     ) -> Chosen {
         let live = &mut self.share.live;
@@ -369,6 +390,21 @@ impl Bench<'_> {
             let later = message.deliver_at.filter(|at| wall < *at);
             let behind = !self.share.is_first_of_key(offset, key) || keys.contains(&key);
             let waits = later.is_some() || behind || self.agenda.is_begun(key);
+            let due = message.deliver_at.unwrap_or_default();
+            let waiting = Waiting { offset, key, due };
+            let follows_parked = parker.has_key(self.share, key);
+            let is_parked = match follows_parked {
+                true => parker.park(waiting),
+                false => waits && parker.offer(waiting, false),
+            };
+            if is_parked {
+                step(Step::Expired, next..offset);
+                next = offset + 1;
+                continue;
+            }
+            if follows_parked {
+                self.agenda.stalled.insert(self.slot);
+            }
             if let Some(due) = later.filter(|_| may_pass && memory_for_later <= kept) {
                 step(Step::Expired, next..offset);
                 next = offset + 1;
@@ -376,7 +412,7 @@ impl Bench<'_> {
                 (*first, range.end) = (due.min(*first), next);
                 continue;
             }
-            if memory <= taken.len() + kept || (!waits && taken.len() == room) {
+            if follows_parked || memory <= taken.len() + kept || (!waits && taken.len() == room) {
                 stopped = true;
                 step(Step::Expired, next..offset);
                 next = offset;
@@ -385,8 +421,7 @@ impl Bench<'_> {
             step(Step::Expired, next..offset);
             if waits || key != 0 {
                 // Also one that is due by now: a clock that is ahead may be set right before its turn comes.
-                let at = message.deliver_at.unwrap_or_default();
-                step(Step::Kept(at, key), offset..offset + 1);
+                step(Step::Kept(due, key), offset..offset + 1);
             }
             if key != 0 {
                 keys.insert(key);
@@ -412,6 +447,7 @@ impl Bench<'_> {
         look.offsets = next..look.offsets.end.max(next);
         self.share.live.ahead = match &passed {
             _ if room <= taken.len() => 0,
+            _ if 0 < parker.len() => AHEAD_PARKING.min(2 * (kept + parker.len()) as u32),
             Some(_) => AHEAD,
             None => AHEAD.min(2 * kept as u32),
         };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::latest::REDRIVEN;
+use super::parked::Claim;
 use super::share::{Dying, End, Entry, Live, Share, Stage};
 use super::{Cause, Exits, Reservation, Settings, Slot, Step};
 use crate::types::Timestamp;
@@ -34,6 +35,12 @@ pub(super) struct Agenda {
     pub(super) fresh: BTreeSet<Slot>,
     /// Where messages are dying.
     pub(super) dying: BTreeSet<Slot>,
+    /// Where messages are parked.
+    pub(super) parked: BTreeSet<Slot>,
+    /// Where the next message must be parked behind others of its key, and there was no room.
+    pub(super) stalled: BTreeSet<Slot>,
+    /// None until the queue may park messages.
+    pub(super) claim: Option<Claim>,
     /// Where the next search for new messages begins.
     pub(super) turn: Slot,
     /// The same for messages that are due again.
@@ -140,6 +147,14 @@ impl Bench<'_> {
             Step::Kept(..) | Step::Leased(_) => {
                 self.share.unseen.remove(offsets.clone());
                 self.share.live.free.remove(offsets.clone());
+                if *step == Step::PARKED {
+                    for offset in offsets {
+                        self.remove(offset);
+                        self.share.parked.offsets.insert(offset);
+                    }
+                    return;
+                }
+                self.share.parked.remove(offsets.clone());
             }
             Step::Accepted => return self.accept(offsets),
             Step::Expired => return self.expire(offsets),
@@ -202,6 +217,7 @@ impl Bench<'_> {
     fn accept(&mut self, offsets: Range<u64>) {
         self.share.unseen.remove(offsets.clone());
         self.share.live.free.remove(offsets.clone());
+        self.finish_parked(offsets.clone());
         while let Some((&offset, _)) = self.share.open.range(offsets.clone()).next() {
             self.end(offset, End::Accepted);
         }
@@ -210,6 +226,7 @@ impl Bench<'_> {
     fn expire(&mut self, offsets: Range<u64>) {
         self.share.expired += self.share.unseen.remove(offsets.clone());
         self.share.live.free.remove(offsets.clone());
+        self.share.expired += self.finish_parked(offsets.clone());
         let open: Vec<u64> = self.share.open.range(offsets).map(|(at, _)| *at).collect();
         for offset in open {
             self.share.expired += 1;
@@ -299,6 +316,7 @@ impl Bench<'_> {
             {
                 self.attach(next, &waiting);
             }
+            self.unblock_parked(entry.key);
         }
         Some(entry)
     }
@@ -406,13 +424,17 @@ impl Bench<'_> {
         // Of two looks the later one may be answered first.
         let in_order = !(self.settings.key_ordered || self.latest_per_key) || live.looking == 0;
         // One consumer at a time scans a backlog.
-        let ready = room && !(live.is_scanning && 0 < live.looking) && !live.ready.is_empty();
-        let fresh = room && in_order && self.share.has_new();
+        let is_scanned = live.is_scanning && 0 < live.looking;
+        let cannot_scan = self.latest_per_key && self.awaits_index();
+        let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
+        let is_stopped = self.awaits_index() || self.agenda.stalled.contains(&self.slot);
+        let fresh = room && in_order && !is_stopped && self.share.has_new();
         let dying = !self.share.dying.is_empty();
         for (set, belongs) in [
             (&mut self.agenda.ready, ready),
             (&mut self.agenda.fresh, fresh),
             (&mut self.agenda.dying, dying),
+            (&mut self.agenda.parked, !self.share.parked.is_empty()),
         ] {
             if belongs {
                 set.insert(self.slot);
@@ -454,6 +476,8 @@ impl Bench<'_> {
                     self.attach(offset, &entry);
                 }
             }
+        } else if look.is_for_index() {
+            self.share.live.indexing -= 1;
         } else {
             self.share.live.looking -= 1;
             self.share.free_unseen(look.offsets.clone());

@@ -75,6 +75,7 @@ impl Queue {
             Some(Stage::Held) => Cancellation::InFlight,
             Some(Stage::Leased { until, .. }) if now < until => Cancellation::InFlight,
             Some(_) => Cancellation::Cancelled,
+            None if share.parked.offsets.contains(offset) => Cancellation::Cancelled,
             None if !share.unseen.contains(offset) => Cancellation::Finished,
             None if share.unseen.is_split_by(offset)
                 && self.per_partition(limits::QUEUE_ENDS) <= share.unseen.iter().count() =>
@@ -105,8 +106,8 @@ impl Queue {
         wall: Timestamp,
     ) -> Option<Outlook> {
         let share = self.share(self.slot(from.topic, from.partition)?)?;
-        let unseen = || share.unseen.within(from.offset.0..u64::MAX);
-        let mut until = unseen().nth(most).map_or(u64::MAX, |range| range.start);
+        let mut unseen = share.untracked(from.offset.0, most.saturating_add(1));
+        let mut until = unseen.get(most).map_or(u64::MAX, |range| range.start);
         let open = share.open.range(from.offset.0..until);
         let mut known = open.filter_map(|(offset, entry)| match entry.stage {
             Stage::Kept { at } if wall < at => Some((Offset(*offset), at, entry.attempt)),
@@ -119,9 +120,10 @@ impl Queue {
         if let Some((next, ..)) = known.next() {
             until = next.0;
         }
+        unseen.retain(|range| range.start < until);
         Some(Outlook {
             delayed,
-            unseen: share.unseen.within(from.offset.0..until).collect(),
+            unseen,
             until: Offset(until),
         })
     }

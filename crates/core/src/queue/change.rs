@@ -61,6 +61,8 @@ pub enum Step {
 impl Step {
     /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
     pub(super) const CANCELLED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX - 1);
+    /// It waits, and only its offset is stored. A later `Kept` tracks it again. From cluster level 5.
+    pub(super) const PARKED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX);
 }
 
 /// Why a message is dead.

@@ -150,6 +150,12 @@ impl Share {
         for range in passed.iter() {
             counts.delayed += unseen.remove(range.clone());
         }
+        // Until the index has a parked message, it counts as delayed.
+        let due = self.parked.index.past_due(start, wall).count() as u64;
+        counts.waiting += due;
+        counts.delayed += self.parked.offsets.count(start..u64::MAX) - due;
+        counts.expired += self.parked.offsets.count(0..start);
+        done = done.min(self.parked.first_from(start).unwrap_or(u64::MAX));
         for (offset, entry) in &self.open {
             match entry.stage {
                 Stage::Leased { until, .. } if now < until => counts.in_flight += 1,

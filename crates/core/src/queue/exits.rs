@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::acknowledge::Draft;
 use super::share::{Share, Stage};
 use super::{Action, Change, Position, Queue, Ranges, Step, Token};
-use crate::types::{Offset, Partition, Timestamp, TopicId};
+use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
 
 /// Numbers of messages, by the way in which they left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -42,7 +42,9 @@ impl Share {
     pub(super) fn unfinished(&self, offsets: Range<u64>) -> u64 {
         let unseen = self.unseen.within(offsets.clone());
         let unseen: u64 = unseen.map(|range| range.end - range.start).sum();
-        unseen + self.open.range(offsets).count() as u64
+        unseen
+            + self.parked.offsets.count(offsets.clone())
+            + self.open.range(offsets).count() as u64
     }
 
     /// The end of the log, as far as it is known.
@@ -119,15 +121,21 @@ impl Queue {
         self.take(&mut draft, now).into_iter().collect()
     }
 
-    /// With `key_ordered`, expires the delayed messages below these log starts. No consumer would find them deleted
-    /// before they are due, and until then they would hold back their keys.
+    /// Expires the parked messages below these log starts, and with `key_ordered` all delayed ones. No consumer would find
+    /// them deleted before they are due, and until then they would take memory and hold back their keys.
     #[doc(hidden)]
     pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
         let mut draft = Draft::default();
-        for at in log_starts.iter().filter(|_| self.settings.key_ordered) {
+        let most = self.per_partition(limits::QUEUE_ENDS).max(1);
+        for at in log_starts {
             if let Some(slot) = self.slot(at.topic, at.partition)
                 && let Some(share) = self.share(slot)
             {
+                let parked = share.parked.offsets.within(0..at.offset.0).take(most);
+                draft.extend(parked.map(|offset| (slot, Step::Expired, offset)));
+                if !self.settings.key_ordered {
+                    continue;
+                }
                 let deleted = share.open.range(..at.offset.0).filter(|(_, entry)| {
                     matches!(entry.stage, Stage::Kept { .. } | Stage::Paused { .. })
                 });

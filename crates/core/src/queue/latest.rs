@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::agenda::{Bench, Look};
+use super::parked::{INDEX_READ, Parker, Waiting};
 use super::reserve::{PARTITIONS, turns};
 use super::share::{End, Share, Stage};
 use super::{Candidate, Found, Position, Queue, Ranges, Read, Reservation, Slot, Step, Token};
@@ -24,7 +25,7 @@ impl Read {
     /// Whether it asks for the rest of the log, as [scanned](Candidate::scanned) candidates.
     #[doc(hidden)]
     pub fn is_scan(&self) -> bool {
-        self.count == TO_THE_END
+        [TO_THE_END, INDEX_READ].contains(&self.count)
     }
 
     /// The most messages to read for it. A queue can exceed its limit of messages by one scan.
@@ -46,6 +47,12 @@ impl Candidate {
         Self { deliver_at, ..self }
     }
 
+    /// Whether a scan has reported it as a redriven copy.
+    #[doc(hidden)]
+    pub fn is_redriven(&self) -> bool {
+        [REDRIVEN, REPLACING].contains(&self.deliver_at)
+    }
+
     /// As a scan reports a redriven copy whose original compaction will remove. From cluster level 5.
     #[doc(hidden)]
     pub fn replacing(self, is_tombstone: bool) -> Self {
@@ -64,6 +71,7 @@ impl Queue {
         );
         slot.and_then(|slot| self.share(slot)).is_some_and(|share| {
             let is_unfinished = share.unseen.contains(offset)
+                || share.parked.offsets.contains(offset)
                 || share.open.contains_key(&offset)
                 || share.dying.contains_key(&offset);
             !is_unfinished && (!self.latest_per_key || share.unseen.contains(copy.0))
@@ -83,12 +91,13 @@ impl Queue {
         self.latest_per_key
     }
 
-    /// Whether a scan has stopped short of the end of its log.
+    /// Whether a scan has stopped short of the end of its log, or an index is being rebuilt.
     #[doc(hidden)]
     pub fn is_scanning(&self) -> bool {
         self.slots()
             .filter_map(|slot| self.share(slot))
             .any(|share| share.live.is_scanning)
+            || self.is_rebuilding()
     }
 
     /// With `latest_per_key`, where the next scan of each partition begins.
@@ -105,17 +114,22 @@ impl Queue {
         positions.collect()
     }
 
-    /// A reservation without messages that scans all partitions, or those with messages in flight.
+    /// A reservation without messages that scans all partitions, or those with messages in flight, and continues
+    /// the index of parked messages.
     #[doc(hidden)]
     pub fn reserve_scans(&mut self, only_in_flight: bool, now: u64) -> Option<Reservation> {
-        if !self.latest_per_key || limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
+        if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
             return None;
         }
-        let slots = self.slots().filter(|slot| {
-            let live = self.share(*slot).map(|share| &share.live);
-            !only_in_flight || live.is_some_and(|live| 0 < live.leased || live.is_scanning)
-        });
-        let looks = self.scans(slots.collect());
+        let slots = self
+            .slots()
+            .take_while(|_| self.latest_per_key)
+            .filter(|slot| {
+                let live = self.share(*slot).map(|share| &share.live);
+                !only_in_flight || live.is_some_and(|live| 0 < live.leased || live.is_scanning)
+            });
+        let mut looks = self.scans(slots.collect());
+        looks.extend(self.index_looks(true));
         self.reservation(looks, 0, now)
     }
 
@@ -153,7 +167,7 @@ impl Queue {
     fn scans(&mut self, slots: BTreeSet<Slot>) -> Vec<Look> {
         let has_room = 0 < self.room();
         let scans = slots.into_iter().filter_map(|slot| {
-            let mut bench = self.bench(slot)?;
+            let mut bench = self.bench(slot).filter(|bench| !bench.awaits_index())?;
             let start = match has_room {
                 true => bench.share.first_unseen(),
                 false => bench.share.first_unscanned(),
@@ -187,6 +201,9 @@ impl Share {
 
     /// When the key's latest message is due, if its header or a consumer has delayed it.
     fn due_time(&mut self, key: u64) -> Option<Timestamp> {
+        if let Some(parked) = self.parked.index.first_of(key) {
+            return Some(parked.due);
+        }
         let offset = *self.latest().get(&key)?;
         match self.open.get(&offset)?.stage {
             Stage::Kept { at } | Stage::Paused { at, .. } => Some(at),
@@ -213,6 +230,7 @@ impl Bench<'_> {
         from: u64,
         found: &Found,
         has_room: bool,
+        parker: &mut Parker,
     ) -> BTreeMap<Step, Ranges> {
         if from < found.to.0 {
             self.reconsider_doubts();
@@ -228,7 +246,7 @@ impl Bench<'_> {
         } else if has_room && from <= share.first_unseen() {
             // The new messages have not been compared with the records ahead.
             share.live.scanned_ahead = 0;
-            self.keep_latest(found)
+            self.keep_latest(found, parker)
         } else {
             share.live.scanned_ahead = share.live.scanned_ahead.max(found.to.0);
             self.finish_replaced(found)
@@ -246,7 +264,11 @@ impl Bench<'_> {
                 continue;
             };
             let latest = self.share.latest().get(&key.max(1)).copied();
-            let Some(older) = latest.filter(|offset| *offset < message.offset.0) else {
+            let parked = || Some(self.share.parked.index.first_of(key.max(1))?.offset);
+            let Some(older) = latest
+                .or_else(parked)
+                .filter(|offset| *offset < message.offset.0)
+            else {
                 continue;
             };
             let stage = self.share.open.get(&older).map(|entry| entry.stage);
@@ -260,13 +282,19 @@ impl Bench<'_> {
     }
 
     /// What becomes of the unseen offsets that a scan has covered. It keeps at most one message of each key.
-    fn keep_latest(&mut self, found: &Found) -> BTreeMap<Step, Ranges> {
+    fn keep_latest(&mut self, found: &Found, parker: &mut Parker) -> BTreeMap<Step, Ranges> {
         let share = &mut *self.share;
         let mut steps = BTreeMap::<Step, Ranges>::new();
         let mut step = |step, offsets: Range<u64>| steps.entry(step).or_default().insert(offsets);
         let one = |message: &Candidate| message.offset.0..message.offset.0 + 1;
         let keep =
             |message: &Candidate, key| Step::Kept(message.deliver_at.unwrap_or_default(), key);
+        let mut park = |message: &Candidate, key, may_park: bool| {
+            let (offset, due) = (message.offset.0, message.deliver_at.unwrap_or_default());
+            may_park && 0 <= due.0 && parker.offer(Waiting { offset, key, due }, due.0 == 0)
+        };
+        // Copies that take the due time of their original, which an index could not read from the log.
+        let mut copies = BTreeSet::new();
         let (mut newest, mut next) = (BTreeMap::<u64, Candidate>::new(), 0);
         for message in &found.messages {
             share
@@ -284,9 +312,10 @@ impl Bench<'_> {
                 false => *message,
             };
             let Some(key) = message.key.map(|key| key.max(1)) else {
-                match is_cancelled {
-                    true => step(Step::Accepted, one(message)),
-                    false => step(keep(message, 0), one(message)),
+                if is_cancelled {
+                    step(Step::Accepted, one(message));
+                } else if !park(message, 0, true) {
+                    step(keep(message, 0), one(message));
                 }
                 continue;
             };
@@ -297,10 +326,12 @@ impl Bench<'_> {
                     None => {
                         let latest = share.latest().get(&key).copied();
                         latest.is_some_and(|offset| !share.redriven.contains(&offset))
+                            || share.parked.index.first_of(key).is_some()
                     }
                 };
             let mut kept = *message;
             if message.deliver_at == REPLACING {
+                copies.insert(message.offset);
                 kept.deliver_at = newest
                     .get(&key)
                     .map_or_else(|| share.due_time(key), |original| original.deliver_at)
@@ -317,8 +348,16 @@ impl Bench<'_> {
             .within(next..found.to.0)
             .for_each(|gap| step(Step::Expired, gap));
         for (key, message) in &newest {
-            // Keeping a message replaces the one before it, so a tombstone is kept and then finished.
-            step(keep(message, *key), one(message));
+            // A replay does not know the keys of parked messages.
+            if let Some(older) = share.parked.index.first_of(*key) {
+                step(Step::Accepted, older.offset..older.offset + 1);
+            }
+            let may_park = !copies.contains(&message.offset) && !share.live.unsalted.contains(key);
+            // Keeping a message replaces the one before it, so a tombstone is kept and then finished, and a message
+            // that replaces a tracked one is kept and then parked.
+            if !park(message, *key, may_park) || share.latest().contains_key(key) {
+                step(keep(message, *key), one(message));
+            }
             if message.deliver_at == TOMBSTONE {
                 step(Step::Accepted, one(message));
             }

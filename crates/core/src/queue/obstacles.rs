@@ -1,7 +1,7 @@
 //! What the counts of a queue do not say about its health.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Queue;
 use super::share::Stage;
@@ -11,6 +11,8 @@ use crate::types::Timestamp;
 const RETRIED: u32 = 3;
 /// The most that are reported.
 const LISTED: usize = 16;
+/// The most keys of a partition whose parked messages are examined.
+const PARKED_KEYS: usize = 10_000;
 
 impl Queue {
     /// The messages that have failed most often, each under a name that lasts across deliveries.
@@ -47,6 +49,18 @@ impl Queue {
                 match entry.stage {
                     Stage::Kept { at } if wall < at => _ = delayed.insert(entry.key),
                     _ => count += u64::from(delayed.contains(&entry.key)),
+                }
+            }
+            let (index, mut parked) = (&share.parked.index, BTreeMap::<u64, u64>::new());
+            for message in index.past_due(0, wall) {
+                *parked.entry(message.key).or_default() += 1;
+                if PARKED_KEYS < parked.len() {
+                    break;
+                }
+            }
+            for (key, messages) in parked {
+                if delayed.contains(&key) || index.first_of(key).is_some_and(|it| wall < it.due) {
+                    count += messages;
                 }
             }
         }

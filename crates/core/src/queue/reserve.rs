@@ -44,6 +44,7 @@ impl Queue {
         let is_crowded =
             !self.agenda.ready.is_empty() || (left == 0 && looks.iter().all(|look| look.known));
         self.agenda.due_streak = if is_crowded { streak + 1 } else { 0 };
+        looks.splice(..0, self.index_looks(false));
         self.reservation(looks, max, now)
     }
 
@@ -156,7 +157,7 @@ impl Queue {
     /// Whether the queue tracks as many messages as it can, and so cannot reach newer ones.
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
-        self.room() == 0 && !self.agenda.fresh.is_empty()
+        (self.room() == 0 && !self.agenda.fresh.is_empty()) || !self.agenda.stalled.is_empty()
     }
 
     /// How many more messages it can track.

@@ -30,15 +30,21 @@ impl Queue {
             let (Some(bench), Some(found)) = (slot.and_then(|it| self.bench(it)), found) else {
                 continue;
             };
-            let latest = bench.share.latest();
             for (message, tail) in found.messages.iter_mut().zip(tails) {
                 let Some(plain) = message.key else { continue };
                 let input = [&salt[..], &plain.to_le_bytes(), &tail.to_le_bytes()].concat();
                 let salted = u128::from_le_bytes(hash_key(&input)) as u64;
                 // A key whose message is older than the salt keeps its plain hash until that is finished.
+                let latest = bench.share.latest();
                 let is_older = latest.contains_key(&plain) || bench.agenda.is_begun(plain);
-                if !is_older || latest.contains_key(&salted) {
+                if !is_older
+                    || read.is_for_index()
+                    || latest.contains_key(&salted)
+                    || bench.share.parked.index.first_of(salted).is_some()
+                {
                     message.key = Some(salted);
+                } else {
+                    bench.share.live.unsalted.insert(plain);
                 }
             }
         }

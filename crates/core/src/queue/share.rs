@@ -6,13 +6,14 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::cancelled::Cancelled;
+use super::parked::Parked;
 use super::{Cause, Ranges};
 use crate::types::Timestamp;
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
 ///
-/// A message is in one place: `unseen`, `open`, `dying`; or it is finished, which needs no memory.
-/// All below the lowest of the three is done.
+/// A message is in one place: `unseen`, `parked`, `open`, `dying`; or it is finished, which needs no memory.
+/// All below the lowest of the four is done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Share {
     /// That of the queue when this partition began, or began anew.
@@ -51,6 +52,9 @@ pub(super) struct Share {
     /// From cluster level 5.
     #[serde(rename = "c", default, skip_serializing_if = "Cancelled::is_empty")]
     pub(super) cancelled: Cancelled,
+    /// From cluster level 5.
+    #[serde(rename = "p", default, skip_serializing_if = "Parked::is_empty")]
+    pub(super) parked: Parked,
     #[serde(skip)]
     pub(super) live: Live,
 }
@@ -70,6 +74,8 @@ pub(super) struct Live {
     pub(super) keys: BTreeSet<(u64, u64)>,
     /// With `latest_per_key`, the offset of each key's latest unfinished message.
     pub(super) latest: Option<BTreeMap<u64, u64>>,
+    /// The key hashes that are older than the salt. Their messages are not parked, because an index has salted ones.
+    pub(super) unsalted: BTreeSet<u64>,
     /// Whether the last scan stopped short of the end of the log.
     pub(super) is_scanning: bool,
     /// Up to where a full queue has compared unseen records with its open messages.
@@ -82,6 +88,8 @@ pub(super) struct Live {
     pub(super) leased: usize,
     /// Number of reservations of unseen messages.
     pub(super) looking: usize,
+    /// Number of reads for the index of parked messages.
+    pub(super) indexing: usize,
     /// Its log could not be read: nobody is sent there before that time.
     pub(super) alone_until: u64,
     /// How many messages to look at beyond those wanted: the last look found that many that have to
@@ -201,6 +209,7 @@ impl Share {
             replaced: BTreeSet::new(),
             redriven: BTreeSet::new(),
             cancelled: Cancelled::default(),
+            parked: Parked::default(),
             live: Live::default(),
         }
     }
@@ -216,6 +225,7 @@ impl Share {
         self.redriven.split_off(&end);
         self.ends.split_off(&end);
         self.cancelled.cut(end);
+        self.parked.remove(end..u64::MAX);
         self.live.end = None;
     }
 
@@ -224,7 +234,10 @@ impl Share {
         let unseen = self.unseen.first().map(|range| range.start);
         let open = self.open.first_key_value().map(|(offset, _)| *offset);
         let dying = self.dying.first_key_value().map(|(offset, _)| *offset);
-        let lowest = [unseen, open, dying].into_iter().flatten().min();
+        let lowest = [unseen, open, dying, self.parked.first_from(0)]
+            .into_iter()
+            .flatten()
+            .min();
         lowest.unwrap_or(u64::MAX)
     }
 
@@ -235,7 +248,7 @@ impl Share {
         first.is_some_and(|range| range.start < end)
     }
 
-    /// Whether none of these messages is still to be delivered.
+    /// Whether each of these messages is finished or parked, so that a read can pass over it.
     pub(super) fn is_finished(&self, offsets: Range<u64>) -> bool {
         self.unseen.within(offsets.clone()).next().is_none()
             && self.open.range(offsets).next().is_none()

@@ -13,7 +13,7 @@ use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, S
 use crate::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName, limits};
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
-const WALL_CLOCK_MS: u64 = 10_000;
+pub(super) const WALL_CLOCK_MS: u64 = 10_000;
 
 /// A group that consumes topics as a work queue. Two are equal if what is written down of them is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -204,7 +204,7 @@ impl Queue {
     /// Whether a consumer that asks now may find something.
     pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
         self.pass(now, wall);
-        !self.agenda.ready.is_empty() || !self.agenda.fresh.is_empty()
+        !self.agenda.ready.is_empty() || !self.agenda.fresh.is_empty() || self.has_due_parked(wall)
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
@@ -515,6 +515,7 @@ impl Queue {
         self.agenda = Agenda {
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
+            claim: self.agenda.claim.take(),
             wanted: self.agenda.wanted,
             exits: self.agenda.exits,
             now: self.agenda.now,
@@ -526,6 +527,7 @@ impl Queue {
                 bench.arrange();
             }
         }
+        self.update_claim();
     }
 }
 

@@ -41,34 +41,48 @@ impl MemoryPlan {
         self.part(divisor).map_or(most, |part| part.min(most))
     }
 
+    /// A part of the three quarters that parked messages leave.
+    fn budget(self, divisor: usize) -> Option<usize> {
+        Some(self.part(divisor)? / 4 * 3)
+    }
+
+    fn budget_up_to(self, divisor: usize, most: usize) -> usize {
+        self.budget(divisor).map_or(most, |part| part.min(most))
+    }
+
+    /// For the index of the messages that queues have parked.
+    pub fn parked_messages(self) -> usize {
+        self.part(4).unwrap_or(1024 * MIB)
+    }
+
     /// For request bodies, each of which is copied into batches once. Writes that other nodes forward have as much.
     pub fn requests(self) -> usize {
-        self.part_up_to(10, limits::INFLIGHT_PRODUCE_BYTES)
+        self.budget_up_to(10, limits::INFLIGHT_PRODUCE_BYTES)
     }
 
     /// For what requests grow by when they are decoded.
     pub fn decoded(self) -> usize {
-        self.part_up_to(10, 256 * MIB)
+        self.budget_up_to(10, 256 * MIB)
     }
 
     /// For responses that clients have not read yet.
     pub fn responses(self) -> usize {
-        self.part_up_to(8, limits::UNREAD_ANSWER_BYTES)
+        self.budget_up_to(8, limits::UNREAD_ANSWER_BYTES)
     }
 
     /// For records that are being read and rendered. Not counted without a limit.
     pub fn reads(self) -> Option<usize> {
-        self.part(6)
+        self.budget(6)
     }
 
     /// For records that subscriptions deliver. Not counted without a limit.
     pub fn deliveries(self) -> Option<usize> {
-        self.part(10)
+        self.budget(10)
     }
 
     /// For a cache or an index that has `most` bytes without a limit. Together they get less than a quarter.
     pub fn cache(self, most: usize) -> usize {
-        self.part_up_to(2048 * MIB / most, most)
+        self.budget_up_to(2048 * MIB / most, most)
     }
 
     /// How many tasks of one kind may each hold about `bytes`, from one to `most`.
@@ -95,10 +109,11 @@ mod tests {
     fn the_parts_fit_every_limit_and_a_small_one_is_refused() {
         for limit in [192, 256, 512, 1024, 65_536].map(|mib| mib * MIB) {
             let plan = MemoryPlan::new(Some(limit as u64)).unwrap();
-            let caches = [128, 128, 64, 64, 32].map(|mib| plan.cache(mib * MIB));
+            let caches = [128, 128, 64, 64, 32, 8].map(|mib| plan.cache(mib * MIB));
             let budgets = [
                 3 * plan.requests(),
                 plan.decoded(),
+                plan.parked_messages(),
                 plan.responses(),
                 plan.reads().unwrap(),
                 plan.deliveries().unwrap(),

@@ -22,9 +22,10 @@ use uuid::Uuid;
 
 use self::error::Denial;
 use pilgrimage_cluster::Lane;
+use pilgrimage_core::queue::ParkingBudget;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{
-    COPIES, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
+    COPIES, Capability, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
 use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
 use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
@@ -40,6 +41,7 @@ pub struct Coordinators {
     node: Arc<Node>,
     hosted: ArcSwap<Hosted>,
     table: coordinator::Table,
+    parking: ParkingBudget,
 }
 
 impl Coordinators {
@@ -49,6 +51,7 @@ impl Coordinators {
             node: node.clone(),
             hosted: ArcSwap::default(),
             table: coordinator::Table::start_with(storage, masters, node.tasks()),
+            parking: ParkingBudget::new(node.memory().parked_messages()),
         }
     }
 
@@ -176,7 +179,11 @@ impl Coordinators {
         coordinator: &Coordinator,
         question: Q,
     ) -> Result<(Result<Q::Answer, Denial>, Standing), Lost> {
-        let work = move |desk: &mut Desk<'_>| question.answer(desk);
+        let parking = self.parking.clone();
+        let work = move |desk: &mut Desk<'_>| {
+            desk.parking = (Capability::ParkedMessages.level() <= desk.level).then_some(parking);
+            question.answer(desk)
+        };
         self.begin_work(handle, coordinator, Q::CONFIRMED, work)
             .await
     }

@@ -14,19 +14,21 @@ use pilgrimage_node::coordinator::Held;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Lists the queues with `latest_per_key`, and where their next scans begin. Only this node's coordinators are asked.
+/// Lists the queues that scan, with where their next scans begin and whether they are rebuilding an index.
+/// Only this node's coordinators are asked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindScanPositions;
 
 question!(
     FindScanPositions,
     "/queue/scan-positions",
-    Vec<(GroupName, Vec<Position>)>,
+    Vec<(GroupName, (Vec<Position>, bool))>,
     |_asked, desk| {
         let queues = desk.groups().filter_map(|(name, held)| match held {
-            Held::Queue(queue) if queue.is_latest_per_key() => {
-                Some((name.clone(), queue.scan_positions()))
-            }
+            Held::Queue(queue) if queue.is_latest_per_key() || queue.is_rebuilding() => Some((
+                name.clone(),
+                (queue.scan_positions(), queue.is_rebuilding()),
+            )),
             _ => None,
         });
         Ok(queues.collect())
@@ -55,8 +57,7 @@ pub(crate) async fn run(weak: Weak<Queues>) {
 async fn scan_each(queues: &Queues) -> bool {
     let listed = queues.coordinators.consult_each(FindScanPositions, true);
     let (mut ends, mut topics, mut has_more) = (BTreeMap::new(), BTreeSet::new(), false);
-    for (queue, positions) in listed.await.all {
-        let mut is_behind = false;
+    for (queue, (positions, mut is_behind)) in listed.await.all {
         for at in positions {
             topics.insert(at.topic);
             let key = (at.topic, at.partition);

@@ -13,6 +13,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::due_summaries::Allowance;
 use super::look::deliver_at;
 use super::{QueuePartition, Queues, find, keep};
 use crate::coordinators::question;
@@ -25,7 +26,7 @@ use pilgrimage_core::types::{
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
-/// Bytes that one description reads to find scheduled messages, divided among its partitions.
+/// Bytes that one description reads to find scheduled messages, divided among its partitions. Summaries count the rest.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
 /// Least share of one partition.
 const SCAN_BYTES_MIN: usize = 64 * 1024;
@@ -33,6 +34,8 @@ const SCAN_BYTES_MIN: usize = 64 * 1024;
 const READ_BYTES: usize = 1024 * 1024;
 /// Time for all corrections, well within the timeout of a metrics scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The part of it in which missing summaries are made, divided among the partitions.
+const SUMMARY_TIME: Duration = Duration::from_millis(600);
 
 /// Describes a queue as if it had found the messages below these offsets to be deleted. Those that hold back their keys
 /// expire now; the samples for health cause this every few seconds.
@@ -72,7 +75,7 @@ question!(
     }
 );
 
-/// Counts the records among `offsets` that are not due yet, within the first `max_bytes`.
+/// Counts the records among `offsets` that are not due yet. It reads the first `max_bytes` anew.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountScheduled {
     key: PartitionKey,
@@ -232,7 +235,7 @@ impl Queues {
             &[],
             |handle| async move {
                 let _share = self.reader.budget.take(READ_BYTES).await;
-                let count = scheduled(&handle, request.clone(), self.node.now()).await;
+                let count = scheduled(self, &handle, request.clone()).await;
                 Ok((count, Bytes::new()))
             },
         );
@@ -260,7 +263,7 @@ impl Queues {
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node.led_partition(ask.key)?;
         let _share = self.reader.budget.take(READ_BYTES).await;
-        Ok(scheduled(&handle, ask, self.node.now()).await)
+        Ok(scheduled(self, &handle, ask).await)
     }
 }
 
@@ -274,9 +277,17 @@ async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
     let _ = tokio::time::timeout_at(deadline, all).await;
 }
 
-/// Counts the records that are due after `now`, and the offsets without a record for `queue`. It stops at records that cannot
+/// Counts the records that are not due yet, and the offsets without a record for `queue`. It stops at records that cannot
 /// be read.
-async fn scheduled(handle: &PartitionHandle, ask: CountScheduled, now: Timestamp) -> Counted {
+async fn scheduled(queues: &Queues, handle: &PartitionHandle, ask: CountScheduled) -> Counted {
+    let (now, partitions) = (
+        queues.node.now(),
+        (SCAN_BYTES / ask.max_bytes.max(1)).max(1),
+    );
+    let allowance = Allowance {
+        partitions,
+        deadline: Instant::now() + SUMMARY_TIME / partitions as u32,
+    };
     let mut scan = Scan {
         queue: ask.queue,
         offsets: ask.offsets,
@@ -300,6 +311,15 @@ async fn scheduled(handle: &PartitionHandle, ask: CountScheduled, now: Timestamp
             Ok(Some(after)) if scan.offsets.start < after.offsets.start => scan = after,
             _ => break,
         }
+    }
+    if scan.bytes_left == 0 {
+        let rest = (scan.offsets.start.0..scan.offsets.end.0, &*scan.only);
+        let is_compacted = queues.node.view().cleanup_of(ask.key.topic).compacts();
+        let counted = queues
+            .due_summaries
+            .count(handle, rest, is_compacted, now, allowance);
+        let (delayed, gaps) = counted.await;
+        (scan.count, scan.compacted) = (scan.count + delayed, scan.compacted + gaps);
     }
     match scan.compacted {
         0 => Counted::Scheduled(scan.count),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Queues;
-use pilgrimage_core::types::{GroupName, limits};
+use pilgrimage_core::types::GroupName;
 
 /// How long a report lasts. An idle subscription asks once a minute.
 const MAX_AGE: Duration = Duration::from_secs(90);
@@ -21,9 +21,8 @@ pub(super) fn warning(queue: &GroupName) -> String {
         .subscription()
         .map_or(("queue", queue.as_str()), |name| ("subscription", name));
     format!(
-        "{kind} {name} is full: it has reached its limit of {} delayed or unfinished messages, and delivers no newer \
-         records until some are finished; spread them over several topics and {kind}s",
-        limits::QUEUE_MESSAGES
+        "{kind} {name} is full: it has no room for more unfinished messages, and delivers no newer records until some \
+         are finished; raise the node's memory_limit, or spread them over several topics and {kind}s"
     )
 }
 

@@ -75,7 +75,8 @@ impl Queues {
         ))
     }
 
-    /// Applies the replacements that were written before this call. Does nothing without `latest_per_key`.
+    /// Applies the replacements that were written before this call. Without `latest_per_key`, it only continues the
+    /// index of parked messages.
     pub async fn apply_replacements(
         &self,
         queue: &GroupName,

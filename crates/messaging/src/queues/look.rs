@@ -155,13 +155,21 @@ impl Queues {
             .await?;
         let (found, retained_from, records) =
             self.look_at(queue, topic, &[read], READ_BYTES).await?;
-        self.reminder_topics
-            .note_misplaced(topic, read.partition, &records);
+        if !read.is_for_index() {
+            // A copy may be written beside its original, wherever that is.
+            let written = records
+                .iter()
+                .zip(&found.messages)
+                .filter(|(_, it)| !it.is_redriven());
+            let keys = written.filter_map(|(stored, _)| stored.record.key.as_deref());
+            self.reminder_topics
+                .note_misplaced(topic, read.partition, keys);
+        }
         let tail = |key: &[u8]| (u128::from_le_bytes(hash_key(key)) >> 64) as u64;
         let tails = records
             .iter()
             .map(|it| it.record.key.as_deref().map_or(0, tail));
-        let has_hidden = found.end <= found.to && found.end < acknowledged;
+        let has_hidden = !read.is_for_index() && found.end <= found.to && found.end < acknowledged;
         Ok((found, retained_from, tails.collect(), has_hidden))
     }
 
@@ -256,7 +264,7 @@ impl Queues {
                         true => bytes += stored.record.size(),
                         false => left -= 1,
                     }
-                    messages.push(match read.is_scan() {
+                    messages.push(match read.is_scan() && !read.is_for_index() {
                         true if is_replacing => {
                             candidate(&record).replacing(record.value.is_none())
                         }

@@ -7,6 +7,7 @@ pub(super) mod chosen_letters;
 mod dead_letter_list;
 mod dead_letter_topic;
 pub(super) mod dead_letters;
+mod due_summaries;
 pub(super) mod exits;
 pub mod feed;
 pub(super) mod foreign_copies;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::backlog::Backlog;
+use self::due_summaries::DueSummaries;
 use self::read_cache::ReadCache;
 use self::reminder_topics::ReminderTopics;
 use self::waiters::Looking;
@@ -172,12 +174,15 @@ question!(
         for (topic, partition, end) in asked.ends {
             queue.grown(topic, partition, end);
         }
-        let reserved = queue.reserve(asked.max, now, wall);
-        Ok(reserved.ok_or_else(|| Nothing {
+        let unparked = queue.unpark(now, wall);
+        let reserved = queue.reserve(asked.max, now, wall).ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(), is_full: queue.is_full(),
-            due_in_ms: queue.next_tick().map(|due| due.saturating_sub(now)),
-        }))
+            due_in_ms: queue.due_in(now, wall),
+        });
+        let stirs = !unparked.is_empty();
+        keep(desk, asked.queue, unparked, stirs);
+        Ok(reserved)
     }
 );
 
@@ -206,7 +211,11 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
         let whole = Held::Queue(Box::new(queue.clone()));
         desk.put(Subject::Group(asked.queue.clone()), whole);
     }
+    let parking = desk.parking.take();
     let queue = find(desk, &asked.queue)?;
+    if let Some(budget) = &parking {
+        queue.allow_parking(budget);
+    }
     let had = queue.has_messages(now, wall);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
     let (mut leases, changes) = queue.acquire_over_gaps(
@@ -356,6 +365,7 @@ pub struct Queues {
     queue_reads: ReadCache,
     full: full::FullQueues,
     reminder_topics: ReminderTopics,
+    due_summaries: DueSummaries,
 }
 
 impl Queues {
@@ -383,6 +393,7 @@ impl Queues {
             queue_reads: ReadCache::default(),
             full: Default::default(),
             reminder_topics: ReminderTopics::new(node),
+            due_summaries: DueSummaries::new(node.memory()),
         })
     }
 

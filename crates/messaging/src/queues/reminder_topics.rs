@@ -8,7 +8,7 @@ use super::{Queues, refuse};
 use crate::topics::reminders::{misplaced_at, reminders_entry};
 use crate::{From, GroupError};
 use pilgrimage_core::queue::{Position, Settings};
-use pilgrimage_core::record::{StoredRecord, partition_for_key};
+use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -44,17 +44,16 @@ impl ReminderTopics {
     }
 
     /// Notes whether a scan has read a key that this node would have written to another partition.
-    pub(super) fn note_misplaced(
+    pub(super) fn note_misplaced<'a>(
         &self,
         name: &TopicName,
         partition: Partition,
-        records: &[StoredRecord],
+        mut keys: impl Iterator<Item = &'a [u8]>,
     ) {
         let Some(topic) = self.node.find_topic(name) else {
             return;
         };
         let count = topic.entry.settings.partitions;
-        let mut keys = records.iter().filter_map(|it| it.record.key.as_deref());
         if 1 < count && keys.any(|key| partition_for_key(key, count) != partition.0) {
             self.unreported.insert(topic.entry.id, ());
         }

@@ -8,6 +8,7 @@ use super::fold::{Entry, Fold, Held};
 use super::logged::Logged;
 use super::transaction::Transaction;
 use pilgrimage_core::group::Topics;
+use pilgrimage_core::queue::ParkingBudget;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
 use pilgrimage_metadata::View;
 
@@ -31,6 +32,9 @@ pub struct Desk<'a> {
     /// The cluster level.
     #[doc(hidden)]
     pub level: u32,
+    /// The node's room for parked messages, if the request may use it.
+    #[doc(hidden)]
+    pub parking: Option<ParkingBudget>,
 }
 
 impl Desk<'_> {

@@ -511,6 +511,7 @@ impl Owner {
             wall: self.clock.now(),
             restored_at: self.restored_at,
             level: view.catalog.level(),
+            parking: None,
             unclean_epoch: self.unclean_epoch,
             view,
         }

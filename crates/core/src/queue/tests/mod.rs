@@ -9,6 +9,7 @@ mod gaps;
 mod idle;
 mod keeping;
 mod latest;
+mod parking;
 mod preparing;
 mod sim;
 
@@ -137,6 +138,10 @@ impl Bed {
     }
 
     fn reserve(&mut self, max: usize) -> Option<(Reservation, Vec<Option<Found>>)> {
+        let unparked = self.queue.unpark(self.now, self.wall);
+        if !unparked.is_empty() {
+            self.write(unparked);
+        }
         let reservation = self.queue.reserve(max, self.now, self.wall)?;
         let reads = reservation.reads.iter();
         let found = reads.map(|read| Some(self.logs[read.partition.0 as usize].read(read)));

@@ -32,6 +32,7 @@ pub(super) struct World {
     decided: BTreeMap<u128, bool>,
     transactions: u128,
     history: History,
+    parking: Option<ParkingBudget>,
 }
 
 impl World {
@@ -73,6 +74,8 @@ impl World {
             decided: BTreeMap::new(),
             transactions: 0,
             history,
+            parking: (mutant.is_none() && seed.is_multiple_of(2))
+                .then(|| super::super::parking::budget(40, 2)),
         }
     }
 
@@ -163,6 +166,11 @@ impl World {
         self.grown(partition);
         let (max, hasty) = (1 + self.rng.below(5) as usize, self.is(Mutant::HastyClock));
         let now = self.now() + if hasty { 5_000 } else { 0 };
+        if let Some(budget) = &self.parking {
+            self.queue.allow_parking(budget);
+            let unparked = self.queue.unpark(self.now(), self.wall());
+            self.write(unparked, Event::Nothing).unwrap();
+        }
         let Some(reservation) = self.queue.reserve(max, now, self.wall()) else {
             return;
         };

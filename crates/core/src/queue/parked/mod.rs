@@ -1,0 +1,109 @@
+//! *Parked* messages: those that wait for their time or their key, of which a queue stores only the offsets
+//! (PROTOCOL Q17). From cluster level 5.
+//!
+//! A queue with many tracked messages parks further ones that must wait, and tracks each again when it can be delivered.
+//! Invariant: with `key_ordered`, the parked messages of a key come after its tracked ones. With `latest_per_key`, a key
+//! has at most one parked message, and then no tracked one that can still be delivered.
+
+mod budget;
+mod index;
+mod offsets;
+mod park;
+mod rebuild;
+mod sorted;
+#[cfg(test)]
+mod tests;
+mod unpark;
+
+pub(super) use budget::Claim;
+pub use budget::ParkingBudget;
+pub(super) use index::Waiting;
+pub(super) use park::Parker;
+pub(super) use rebuild::INDEX_READ;
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use self::index::Index;
+use self::offsets::OffsetSet;
+use super::agenda::Bench;
+use super::share::Share;
+
+/// The parked messages of one partition. The index has a subset of the offsets.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Parked {
+    pub(super) offsets: OffsetSet,
+    #[serde(skip)]
+    pub(super) index: Index,
+}
+
+impl Parked {
+    pub(super) fn is_empty(&self) -> bool {
+        self.offsets.is_empty()
+    }
+
+    pub(super) fn first_from(&self, start: u64) -> Option<u64> {
+        self.offsets.within(start..u64::MAX).next()
+    }
+
+    /// Whether the due times and keys of some messages have yet to be read.
+    pub(super) fn lacks_index(&self) -> bool {
+        self.index.len() < self.offsets.len()
+    }
+
+    /// Removes the messages in `range`, and returns their keys as far as they are known.
+    pub(super) fn remove(&mut self, range: Range<u64>) -> Vec<Option<u64>> {
+        let offsets = Vec::from_iter(self.offsets.within(range));
+        // From the end, so that little memory moves.
+        let keys = offsets.into_iter().rev().map(|offset| {
+            self.offsets.remove(offset);
+            self.index.remove(offset)
+        });
+        keys.collect()
+    }
+}
+
+impl Share {
+    /// The first `most` ranges from `start` on that are unseen or parked.
+    pub(super) fn untracked(&self, start: u64, most: usize) -> Vec<Range<u64>> {
+        let parked = self.parked.offsets.within(start..u64::MAX).take(most);
+        let mut ranges = Vec::from_iter(parked.map(|offset| offset..offset + 1));
+        ranges.extend(self.unseen.within(start..u64::MAX).take(most));
+        ranges.sort_by_key(|range| range.start);
+        ranges.truncate(most);
+        ranges
+    }
+
+    /// With `key_ordered`, whether a tracked message has this key.
+    fn tracks_key(&self, key: u64) -> bool {
+        !self.is_first_of_key(u64::MAX, key)
+    }
+}
+
+impl Bench<'_> {
+    /// Finishes the parked messages in `range`, and returns their number.
+    pub(super) fn finish_parked(&mut self, range: Range<u64>) -> u64 {
+        let keys = self.share.parked.remove(range);
+        for key in keys.iter().flatten() {
+            self.unblock_parked(*key);
+        }
+        keys.len() as u64
+    }
+
+    /// Lets the first parked message of a key fall due, unless a tracked one comes before it.
+    pub(super) fn unblock_parked(&mut self, key: u64) {
+        if self.settings.key_ordered && !self.share.tracks_key(key) {
+            self.share.parked.index.unblock(key);
+        }
+    }
+
+    /// Adds a parked message to the index. The earlier ones of its key must be there.
+    pub(super) fn index_parked(&mut self, message: Waiting) {
+        let (share, key) = (&mut *self.share, message.key);
+        let is_blocked = self.settings.key_ordered
+            && (share.tracks_key(key) || share.parked.index.first_of(key).is_some());
+        share.parked.index.insert(message, is_blocked);
+    }
+}

@@ -1,0 +1,189 @@
+//! Many waiting messages block no others, and are counted correctly.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::timers::fully_replicated;
+use crate::support::caller::Caller;
+use crate::support::trio::{Cluster, NAMES, replicated};
+use crate::support::{Node, wait_for_within};
+
+const QUEUE: &str = "/v1/queues/t";
+const RECORDS: &str = "/v1/topics/t/records";
+/// Above the number from which a queue parks messages.
+const SMALL: usize = 14_000;
+const PATIENCE: Duration = Duration::from_secs(600);
+
+async fn write(api: &Caller, numbers: Range<usize>, record: impl Fn(usize) -> Value) {
+    for chunk in Vec::from_iter(numbers).chunks(2_000) {
+        let records = chunk.iter().copied().map(&record).collect();
+        api.post(RECORDS, records).await.success();
+    }
+}
+
+/// Due in one to five days, in no order.
+fn reminder(n: usize) -> Value {
+    let delay = format!("{}s", 86_400 + n * 7_919 % 345_600);
+    json!({"key": format!("customer-{n}"), "value": "later", "headers": {"deliver-after": delay}})
+}
+
+/// Waits for a message, accepts it and returns its value.
+async fn next(api: &Caller) -> String {
+    wait_for_within(PATIENCE, "a message", || async {
+        let request = json!({"wait": "1s", "lock": "1h"});
+        let taken = api.post("/v1/queues/t/acquire", request).await.json();
+        let message = &taken["messages"][0];
+        let value = message["value"].as_str()?.to_owned();
+        let accept = json!({"accept": [message["token"]]});
+        api.post("/v1/queues/t/acknowledge", accept).await.success();
+        Some(value)
+    })
+    .await
+}
+
+async fn counted(api: &Caller, ready: usize, delayed: usize) {
+    wait_for_within(PATIENCE, "the counts", || async {
+        let counts = api.get(QUEUE).await.json()["counts"].take();
+        (counts["ready"] == ready && counts["delayed"] == delayed).then_some(())
+    })
+    .await;
+}
+
+/// Writes a new message and a reminder that is due soon, and receives both.
+async fn both_arrive(api: &Caller, round: &str) {
+    let records = json!([
+        {"key": "new", "value": "new"},
+        {"key": "soon", "value": "soon", "headers": {"deliver-after": "500ms"}},
+    ]);
+    wait_for_within(PATIENCE, "a write", || async {
+        let once = api.with_header("idempotency-key", round);
+        once.post(RECORDS, records.clone())
+            .await
+            .is_success()
+            .then_some(())
+    })
+    .await;
+    let mut values = [next(api).await, next(api).await];
+    values.sort();
+    assert_eq!(values, ["new", "soon"]);
+}
+
+async fn pending_messages_block_nothing(pending: usize) {
+    for setting in ["latest_per_key", "key_ordered", "keep_unfinished"] {
+        let (dir, flags) = (tempfile::tempdir().unwrap(), ["--memory-limit", "512MiB"]);
+        let mut node = Node::start_in(&dir.path().join("data"), &flags).await;
+        let api = Caller::anonymous(&node);
+        api.put(QUEUE, json!({setting: true})).await.success();
+        write(&api, 0..pending, reminder).await;
+        both_arrive(&api, "before").await;
+        counted(&api, 0, pending).await;
+        assert!(node.memory("VmHWM:") - node.memory("RssFile:") < 512 << 20);
+
+        node.kill();
+        let node = Node::start_in(&dir.path().join("data"), &flags).await;
+        let api = api.at(&node);
+        both_arrive(&api, "after").await;
+        let last = format!("/v1/queues/t/messages/t/0/{}", pending - 1);
+        api.delete(&last).await.expect(204);
+        api.delete(&last).await.expect(404);
+        counted(&api, 0, pending - 1).await;
+        if setting == "latest_per_key" {
+            let tombstone = |n| json!({"key": format!("customer-{n}"), "value": null});
+            write(&api, 0..pending - 2, tombstone).await;
+            counted(&api, 0, 1).await;
+            let listed = api.get("/v1/queues/t/delayed").await.json();
+            let key = &listed["messages"][0]["record"]["key"];
+            assert_eq!(*key, format!("customer-{}", pending - 2));
+        }
+    }
+}
+
+#[tokio::test]
+async fn parked_messages_block_nothing_and_outlast_a_kill() {
+    pending_messages_block_nothing(SMALL).await;
+}
+
+#[tokio::test]
+#[ignore = "soak: writes three million messages, three times"]
+async fn three_million_messages_block_nothing_in_512_mib() {
+    pending_messages_block_nothing(3_000_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parked_reminders_are_replaced_and_delivered_whichever_node_fails() {
+    let mut cluster = Cluster::start().await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    api.put("/v1/topics/t", json!(replicated())).await.success();
+    api.put(QUEUE, json!({"latest_per_key": true}))
+        .await
+        .success();
+    fully_replicated(&cluster.nodes[0]).await;
+    write(&api, 0..SMALL, reminder).await;
+    counted(&api, 0, SMALL).await;
+    for (lost, name) in NAMES.into_iter().enumerate() {
+        let api = api.at(&cluster.nodes[(lost + 1) % 3]);
+        fully_replicated(&cluster.nodes[(lost + 1) % 3]).await;
+        cluster.nodes[lost].kill();
+        both_arrive(&api, name).await;
+        let key = format!("customer-{}", SMALL - 1 - lost);
+        write(&api, 0..1, |_| json!({"key": key, "value": name})).await;
+        assert_eq!(next(&api).await, name);
+        counted(&api, 0, SMALL - 1 - lost).await;
+        cluster.nodes[lost] = cluster.run(name).await;
+    }
+}
+
+async fn a_backlog_of_one_key_holds_up_no_other(backlog: usize) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Caller::anonymous(&node);
+    api.put(QUEUE, json!({"key_ordered": true})).await.success();
+    let hot = |n: usize| json!({"key": "hot", "value": n.to_string()});
+    write(&api, 0..backlog, hot).await;
+    let held = api
+        .post("/v1/queues/t/acquire", json!({"lock": "1h"}))
+        .await;
+    both_arrive(&api, "before").await;
+
+    node.kill();
+    let node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = api.at(&node);
+    counted(&api, backlog - 1, 0).await;
+    both_arrive(&api, "after").await;
+    // The trim takes the tracked messages, so that the next ones are parked.
+    let trim = "/v1/topics/t/partitions/0/records?before=12000";
+    api.delete(trim).await.success();
+    let accept = json!({"accept": held.each("messages", "token")});
+    api.post("/v1/queues/t/acknowledge", accept).await.success();
+    counted(&api, backlog - 12_000, 0).await;
+    for n in 12_000..12_040 {
+        assert_eq!(next(&api).await, n.to_string());
+    }
+}
+
+#[tokio::test]
+async fn the_parked_backlog_of_a_key_keeps_its_order_and_holds_up_no_other() {
+    a_backlog_of_one_key_holds_up_no_other(SMALL).await;
+}
+
+#[tokio::test]
+#[ignore = "soak: writes a million messages"]
+async fn a_million_messages_of_one_key_hold_up_no_other() {
+    a_backlog_of_one_key_holds_up_no_other(1_000_000).await;
+}
+
+#[tokio::test]
+async fn delayed_messages_far_into_a_backlog_are_not_ready_although_there_is_no_consumer() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    api.put(QUEUE, json!({})).await.success();
+    let value = "x".repeat(20_000);
+    for _ in 0..24 {
+        let delays = ["0s", "1s", "1d"].repeat(10).into_iter();
+        let records = delays.map(|it| json!({"value": value, "headers": {"deliver-after": it}}));
+        api.post(RECORDS, records.collect()).await.success();
+    }
+    counted(&api, 480, 240).await;
+}
