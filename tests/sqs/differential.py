@@ -30,7 +30,6 @@ DIFFERENCES = {
     "AWS documents that `shop.*` selects attributes by prefix": ["*/second/MessageAttributes/shop.*", "*/second/MD5OfMessageAttributes"],
     "AWS documents that a delete with an old handle succeeds": ["*/delete again"],
     "AWS documents that an empty receive has no list": ["*/empty/Messages"],
-    "We return one message of each group, as the manual says": ["fifo/receive several/1"],
 }
 
 # Values that each server chooses. They are numbered as they appear, which still shows whether they are stable.

@@ -7,4 +7,5 @@ pub mod faults;
 mod messages;
 mod parked;
 mod redrive;
+mod runs;
 pub mod timers;

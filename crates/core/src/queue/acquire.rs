@@ -150,7 +150,6 @@ impl Queue {
         let (mut found, mut retained_from) = (found.iter(), retained_from.iter());
         let pieces = self.per_partition(limits::QUEUE_ENDS);
         // Where a scan has not reached the end of the log, a newer record may have replaced any message.
-        let mut unscanned = BTreeSet::new();
         let mut scanned_to = BTreeMap::new();
         for mut look in reserved.looks {
             let is_scan = self.latest_per_key && !look.known && !look.is_for_index();
@@ -159,9 +158,6 @@ impl Queue {
                 true => Parker::default(),
                 false => self.parker(look.slot),
             };
-            if is_scan {
-                unscanned.insert(look.slot);
-            }
             let Some(mut bench) = self.bench(look.slot) else {
                 continue;
             };
@@ -185,17 +181,28 @@ impl Queue {
             } else if is_scan {
                 let steps = bench.scan(look.offsets.start, found, has_room, &mut parker);
                 if !bench.share.live.is_scanning {
-                    unscanned.remove(&look.slot);
                     scanned_to.insert(look.slot, found.to.0);
                 }
                 (Vec::new(), steps)
-            } else if unscanned.contains(&look.slot) {
+            } else if bench.latest_per_key && !scanned_to.contains_key(&look.slot) {
                 Chosen::default()
             } else if look.known {
                 let scanned_to = scanned_to.get(&look.slot).copied();
-                bench.choose_known(&look, found, scanned_to, room, now, wall)
+                let here = leases
+                    .iter()
+                    .take_while(|_| reserved.has_runs)
+                    .filter(|it: &&Lease| it.token.slot == look.slot);
+                let run = Vec::from_iter(here.map(|it| it.offset.0));
+                bench.choose_known(&look, found, (scanned_to, &run), room, now, wall)
             } else {
-                bench.choose_new(&mut look, found, room, pieces, &mut parker, wall)
+                bench.choose_new(
+                    &mut look,
+                    found,
+                    (room, reserved.has_runs),
+                    pieces,
+                    &mut parker,
+                    wall,
+                )
             };
             if let Some(finished) = steps.get(&Step::Accepted) {
                 // A tombstone is finished too, but was never a message.
@@ -279,11 +286,12 @@ type Chosen = (Vec<u64>, BTreeMap<Step, Ranges>);
 
 impl Bench<'_> {
     /// Chooses among messages that may be delivered again. The reservation's scan, if any, ended at `scanned_to`.
+    /// The messages in `run` were just leased, and the next of their keys may follow them.
     fn choose_known(
         &mut self,
         look: &Look,
         found: &Found,
-        scanned_to: Option<u64>,
+        (scanned_to, run): (Option<u64>, &[u64]),
         room: usize,
         now: u64,
         wall: Timestamp,
@@ -303,7 +311,8 @@ impl Bench<'_> {
             if !self.is_due(entry, now, wall) || self.agenda.holds_back(self.slot, entry) {
                 continue;
             }
-            if self.share.replaced.contains(offset) {
+            let before = self.share.predecessor(entry.key, *offset);
+            if self.share.replaced.contains(offset) || before.is_some_and(|it| !run.contains(&it)) {
                 continue;
             }
             if self.share.live.replaced_ahead.contains(offset) {
@@ -333,7 +342,7 @@ impl Bench<'_> {
         &mut self,
         look: &mut Look,
         found: &Found,
-        room: usize,
+        (room, has_runs): (usize, bool),
         pieces: usize,
         parker: &mut Parker,
         wall: Timestamp,
@@ -423,7 +432,7 @@ impl Bench<'_> {
                 // Also one that is due by now: a clock that is ahead may be set right before its turn comes.
                 step(Step::Kept(due, key), offset..offset + 1);
             }
-            if key != 0 {
+            if key != 0 && (waits || !has_runs) {
                 keys.insert(key);
             }
             if waits {

@@ -79,6 +79,8 @@ pub(super) struct Reserved {
     pub(super) until: u64,
     /// For each read of the reservation.
     pub(super) looks: Vec<Look>,
+    /// Whether the consumer takes several messages of one key.
+    pub(super) has_runs: bool,
 }
 
 /// A stretch of a partition that a consumer is about to get.
@@ -400,7 +402,11 @@ impl Bench<'_> {
         {
             let place = (entry.key, self.slot);
             self.agenda.behind.insert(place, (at, offset));
-        } else if self.share.is_first_of_key(offset, entry.key) {
+        } else if !self.share.is_first_of_key(offset, entry.key) {
+            if 0 < entry.attempt {
+                self.reconsider_run(entry.key);
+            }
+        } else if !self.is_run_busy(entry.key, offset) {
             self.share.live.ready.insert(offset);
             if matches!(entry.stage, Stage::Kept { at } if at.0 <= 0) {
                 self.share.live.undelayed.insert(offset);

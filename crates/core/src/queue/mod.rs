@@ -27,6 +27,7 @@ mod obstacles;
 mod parked;
 mod prepared;
 mod reserve;
+mod runs;
 mod salt;
 mod settings;
 mod share;

@@ -20,12 +20,17 @@ impl Queue {
     /// while the due ones are many.
     /// None if there is nothing to look at.
     pub fn reserve(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
+        let max = max.min(limits::QUEUE_ACQUIRE_MAX);
+        let looks = self.choose_looks(max, now, wall);
+        self.reservation(looks, max, now)
+    }
+
+    pub(super) fn choose_looks(&mut self, max: usize, now: u64, wall: Timestamp) -> Vec<Look> {
         self.pass(now, wall);
         self.agenda.wanted = now;
         if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
-            return None;
+            return Vec::new();
         }
-        let max = max.min(limits::QUEUE_ACQUIRE_MAX);
         let mut looks = Vec::new();
         let mut left = max;
         let streak = self.agenda.due_streak;
@@ -45,7 +50,7 @@ impl Queue {
             !self.agenda.ready.is_empty() || (left == 0 && looks.iter().all(|look| look.known));
         self.agenda.due_streak = if is_crowded { streak + 1 } else { 0 };
         looks.splice(..0, self.index_looks(false));
-        self.reservation(looks, max, now)
+        looks
     }
 
     pub(super) fn reservation(
@@ -75,6 +80,7 @@ impl Queue {
             max,
             until: now.saturating_add(RESERVED_MS),
             looks,
+            has_runs: false,
         };
         self.agenda.reservations.insert(id, reserved);
         Some(reservation)

@@ -46,6 +46,7 @@ capabilities! {
     5 KafkaTools        "ACLs for single Kafka calls, the byte rates of Kafka's quotas, and the `range` assignor."
     5 KeptOriginals     "Compaction keeps an original beside its redriven copy, and queues ask if a copy is redundant."
     5 KeyConditions     "`AppendIfUnchanged`. Without it, a write of any key fails the condition."
+    5 MessageRuns       "Several messages of one key are in flight together, for the FIFO queues of SQS."
     5 ParkedMessages    "Queues store only the offsets of many waiting messages, and read their index from the log."
     5 QueueExits        "Stored counts of exits, and the requests that report and guard them."
     5 QueueRetention    "The request for how much longer retention spares a queue's unfinished messages."

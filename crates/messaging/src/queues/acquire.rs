@@ -67,6 +67,17 @@ impl Queues {
         queue: &GroupName,
         acquire: &Acquire,
     ) -> Result<(Vec<Message>, Share), GroupError> {
+        self.acquire_with(queue, acquire, false).await
+    }
+
+    /// As [`acquire`](Self::acquire). With `runs`, a message of a queue with `key_ordered` comes with the next ones of
+    /// its key, as in SQS.
+    pub async fn acquire_with(
+        &self,
+        queue: &GroupName,
+        acquire: &Acquire,
+        runs: bool,
+    ) -> Result<(Vec<Message>, Share), GroupError> {
         let until = Instant::now() + acquire.wait;
         let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
         let (mut ends, mut progress) = (Vec::new(), Vec::new());
@@ -77,6 +88,7 @@ impl Queues {
                 queue: queue.clone(),
                 max: acquire.max,
                 ends: std::mem::take(&mut ends),
+                runs,
             };
             let stirred = self.coordinators.stirred(queue);
             // A reservation is not stored, so it need not wait for the flush of other requests' changes.

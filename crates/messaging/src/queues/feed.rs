@@ -82,6 +82,7 @@ impl Feed {
                 queue: self.queue.clone(),
                 max: max.min(self.window),
                 ends: std::mem::take(&mut ends),
+                runs: false,
             };
             // A reservation is not stored, so there is no commit to wait for.
             let reserved = self

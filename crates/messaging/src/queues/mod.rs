@@ -147,6 +147,9 @@ pub(super) struct Reserve {
     pub(super) max: usize,
     /// How far partitions can be read, as far as the asker has looked.
     pub(super) ends: Vec<(TopicId, Partition, Offset)>,
+    /// Whether the consumer takes several messages of one key. Older versions ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) runs: bool,
 }
 
 /// There is nothing to look at.
@@ -170,12 +173,17 @@ question!(
     Result<Reservation, Nothing>,
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
+        let has_runs = asked.runs && Capability::MessageRuns.level() <= desk.level;
         let queue = find(desk, &asked.queue)?;
         for (topic, partition, end) in asked.ends {
             queue.grown(topic, partition, end);
         }
         let unparked = queue.unpark(now, wall);
-        let reserved = queue.reserve(asked.max, now, wall).ok_or_else(|| Nothing {
+        let reserved = match has_runs {
+            true => queue.reserve_runs(asked.max, now, wall),
+            false => queue.reserve(asked.max, now, wall),
+        };
+        let reserved = reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(), is_full: queue.is_full(),
             due_in_ms: queue.due_in(now, wall),

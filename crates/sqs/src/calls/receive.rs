@@ -132,7 +132,9 @@ impl Call<'_> {
             .retention_ms
             .filter(|_| queue.profile.owns_topic && queue.has_append_times);
         loop {
-            let (mut messages, memory) = queues.acquire(&queue.name.queue, &acquire).await?;
+            let (mut messages, memory) = queues
+                .acquire_with(&queue.name.queue, &acquire, queue.profile.is_fifo)
+                .await?;
             let oldest = retention.and_then(|ms| self.features.topics.sqs().expired_before(ms));
             let expired = messages.extract_if(.., |it| {
                 it.topic == queue.name.topic && Some(it.record.timestamp) < oldest

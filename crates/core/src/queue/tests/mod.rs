@@ -11,6 +11,7 @@ mod keeping;
 mod latest;
 mod parking;
 mod preparing;
+mod runs;
 mod sim;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,48 @@
+//! Several messages of one key for one consumer.
+
+use super::*;
+
+fn take_runs(bed: &mut Bed, max: usize) -> Vec<Lease> {
+    while let Some(reservation) = bed.queue.reserve_runs(max, bed.now, bed.wall) {
+        let found = Vec::from_iter(
+            reservation
+                .reads
+                .iter()
+                .map(|it| Some(bed.logs[0].read(it))),
+        );
+        let leases = bed.acquire(&(reservation, found));
+        if !leases.is_empty() {
+            return leases;
+        }
+    }
+    Vec::new()
+}
+
+fn offsets(leases: &[Lease]) -> Vec<u64> {
+    leases.iter().map(|it| it.offset.0).collect()
+}
+
+#[test]
+fn a_key_waits_until_its_whole_run_is_back_and_then_starts_over_in_order() {
+    let settings = Settings {
+        key_ordered: true,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 1);
+    for _ in 0..5 {
+        bed.logs[0].append(Some(1), None);
+    }
+    bed.logs[0].append(Some(1), Some(Timestamp(NOON.0 + 1)));
+    bed.logs[0].append(Some(1), None);
+    let run = take_runs(&mut bed, 3);
+    assert_eq!(offsets(&run), [0, 1, 2]);
+    bed.say(run[0].token, release(Some(0))).unwrap();
+    bed.say(run[1].token, Action::Accept).unwrap();
+    assert_eq!(take_runs(&mut bed, 10), []);
+    bed.say(run[2].token, release(Some(0))).unwrap();
+    assert_eq!(offsets(&take_runs(&mut bed, 10)), [0, 2, 3, 4]);
+
+    // A consumer that asks for no runs gets one message.
+    bed.pass(60_000);
+    assert_eq!(bed.taken(10), [(0, 3)]);
+}
