@@ -10,6 +10,13 @@ metadata:
   annotations:
     # The volumes outlive `helm uninstall`, so their keys must too.
     helm.sh/resource-policy: keep
+{{- /* A list is never empty, unless the chart is only rendered. Then each rendering has other keys. */}}
+{{- if not (or $live (lookup "v1" "Secret" $root.Release.Namespace "")) }}
+    pilgrimage/warning: >-
+      This chart was rendered without access to the cluster, so it cannot keep its keys. The Secret is immutable,
+      so that the next rendering does not replace them. Name a Secret of your own with existingSecret.
+immutable: true
+{{- end }}
 type: {{ index . 2 }}
 data:
   {{- $live.data | default (index . 3) | toYaml | nindent 2 }}

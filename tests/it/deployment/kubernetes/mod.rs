@@ -96,6 +96,31 @@ async fn the_chart_passes_a_server_side_dry_run_and_its_role_allows_only_its_own
     assert_eq!(secret(&plane, "eu-pilgrimage-cluster").await, key);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs Kubernetes from conda-forge"]
+async fn a_chart_that_is_only_rendered_cannot_replace_its_keys() {
+    let plane = ControlPlane::start().await;
+    let sync = || {
+        let only_secrets = "--show-only templates/secrets.yaml";
+        let rendered = plane.run(&format!(
+            "helm template us CHART --set image=i {only_secrets}"
+        ));
+        fs::write(plane.dir.path().join("chart.yaml"), rendered.ok()).unwrap();
+        plane.run("kubectl apply -f chart.yaml")
+    };
+    sync().ok();
+    let key = secret(&plane, "us-pilgrimage-cluster").await;
+    let refused = sync();
+    assert!(refused.err.contains("immutable"), "{}", refused.err);
+    assert_eq!(secret(&plane, "us-pilgrimage-cluster").await, key);
+
+    // Helm can keep the keys, so they stay editable, also in a namespace that does not exist yet.
+    let install = "helm install eu CHART --set image=i --namespace new --create-namespace";
+    plane.run(install).ok();
+    let get = "kubectl get secret eu-pilgrimage-cluster --namespace new -o json";
+    assert_eq!(plane.run(get).json().get("immutable"), None);
+}
+
 /// Appends the numbers from 0 on until `is_done`, and returns how many. Retries are idempotent.
 async fn produce(release: &Release, is_done: &Cell<bool>) -> u64 {
     let mut count = 0;
