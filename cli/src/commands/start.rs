@@ -453,6 +453,14 @@ pub(crate) fn warn_of_setup(config: &NodeConfig) {
         tracing::warn!("{notice}");
     }
     host::warn_if_unreachable(config);
+    if let Some(auth) = &config.auth
+        && auth.oidc.as_ref().is_some_and(|it| it.client_id.is_some())
+        && auth.session_ttl.is_none()
+    {
+        tracing::warn!(
+            "a single sign-on session lasts 12 hours, even if the provider disables its user: choose a --session-ttl"
+        );
+    }
 }
 
 fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
@@ -474,6 +482,8 @@ fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
+    let incomplete = running.broker().object_storage().restore_warning();
+    fields.extend(incomplete.map(|text| ("  Warning", text)));
     let catching_up = running.broker().is_refilling();
     format!(
         "{}\n{}",

@@ -391,6 +391,7 @@ impl Admin {
         status
             .findings
             .extend(KafkaBrokers::of(self).findings(&status.nodes));
+        status.findings.extend(storage.restore_finding());
         if let Some(store) = store {
             let found = health::object_store::findings(&store, storage.restore_point_age());
             status.findings.extend(found);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::health::{Finding, incomplete_restore};
 use pilgrimage_core::types::{Code, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_messaging::schemas;
 use pilgrimage_metadata::MasterKeys;
@@ -11,7 +12,9 @@ use pilgrimage_metadata::tier::STATUS;
 use pilgrimage_node::node::Node;
 use pilgrimage_node::shutdown::Step;
 use pilgrimage_node::shutdown::{KeepOpen, Shutdown};
-use pilgrimage_node::tier::{self, Backup, RestoredBackup, RoundStatus, Scope, Tiering};
+use pilgrimage_node::tier::{
+    self, Backup, IncompleteRestore, RestoredBackup, RoundStatus, Scope, Tiering,
+};
 use pilgrimage_tier::{ObjectStoreError, StoreError};
 
 /// A broker's object store, and its backups. Made by `Broker::object_storage`.
@@ -91,6 +94,16 @@ impl ObjectStorage {
             shutdown: shutdown.clone(),
             _open: None,
         }
+    }
+
+    /// Says which topics lack records, if the cluster was restored from corrupt or missing objects within the last week.
+    pub fn restore_warning(&self) -> Option<String> {
+        Some(self.restore_finding()?.text)
+    }
+
+    pub(crate) fn restore_finding(&self) -> Option<Finding> {
+        let restore = IncompleteRestore::stored(&self.node.store().catalog())?;
+        incomplete_restore::finding_of(&restore, self.node.now())
     }
 
     fn round_status(&self) -> RoundStatus {

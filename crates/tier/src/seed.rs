@@ -37,6 +37,7 @@ pub struct Seeding<'a> {
     at: Option<Offset>,
     is_finished: bool,
     filler: Option<Record>,
+    has_skipped: bool,
 }
 
 impl<'a> Seeding<'a> {
@@ -49,12 +50,18 @@ impl<'a> Seeding<'a> {
             at: None,
             is_finished: false,
             filler: None,
+            has_skipped: false,
         }
     }
 
     /// Puts `filler` in place of each lost record, for a log whose reader cannot pass a gap.
     pub fn filling_with(self, filler: Option<Record>) -> Self {
         Self { filler, ..self }
+    }
+
+    /// Whether [`next_or_skip`](Self::next_or_skip) has met a corrupt or missing object.
+    pub fn has_skipped(&self) -> bool {
+        self.has_skipped
     }
 
     pub async fn next(&mut self) -> Result<Option<Step>, StoreError> {
@@ -89,6 +96,7 @@ impl<'a> Seeding<'a> {
     pub async fn next_or_skip(&mut self) -> Result<Option<Step>, StoreError> {
         match self.next().await {
             Err(error) if error.bad_object().is_some() => {
+                self.has_skipped = true;
                 metrics::counter!(OBJECT_STORE_CORRUPT).increment(1);
                 tracing::error!(%error, "a replica is restored without this object's records");
             }

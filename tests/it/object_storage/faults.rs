@@ -226,6 +226,14 @@ async fn a_corrupt_object_fails_the_restore_of_a_backup_cleanly_but_not_that_of_
     corrupt(&site.bucket(), &bad);
     corrupt(&site.bucket(), &state);
     let node = site.start("new", "--restore").await;
+    let lacking = "is incomplete: 2 partitions of topics bad and state lack the records";
+    let findings = node.get("/v1/cluster").await["findings"].to_string();
+    assert!(findings.contains(lacking), "{findings}");
+    let log = site.log("new");
+    assert!(
+        log.contains("the restore is incomplete") && log.contains("taken the bucket over"),
+        "{log}"
+    );
     assert_records("good", &node.read("good").await, 0..OBJECT);
     node.append("bad", 10..11).await;
     let appended = node.post("/v1/topics/state/records", keyed).await;

@@ -2,6 +2,7 @@
 
 pub(super) mod consumers;
 mod damage;
+pub(super) mod incomplete_restore;
 pub(super) mod misplaced_keys;
 pub(super) mod object_store;
 mod replicas;

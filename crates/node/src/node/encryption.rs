@@ -138,6 +138,11 @@ impl Node {
         let edited = self.edit_catalog(STATE, |catalog| ready(decide(&catalog)));
         edited.await.map_err(NotEnabled::Failed)?;
         tracing::info!(master_key = state.master, "encryption at rest is on");
+        if self.view().topics().any(|topic| !topic.name.is_internal()) {
+            tracing::warn!(
+                "existing records stay in plaintext until they are deleted: `pilgrimage keys status` names their topics"
+            );
+        }
         Ok(())
     }
 

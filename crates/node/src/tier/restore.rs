@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::claim::{IS_USED, unusable};
 use super::restore_point::{RestorePoint, off_thread};
-use super::{RoundStatus, Tiering, is_groups};
+use super::{IncompleteRestore, RoundStatus, Tiering, is_groups};
 use crate::coordinator;
 use crate::node::{
     Hold, Keyring, OpenError, lock_directory, mark_restored, topics_dir, wall_clock,
@@ -114,9 +114,10 @@ struct Logs<'a> {
 }
 
 impl Logs<'_> {
-    /// Writes all logs, and updates their pointers in `metadata`. Returns their bytes.
+    /// Writes all logs, and updates their pointers in `metadata`. Returns their bytes, and the topic of each log that
+    /// lacks the records of a corrupt or missing object.
     #[boxed]
-    async fn write(&self, metadata: &mut Export) -> Result<u64, StoreError> {
+    async fn write(&self, metadata: &mut Export) -> Result<(u64, Vec<TopicName>), StoreError> {
         let view = Arc::new(metadata.view().clone());
         let keys = Keyring::new(
             self.masters.as_deref().cloned(),
@@ -149,7 +150,7 @@ impl Logs<'_> {
                 let (reader, keys, done) = (&reader, Some(&keys as &dyn KeySource), &done);
                 all.push(async move {
                     if pointer.end().0 == 0 || failure.get().is_some() {
-                        return Ok(None);
+                        return Ok((None, None));
                     }
                     let log = RemoteLog {
                         reader,
@@ -157,32 +158,41 @@ impl Logs<'_> {
                         upload: &pointer.upload,
                         keys,
                     };
-                    let seeding = Seeding::new(log, pointer.start, is_whole)
+                    let mut seeding = Seeding::new(log, pointer.start, is_whole)
                         .filling_with(coordinator::filler().filter(|_| is_groups(&topic.name)));
-                    let log_start = self.write_log(dir, options, seeding, done).await?;
+                    let log_start = self.write_log(dir, options, &mut seeding, done).await?;
+                    let incomplete = seeding.has_skipped().then(|| topic.name.clone());
                     // O3: from the first request on, settings must respect the records that stay in the store.
                     let restored = Pointer {
                         local_start: pointer.local_start.max(log_start),
                         ..pointer
                     };
                     let is_partial = !is_whole && restored.start < log_start;
-                    Ok(is_partial.then(|| pointer_entry(topic.id, partition, &restored)))
+                    Ok((
+                        is_partial.then(|| pointer_entry(topic.id, partition, &restored)),
+                        incomplete,
+                    ))
                 });
             }
         }
         // After a failure no further log begins, but those that have begun end before anybody cleans up.
         let mut results = stream::iter(all).buffer_unordered(CONCURRENT_LOGS);
+        let mut incomplete = Vec::new();
         while let Some(result) = results.next().await {
             match result {
-                Ok(Some(pointer)) => metadata.put(pointer),
-                Ok(None) => {}
+                Ok((pointer, topic)) => {
+                    incomplete.extend(topic);
+                    if let Some(pointer) = pointer {
+                        metadata.put(pointer);
+                    }
+                }
                 Err(error) => _ = failure.set(error),
             }
         }
         if let Some(error) = failure.get() {
             return Err(error.clone());
         }
-        Ok(done.load(Ordering::Relaxed))
+        Ok((done.load(Ordering::Relaxed), incomplete))
     }
 
     async fn next_step(&self, seeding: &mut Seeding<'_>) -> Result<Option<Step>, StoreError> {
@@ -204,7 +214,7 @@ impl Logs<'_> {
         &self,
         dir: Dir,
         options: LogOptions,
-        mut seeding: Seeding<'_>,
+        seeding: &mut Seeding<'_>,
         done: &AtomicU64,
     ) -> Result<Offset, StoreError> {
         let failed = |error: &dyn std::error::Error| StoreError::Interrupted(chain(error));
@@ -217,7 +227,7 @@ impl Logs<'_> {
                 .map_err(|error| failed(&error))
         })
         .await?;
-        while let Some(step) = self.next_step(&mut seeding).await? {
+        while let Some(step) = self.next_step(seeding).await? {
             let bytes = step.bytes();
             log = off_thread(move || {
                 step.apply(&mut log, restore_time())
@@ -353,13 +363,15 @@ impl Tiering {
             keeps_store: true,
             progress: &drop,
         };
-        logs.write(&mut point.metadata).await?;
+        let (_, incomplete) = logs.write(&mut point.metadata).await?;
+        let incomplete = IncompleteRestore::new(self.node.now(), incomplete);
         hold_retention(&options.storage, point.taken_at, point.hold).await?;
         let status = RoundStatus {
             restorable_at: Some(self.node.now()),
             ..RoundStatus::default()
         };
-        let entries = vec![entry(CLAIM, &claim), entry(STATUS, &status)];
+        let mut entries = vec![entry(CLAIM, &claim), entry(STATUS, &status)];
+        entries.extend(incomplete.as_ref().map(IncompleteRestore::entry));
         install(self.node.store(), point.metadata, entries, self.skip_ids).await?;
         options.waits.send_replace(String::new());
         let age_s = (self.node.now().0 - point.taken_at.0) / 1000;
@@ -367,6 +379,16 @@ impl Tiering {
             age_s,
             "restored the cluster from the object store: whatever was not uploaded is lost"
         );
+        tracing::warn!(
+            "this cluster has taken the bucket over: if the original still runs, it uploads nothing until it takes \
+             the bucket back with --reclaim-generation"
+        );
+        if let Some(IncompleteRestore { partitions, .. }) = incomplete {
+            tracing::error!(
+                partitions,
+                "the restore is incomplete: `pilgrimage cluster status` names the topics that lack records"
+            );
+        }
         Ok(())
     }
 }
@@ -428,7 +450,7 @@ pub async fn restore_backup(
     };
     let restored = async {
         // The metadata comes last: a node does not start on logs without it.
-        let bytes = logs.write(&mut metadata).await?;
+        let (bytes, _) = logs.write(&mut metadata).await?;
         hold_retention(storage, taken_at, hold).await?;
         let store = Store::open(&storage.join("metadata.db")).await;
         let store = store.map_err(|error| StoreError::Interrupted(chain(&error)))?;

@@ -222,6 +222,13 @@ impl ClusterClock {
             ),
             None => tracing::info!("deletion by age is no longer held"),
         }
+        let is_late_start = |hold: Hold| matches!(hold.cause, HoldCause::Start) && 0 < hold.lag_ms;
+        if old.hold_lag_ms != new.hold_lag_ms && time.hold.is_some_and(is_late_start) {
+            tracing::warn!(
+                "if this storage is a volume snapshot, stop the nodes before clients connect, and create an empty file \
+                 `restored` in each: otherwise ids are issued twice"
+            );
+        }
     }
 
     /// Saves the time every minute, when the hold changes, and a last time at `stop`.
