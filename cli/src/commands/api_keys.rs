@@ -94,7 +94,8 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
             // A failure to list must not prevent the revocation.
             let keys = client.api_keys().await.into_iter();
             let key = keys.flat_map(|list| list.api_keys).find(|key| key.id == id);
-            let deleted = client.delete_api_key(&id).await;
+            // The node's warning names only the first few of what stops.
+            let deleted = client.with_warnings(|_| {}).delete_api_key(&id).await;
             deleted.map_err(|error| Failure::listed_by(error, "api-key"))?;
             if let Some(warning) = key.and_then(|key| key.deletion_warning(usize::MAX)) {
                 output::remark(&warning);

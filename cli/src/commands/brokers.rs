@@ -1,5 +1,6 @@
 //! Brokers by id: `stop`, `send`, `status`, and the plain form of `consume`.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -246,6 +247,12 @@ pub(crate) async fn consume(
     let message = found.client.consume_message(&from).await?;
     if message == NO_MESSAGES && output == Output::Table {
         return output::line(NO_MESSAGES);
+    }
+    // Scripts call this form once for each message.
+    if message != NO_MESSAGES && std::io::stderr().is_terminal() {
+        output::warn(
+            "this form delivers at most once; for at least once, use `pilgrimage consume --topic TOPIC --group GROUP`",
+        );
     }
     output.one(&message, || {
         crate::output::printer::shown(message.as_bytes()).into_owned()

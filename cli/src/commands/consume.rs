@@ -21,13 +21,14 @@ const AFTER_HELP: &str = "\
 Three forms:
   pilgrimage consume BROKER_ID      the next message, from a position that the broker stores: each
                                     call advances it. --topic and --group select the position, and
-                                    --wait sets how long to wait.
+                                    --wait sets how long to wait. At most once: a message is lost
+                                    if the command fails after the broker has sent it.
   pilgrimage consume --topic TOPIC  the topic's records, starting at --from. Stores no position: the
                                     same command returns the same records again.
   pilgrimage consume --group GROUP --topic TOPIC
                                     as a member of a consumer group, which shares the topic's
                                     partitions; printed records are committed. With --queue, message
-                                    by message from the queue of that name.
+                                    by message from the queue of that name. Both are at least once.
 
 `--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given.
 `--format text` escapes control characters on a terminal, and shows a tombstone as (tombstone).

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use futures_util::{StreamExt, stream};
 use pilgrimage::api::v1::{Encryption, TopicEncryption};
 use pilgrimage::broker::{EncryptionError, MasterKeys};
 use pilgrimage::client::Client;
@@ -56,7 +57,11 @@ pub(crate) async fn run(args: KeysArgs, target: &Target, output: Output) -> Resu
     match args.action {
         Action::Generate { file, append } => generate(&file, append, output),
         Action::Status => {
-            let encryption = target.client()?.encryption().await?;
+            let client = target.client()?;
+            let encryption = client.encryption().await?;
+            if encryption.enabled {
+                warn_of_plaintext(&client).await;
+            }
             output.one(&encryption, || status(&encryption))
         }
         Action::Rotate { topic } => {
@@ -79,6 +84,34 @@ pub(crate) async fn run(args: KeysArgs, target: &Target, output: Output) -> Resu
             })
         }
     }
+}
+
+/// Names the topics that still hold records from before encryption was switched on, as far as the user may see them.
+async fn warn_of_plaintext(client: &Client) {
+    const NAMED: usize = 10;
+    const CONCURRENT_REQUESTS: usize = 16;
+    let listed = client.all_topics(None).await.unwrap_or_default();
+    let names: Vec<TopicName> = listed.into_iter().map(|it| it.topic.name).collect();
+    let with_plaintext = |topic: TopicName| async move {
+        let found = client.topic_encryption(&topic).await.ok()?;
+        let mut partitions = found.partitions.iter();
+        partitions
+            .any(|it| it.has_plaintext)
+            .then(|| topic.to_string())
+    };
+    let each = stream::iter(names).map(with_plaintext);
+    let found: Vec<_> = each.buffered(CONCURRENT_REQUESTS).collect().await;
+    let mut topics: Vec<String> = found.into_iter().flatten().collect();
+    if topics.is_empty() {
+        return;
+    }
+    let others = topics.len().saturating_sub(NAMED);
+    topics.truncate(NAMED);
+    topics.extend((others != 0).then(|| format!("and {others} more")));
+    output::warn(&format!(
+        "older records stay in plaintext until they are deleted, in these topics: {}",
+        topics.join(", ")
+    ));
 }
 
 fn generate(file: &Path, append: bool, output: Output) -> Result<(), Failure> {

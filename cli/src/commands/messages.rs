@@ -1,8 +1,8 @@
 //! The actions on single messages and dead letters that `queue` and `subscription` share.
 
 use clap::Subcommand;
-use pilgrimage::api::v1::{DeadLetterId, DelayedMessage};
-use pilgrimage::client::Messages;
+use pilgrimage::api::v1::{DeadLetterId, DelayedMessage, RedriveRequest};
+use pilgrimage::client::{ClientError, Messages};
 use pilgrimage::types::{GroupName, Offset, Partition, TopicName};
 use serde_json::json;
 
@@ -18,6 +18,9 @@ pub(crate) enum MessageAction {
         /// Maximum number of messages.
         #[arg(long, short = 'n', default_value_t = 100)]
         limit: usize,
+        /// Only the messages with this key.
+        #[arg(long)]
+        key: Option<String>,
     },
     /// Cancel a waiting or delayed message. Its record stays in the topic.
     Cancel {
@@ -66,8 +69,11 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     match action {
-        MessageAction::Delayed { name, limit } => {
-            let found = open(&name).delayed(limit).await?;
+        MessageAction::Delayed { name, limit, key } => {
+            let found = match key {
+                Some(key) => open(&name).delayed_with_key(&key, limit).await?,
+                None => open(&name).delayed(limit).await?,
+            };
             if found.next_page_token.is_some() {
                 output::remark("there may be more: raise --limit to see them");
             }
@@ -88,6 +94,24 @@ pub(crate) async fn run(
             })
         }
     }
+}
+
+/// Redrives the chosen letters, or else up to `limit` of all. The node warns if letters remain.
+pub(crate) async fn redrive(
+    messages: &Messages,
+    letters: &[DeadLetterId],
+    limit: Option<usize>,
+    failure: impl Fn(ClientError) -> Failure,
+    output: Output,
+) -> Result<(), Failure> {
+    let summary = |count: usize| format!("{count} dead letters redriven");
+    if letters.is_empty() {
+        let request = RedriveRequest { max: limit };
+        let done = messages.redrive_pending(&request).await.map_err(failure)?;
+        return output.one(&done, || summary(done.redriven));
+    }
+    let done = messages.redrive(letters).await.map_err(failure)?;
+    output.one(&done, || summary(done.redriven))
 }
 
 fn table(messages: &[DelayedMessage]) -> String {

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
     self, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueList, QueuePatch,
-    QueueSummary, RedriveRequest, ReleaseWithReason,
+    QueueSummary, ReleaseWithReason,
 };
 use pilgrimage::types::{GroupName, TopicName, limits};
 use serde::Serialize;
@@ -57,6 +57,9 @@ enum Action {
         /// Maximum number of dead letters.
         #[arg(long, short = 'n', default_value_t = 20)]
         limit: usize,
+        /// Only the letters with this key that are not redriven yet.
+        #[arg(long)]
+        key: Option<String>,
     },
     /// Send dead letters back to their source topics, for this queue only.
     Redrive {
@@ -187,8 +190,12 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             }
             output.one(&released, || "message released".to_owned())
         }
-        Action::DeadLetters { queue, limit } => {
-            let found = client.dead_letters(&queue, limit).await?;
+        Action::DeadLetters { queue, limit, key } => {
+            let messages = client.queue_messages(&queue);
+            let found = match key {
+                Some(key) => messages.dead_letters_with_key(&key, limit).await?,
+                None => client.dead_letters(&queue, limit).await?,
+            };
             let none = || Failure::failed(format!("queue {queue} has no dead-letter topic"));
             let (topic, letters) = (found.topic.ok_or_else(none)?, found.records);
             // How far redrive has come is kept as the offsets of this group.
@@ -209,17 +216,8 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             limit,
             letters,
         } => {
-            let redriven = match letters.is_empty() {
-                true => {
-                    client
-                        .redrive(&queue, &RedriveRequest { max: limit })
-                        .await?
-                }
-                false => client.queue_messages(&queue).redrive(&letters).await?,
-            };
-            output.one(&redriven, || {
-                format!("{} dead letters redriven", redriven.redriven)
-            })
+            let of_queue = client.queue_messages(&queue);
+            messages::redrive(&of_queue, &letters, limit, Failure::from, output).await
         }
         Action::Reset { queue, reset } => {
             let result = client.reset_queue(&queue, &reset.request()).await?;

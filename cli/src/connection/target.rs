@@ -31,6 +31,9 @@ pub(crate) struct Target {
     /// Context to use, as set with `pilgrimage context`. Overrides PILGRIMAGE_URL.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
+    /// Do not compress requests and responses. By default, large ones are compressed beyond loopback.
+    #[arg(long, global = true)]
+    pub(crate) no_compression: bool,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
 }
@@ -144,13 +147,22 @@ impl Target {
 
     /// A client of the node to speak to.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.endpoint()?.client(options())
+        let client = self.endpoint()?.client(options())?;
+        Ok(self.with_flags(client).with_warnings(say_warning))
+    }
+
+    fn with_flags(&self, client: Client) -> Client {
+        match self.no_compression {
+            true => client.with_compression(false),
+            false => client,
+        }
     }
 
     fn found_at(&self, address: &Address, process: Option<Entry>) -> Result<FoundBroker, Failure> {
         let client = self
             .endpoint_at(address)?
             .client(ClientOptions::default())?;
+        let client = self.with_flags(client);
         Ok(FoundBroker { client, process })
     }
 
@@ -263,6 +275,10 @@ pub(crate) fn options() -> ClientOptions {
         late: Some(say_late),
         ..ClientOptions::default()
     }
+}
+
+fn say_warning(text: &str) {
+    output::warn(&output::printer::shown(text.as_bytes()));
 }
 
 /// Says once that an answer is late: whoever waits is not to wonder.

@@ -159,6 +159,7 @@ pub struct Client {
     authorization: Option<HeaderValue>,
     exact_values: bool,
     compresses: bool,
+    warn: Option<fn(&str)>,
     coding: topic_schemas::Coding,
 }
 
@@ -251,6 +252,7 @@ impl Client {
             authorization: security.credentials.as_ref().map(security::authorization),
             exact_values: false,
             compresses: !is_local,
+            warn: None,
             coding: topic_schemas::Coding::default(),
         })
     }
@@ -262,6 +264,14 @@ impl Client {
             authorization: Some(security::authorization(&credentials)),
             ..self.clone()
         }
+    }
+
+    /// A client that calls `warn` with the warning of each successful response that has one. A node warns of
+    /// consequences that the caller may not expect, such as dead letters that remain after a redrive.
+    #[must_use]
+    pub fn with_warnings(mut self, warn: fn(&str)) -> Self {
+        self.warn = Some(warn);
+        self
     }
 
     /// Validates a list of URLs as [`new`](Self::new) does, and returns each as [`url`](Self::url) would.
@@ -509,6 +519,9 @@ async fn attempt(
         (error, None)
     })?;
     if response.status().is_success() {
+        if let Some((warn, value)) = client.warn.zip(response.headers().get(v1::HEADER_WARNING)) {
+            warn(&String::from_utf8_lossy(value.as_bytes()));
+        }
         return Ok(response);
     }
     let retry_after = response

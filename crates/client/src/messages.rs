@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    ChosenLetters, ChosenLettersFields, DeadLetterId, DelayedMessages, Discarded, HEADER_VALUES,
-    Redriven,
+    ChosenLetters, ChosenLettersFields, DeadLetterId, DeadLetters, DelayedMessages, Discarded,
+    HEADER_VALUES, RedriveOutcome, RedriveRequest, Redriven,
 };
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, limits};
 
@@ -58,11 +58,31 @@ impl Messages {
     /// # Errors
     /// `group_not_found`; any [`ClientError`].
     pub async fn delayed(&self, limit: usize) -> Result<DelayedMessages, ClientError> {
-        let mut all = self.delayed_page(limit, None).await?;
+        self.delayed_of(None, limit).await
+    }
+
+    /// As [`delayed`](Self::delayed), with only the messages that have this key.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn delayed_with_key(
+        &self,
+        key: &str,
+        limit: usize,
+    ) -> Result<DelayedMessages, ClientError> {
+        self.delayed_of(Some(key), limit).await
+    }
+
+    async fn delayed_of(
+        &self,
+        key: Option<&str>,
+        limit: usize,
+    ) -> Result<DelayedMessages, ClientError> {
+        let mut all = self.page_of(key, limit, None).await?;
         while all.messages.len() < limit
             && let Some(token) = all.next_page_token.take()
         {
-            let page = self.delayed_page(limit - all.messages.len(), Some(&token));
+            let page = self.page_of(key, limit - all.messages.len(), Some(&token));
             let page = page.await?;
             all.messages.extend(page.messages);
             all.next_page_token = page.next_page_token;
@@ -79,6 +99,15 @@ impl Messages {
         limit: usize,
         token: Option<&str>,
     ) -> Result<DelayedMessages, ClientError> {
+        self.page_of(None, limit, token).await
+    }
+
+    async fn page_of(
+        &self,
+        key: Option<&str>,
+        limit: usize,
+        token: Option<&str>,
+    ) -> Result<DelayedMessages, ClientError> {
         let (path, limit) = (
             format!("{}/delayed", self.path),
             limit.min(limits::PAGE_MAX),
@@ -88,9 +117,37 @@ impl Messages {
                 call = call.header(HEADER_VALUES, "exact");
             }
             call.query(&[("limit", limit)])
-                .query(&[("page_token", token)])
+                .query(&[("page_token", token), ("key", key)])
         });
         call.json().await
+    }
+
+    /// The newest `limit` dead letters with this key that are not redriven yet, oldest first.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn dead_letters_with_key(
+        &self,
+        key: &str,
+        limit: usize,
+    ) -> Result<DeadLetters, ClientError> {
+        let path = format!("{}/dead-letters", self.path);
+        let call = self.client.request(Method::GET, &path);
+        let call = call.with(|call| call.query(&[("key", key)]).query(&[("limit", limit)]));
+        call.json().await
+    }
+
+    /// Sends the oldest pending dead letters back to their topics, and says whether more remain.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`]. A retry is safe.
+    pub async fn redrive_pending(
+        &self,
+        request: &RedriveRequest,
+    ) -> Result<RedriveOutcome, ClientError> {
+        let path = format!("{}/redrive", self.path);
+        let call = self.client.request(Method::POST, &path);
+        call.with(|call| call.json(request)).json().await
     }
 
     /// Sends up to 1,000 chosen dead letters back to their topics, each once.

@@ -29,6 +29,7 @@ mod schemas;
 pub mod serve;
 mod sqs;
 mod subscriptions;
+mod warnings;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -128,14 +128,16 @@ impl ApiRouter {
     /// The same for a handler that answers with lists as JSON: they are compressed for those who
     /// ask for it. Streams and binary answers are not.
     pub(super) fn on_list(self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
-        let (schemas, paths, handler) = route;
+        let (schemas, mut paths, handler) = route;
+        document_compression(&mut paths);
         let compress = CompressionLayer::new().compress_when(IsLargeJson);
         self.on(access, (schemas, paths, handler.layer(compress)))
     }
 
     /// As [`on_list`](Self::on_list), for a handler that delivers records to consumers, who wait for each response.
     pub(super) fn on_delivery(self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
-        let (schemas, paths, handler) = route;
+        let (schemas, mut paths, handler) = route;
+        document_compression(&mut paths);
         // The fastest level of both gzip and zstd.
         let compress = CompressionLayer::new().quality(CompressionLevel::Precise(1));
         let layers = (
@@ -222,6 +224,17 @@ fn is_publish(request: &Request<Body>) -> bool {
     let rest = request.uri().path().strip_prefix("/v1/topics/");
     let rest = rest.and_then(|rest| rest.split_once('/'));
     request.method() == Method::POST && rest.is_some_and(|(_, route)| route == "publish")
+}
+
+/// States in the OpenAPI document that these operations compress their responses. It is no parameter, because HTTP
+/// libraries set the header themselves.
+fn document_compression(paths: &mut path::Paths) {
+    const TEXT: &str = "With `Accept-Encoding: gzip` or `zstd`, a JSON response of more than 1 KiB is compressed, \
+        and has `Content-Encoding`.";
+    for operation in paths.paths.values_mut().flat_map(operations) {
+        let own = operation.description.take().filter(|text| !text.is_empty());
+        operation.description = Some(own.map_or(TEXT.into(), |own| format!("{own}\n\n{TEXT}")));
+    }
 }
 
 /// Whether an answer is worth compressing.

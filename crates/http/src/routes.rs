@@ -31,7 +31,11 @@ use pilgrimage_core::auth::Operation;
         // Of the interface, as in its paths: releases of the program do not change the document.
         version = "1",
         description = "A partitioned, durable message log. Errors are problem documents (RFC 9457); \
-                       their codes are listed at /docs/problems.",
+                       their codes are listed at /docs/problems. A successful response can have the header \
+                       `Pilgrimage-Warning`, which names a consequence that the caller may not expect.\n\n\
+                       A request body may be compressed, with `Content-Encoding: gzip` or `zstd`; any other \
+                       encoding gets 415. Size limits apply after decompression. An operation that honours \
+                       `Accept-Encoding` says so.",
         license(name = "MIT", identifier = "MIT")
     ),
     // Only a query parameter refers to it, and those are not collected.

@@ -11,7 +11,7 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 use super::error::ProblemMembers;
 use pilgrimage_api::v1::{
     Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches,
-    QueueConfigPatch, QueueDetails, QueueExits, ReleaseWithReason, StreamAck,
+    QueueConfigPatch, QueueDetails, QueueExits, RedriveOutcome, ReleaseWithReason, StreamAck,
 };
 
 use pilgrimage_core::types::{
@@ -147,6 +147,7 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("Problem", ProblemMembers::schema()),
         ("Queue", QueueDetails::schema()),
         ("QueuePatch", QueueConfigPatch::schema()),
+        ("Redriven", RedriveOutcome::schema()),
         ("Release", ReleaseWithReason::schema()),
     ] {
         if let (Some(object), Some(more)) = (

@@ -2,32 +2,34 @@
 
 use std::fmt::Write;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::auth::caller::Caller;
+use super::codec::{query, settings};
 use super::conn::response_budget::Desk;
 use super::consume::groups::{PageParams, start};
-use super::consume::queues::{REDRIVEN, ROOM, counts_of};
+use super::consume::queues::{REDRIVEN, ROOM, RedriveResponse, counts_of, redrive_response};
 use super::error::ApiError;
-use super::extract::{Json, OptionalJson, Params, path_param, within};
+use super::extract::{OptionalJson, Params, json_body, path_param, within};
 use crate::AdmittedApp;
 use crate::schemas::ValuesHeader;
+use crate::warnings::Warning;
 use pilgrimage_api::v1::{
     DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
     Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
     SubscriptionState,
 };
-use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionStatus};
+use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionError, SubscriptionStatus};
 use pilgrimage_core::telemetry::{
     SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
     SUBSCRIPTION_STATE,
 };
-use pilgrimage_core::types::{GroupName, InvalidName, Secret, Timestamp, limits};
+use pilgrimage_core::types::{Code, GroupName, InvalidName, Secret, Timestamp, limits};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
 
@@ -96,6 +98,9 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
 ///
 /// Only the response that creates it has the signing `secret`. It needs `read` on its topics, and on its name as a
 /// group. To change another owner's subscription needs `alter` on the name.
+///
+/// The body may be a description, as `GET` returns it. If its `url` is unchanged, the subscription keeps its owner, and
+/// the user, password and query of its URL.
 #[utoipa::path(put, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
     params(
         ("name" = String, Path, description = "Name of the subscription"),
@@ -113,8 +118,19 @@ pub(super) async fn put_subscription(
     Name(name): Name,
     caller: Caller,
     headers: HeaderMap,
-    Json(patch): Json<SubscriptionPatch>,
-) -> Result<(StatusCode, axum::Json<Subscription>), ApiError> {
+    request: Request,
+) -> Result<(StatusCode, Warning, axum::Json<Subscription>), ApiError> {
+    let body = json_body(request, &app.shared).await?.unwrap_or_default();
+    let (mut patch, is_description) = settings::subscription(&body)?;
+    if is_description {
+        // A description shows the URL without its secret parts, which must not be lost by sending it back.
+        let (subscriptions, user) = (&app.subscriptions, caller.user());
+        match subscriptions.describe_subscription(user, &name).await {
+            Ok(current) => patch.url = patch.url.filter(|url| url.expose() != current.url),
+            Err(SubscriptionError::Failed(Code::GroupNotFound, _)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     let request = PutSubscription {
         name,
         start: patch
@@ -135,7 +151,9 @@ pub(super) async fn put_subscription(
         Some(_) => StatusCode::CREATED,
         None => StatusCode::OK,
     };
-    Ok((code, axum::Json(wire(status, secret))))
+    let stored = wire(status, secret);
+    let warning = Warning::of_sources(&app, &stored.topics, stored.latest_per_key);
+    Ok((code, warning, axum::Json(stored)))
 }
 
 /// Describes a subscription: its settings, backlog, rate and recent attempts.
@@ -283,6 +301,8 @@ pub(super) async fn test_subscription(
 pub(super) struct DeadLetterParams {
     /// Maximum number of the newest dead letters, 1 to 100,000; absent = 100.
     limit: Option<usize>,
+    /// Only the letters with this key, among the newest 100,000 of each partition. Any bytes, percent-encoded.
+    key: Option<String>,
 }
 
 /// Returns the newest dead letters of a subscription that are not redriven yet, oldest first, up to 16 MiB.
@@ -296,6 +316,7 @@ pub(super) async fn subscription_dead_letters(
     app: AdmittedApp,
     Name(name): Name,
     Params(params): Params<DeadLetterParams>,
+    uri: Uri,
     headers: HeaderMap,
     caller: Caller,
     desk: Desk,
@@ -303,10 +324,14 @@ pub(super) async fn subscription_dead_letters(
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
     let room = desk.take(ROOM).await?;
-    let letters = app
-        .subscriptions
-        .subscription_dead_letters(caller.user(), &name, limit);
+    let (subscriptions, user) = (&app.subscriptions, caller.user());
+    let key = params.key.and_then(|_| query::bytes(&uri, "key"));
+    let letters = subscriptions.subscription_dead_letters(user, &name, key.as_deref(), limit);
     let (topic, letters) = letters.await?;
+    let warning = match subscriptions.subscription_queue(user, &name).await {
+        Ok(queue) => Warning::of_expiring_letters(&app, &queue).await,
+        Err(_) => Warning::default(),
+    };
     let mut out = b"{\"topic\":".to_vec();
     put(&mut out, &topic);
     out.extend_from_slice(b",\"records\":[");
@@ -322,7 +347,7 @@ pub(super) async fn subscription_dead_letters(
     }
     out.extend_from_slice(b"]}");
     let body = desk.hand_out(room, out.into())?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
+    Ok((warning, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 /// Appends dead letters to their source topics again, each once, which needs `write` there.
@@ -341,13 +366,15 @@ pub(super) async fn redrive_subscription(
     Name(name): Name,
     caller: Caller,
     OptionalJson(request): OptionalJson<RedriveRequest>,
-) -> Result<axum::Json<Redriven>, ApiError> {
+) -> Result<RedriveResponse, ApiError> {
     let max = request.max.unwrap_or(REDRIVEN);
+    let queue = app.subscriptions.subscription_queue(caller.user(), &name);
+    let queue = queue.await?;
     let redriven = app
         .subscriptions
         .redrive_subscription(caller.user(), &name, max)
         .await?;
-    Ok(axum::Json(Redriven { redriven }))
+    Ok(redrive_response(&app, &queue, redriven).await)
 }
 
 /// Writes the metrics of the subscriptions that this node runs.

@@ -461,6 +461,7 @@ impl Subscriptions {
         &self,
         user: Option<&Authenticated>,
         name: &GroupName,
+        key: Option<&[u8]>,
         limit: usize,
     ) -> Result<(Option<TopicName>, Vec<(Partition, StoredRecord)>)> {
         let definition = self.definition(user, Operation::Read, name).await?;
@@ -470,8 +471,8 @@ impl Subscriptions {
         // Health also counts the letters of former topics, and discarding them takes their positions.
         let may_read =
             |topic| user.is_none_or(|it| it.may(Operation::Read, &Resource::Topic(topic)));
-        let letters = self.queues.dead_letters(&definition.queue, limit).await?;
-        let mut letters = letters.unwrap_or_default();
+        let letters = self.queues.dead_letters_of(&definition.queue, key, limit);
+        let mut letters = letters.await?.unwrap_or_default();
         let redriven = self.redriven_up_to(&definition.queue).await?;
         letters.retain(|(partition, letter)| {
             if redriven
@@ -487,6 +488,18 @@ impl Subscriptions {
             })
         });
         Ok((definition.dead_letter_topic(), letters))
+    }
+
+    /// The queue that holds a subscription's progress, for a caller who may describe it.
+    pub async fn subscription_queue(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+    ) -> Result<GroupName> {
+        Ok(self
+            .definition(user, Operation::Describe, name)
+            .await?
+            .queue)
     }
 
     /// The single messages of a subscription, and its topics. The caller must be able to read those, and with

@@ -3,6 +3,7 @@
 mod auth;
 mod autoscaler;
 mod bench;
+mod compression;
 mod exact;
 mod guides;
 mod input;
@@ -11,6 +12,7 @@ pub mod schemas;
 mod sharing;
 mod streams;
 pub mod subscriptions;
+mod warnings;
 
 use std::process::Stdio;
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod cluster;
 mod delivery;
+mod description;
 mod failures;
 mod outages;
 mod pausing;

@@ -1,6 +1,7 @@
 //! Queues: locks, delayed messages, dead letters and redrive.
 
 mod backlog;
+mod by_key;
 mod cancellations;
 mod exits;
 pub mod faults;

@@ -4,7 +4,7 @@ mod settings;
 mod tables;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{DeadLetterId, RedriveRequest, RotateSecretRequest, Subscription};
+use pilgrimage::api::v1::{DeadLetterId, RotateSecretRequest, Subscription};
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Code, GroupName, TopicName};
 use serde_json::json;
@@ -101,6 +101,9 @@ enum Action {
         /// Maximum number of dead letters.
         #[arg(long, short = 'n', default_value_t = 20)]
         limit: usize,
+        /// Only the letters with this key.
+        #[arg(long)]
+        key: Option<String>,
     },
     /// Append dead letters to their source topics, to be delivered again.
     Redrive {
@@ -192,8 +195,12 @@ pub(crate) async fn run(
             };
             print_secret(&rotated, &done, output)
         }
-        Action::DeadLetters { name, limit } => {
-            let found = client.subscription_dead_letters(&name, limit).await;
+        Action::DeadLetters { name, limit, key } => {
+            let messages = client.subscription_messages(&name);
+            let found = match key {
+                Some(key) => messages.dead_letters_with_key(&key, limit).await,
+                None => client.subscription_dead_letters(&name, limit).await,
+            };
             let letters = found.map_err(failure)?.records;
             output.many(&letters, || tables::dead_letters(&letters))
         }
@@ -205,13 +212,8 @@ pub(crate) async fn run(
             limit,
             letters,
         } => {
-            let request = RedriveRequest { max: limit };
-            let done = match letters.is_empty() {
-                true => client.redrive_subscription(&name, &request).await,
-                false => client.subscription_messages(&name).redrive(&letters).await,
-            };
-            let done = done.map_err(failure)?;
-            output.one(&done, || format!("{} dead letters redriven", done.redriven))
+            let of_subscription = client.subscription_messages(&name);
+            messages::redrive(&of_subscription, &letters, limit, failure, output).await
         }
         Action::Delete { name } => {
             client.delete_subscription(&name).await.map_err(failure)?;

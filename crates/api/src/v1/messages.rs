@@ -67,3 +67,16 @@ pub struct Discarded {
     /// Number of dead letters that were neither discarded nor redriven before.
     pub discarded: usize,
 }
+
+/// The result of a redrive, with the field that [`Redriven`](super::Redriven) cannot gain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct RedriveOutcome {
+    /// Number of dead letters that were sent back.
+    pub redriven: usize,
+    /// True if dead letters remain, because of `max` or because they cannot be sent now. Absent if none remain, and
+    /// after a redrive of chosen letters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+}

@@ -69,3 +69,6 @@ impl std::fmt::Display for Problem {
     }
 }
 impl std::error::Error for Problem {}
+
+/// Header of a successful response: a consequence of the request that its sender may not expect, in words.
+pub const HEADER_WARNING: &str = "pilgrimage-warning";

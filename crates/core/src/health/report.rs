@@ -178,7 +178,7 @@ impl ConsumerProblem {
             ),
             (HealthState::DeadLetters, _) => (
                 format!("has {count} dead letter{plural}"),
-                "fix the cause, then redrive or discard them",
+                "fix the cause, then redrive or discard them before retention deletes them",
             ),
             (HealthState::RecordsLost, _) => (
                 format!("has lost {records}"),

@@ -15,6 +15,7 @@ use crate::error::ApiError;
 use crate::extract::{expect_json, read_small};
 use crate::produce::headers::CommonHeaders;
 use crate::produce::idempotency::once;
+use crate::warnings::{AT_MOST_ONCE, Warning};
 use pilgrimage_api::v1::{
     BrokerRef, ConsumeMessage, DEFAULT_GROUP, DEFAULT_TOPIC, SendMessage, StartBroker,
 };
@@ -207,6 +208,8 @@ pub(crate) async fn send(
 }
 
 /// Returns the next message.
+///
+/// Delivery is at most once: the position is stored before the message is returned.
 #[utoipa::path(post, path = "/consume", tag = "Console routes", request_body = ConsumeMessage, responses(
     (status = 200, description = "The message, or \"No messages available\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\", or the reason", body = String),
@@ -215,7 +218,7 @@ pub(crate) async fn consume(
     app: AdmittedApp,
     caller: Caller,
     request: Request<Body>,
-) -> Answer<String> {
+) -> Result<(Warning, axum::Json<String>), Failed> {
     let wanted: ConsumeMessage = body(&app, request).await?;
     let (id, features) = find(&app, &wanted.id)?;
     let topic = topic_of(wanted.topic.as_deref())?;
@@ -237,16 +240,18 @@ pub(crate) async fn consume(
     let wait = Duration::from_millis(wanted.timeout_ms.unwrap_or(0).min(limits::READ_WAIT_MS_MAX));
     let consumed = tokio::select! {
         consumed = features.reader.consume_as(&id, &topic, group, wait) => consumed,
-        () = app.shared.stop.cancelled() => return Ok(axum::Json(NO_MESSAGES.to_owned())),
+        () = app.shared.stop.cancelled() => return Ok((Warning::default(), axum::Json(NO_MESSAGES.to_owned()))),
     };
     let message = consumed.map_err(|error| Failed::coded(error.code(), error))?;
-    Ok(axum::Json(message.map_or_else(
+    let warning = Warning::when(message.is_some(), AT_MOST_ONCE);
+    let text = message.map_or_else(
         || NO_MESSAGES.to_owned(),
         |(_, stored)| {
             let value = stored.record.value.unwrap_or_default();
             String::from_utf8_lossy(&value).into_owned()
         },
-    )))
+    );
+    Ok((warning, axum::Json(text)))
 }
 
 const NO_MESSAGES: &str = "No messages available";

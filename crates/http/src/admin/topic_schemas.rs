@@ -6,9 +6,11 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{Json, Topic};
+use crate::warnings::{KEY_SUBJECT, Warning};
 use pilgrimage_api::v1::{Problem, TopicSchema};
 use pilgrimage_broker::TopicSchemaError;
 use pilgrimage_core::auth::Operation;
+use pilgrimage_core::types::CleanupPolicy;
 
 impl From<TopicSchemaError> for ApiError {
     fn from(error: TopicSchemaError) -> Self {
@@ -47,7 +49,7 @@ pub(crate) async fn put_topic_schema(
     Topic(topic): Topic,
     caller: Caller,
     Json(schema): Json<TopicSchema>,
-) -> Result<axum::Json<TopicSchema>, ApiError> {
+) -> Result<(Warning, axum::Json<TopicSchema>), ApiError> {
     if let Some(user) = caller.user() {
         for bound in [&schema.key, &schema.value].into_iter().flatten() {
             user.authorize_subject(Operation::Read, &bound.subject)
@@ -55,7 +57,9 @@ pub(crate) async fn put_topic_schema(
         }
     }
     app.enforcement.set_topic_schema(&topic, &schema).await?;
-    Ok(axum::Json(schema))
+    let is_uncompacted = app.topics.cleanup_policy(&topic) == Some(CleanupPolicy::Delete);
+    let warning = Warning::when(schema.key.is_some() && is_uncompacted, KEY_SUBJECT);
+    Ok((warning, axum::Json(schema)))
 }
 
 /// Stops checking the records of a topic.

@@ -10,6 +10,7 @@ use crate::auth::caller::Caller;
 use crate::codec::settings::Settings;
 use crate::error::ApiError;
 use crate::extract::{DeleteParams, Params, PathPartition, Topic, page_limit};
+use crate::warnings::Warning;
 use pilgrimage_api::v1::{
     self, CleanupSettings, PartitionDetailsFields, PartitionDetailsList,
     PartitionDetailsListFields, PartitionInfo, PartitionList, PartitionTiersFields, Problem,
@@ -194,14 +195,17 @@ pub(crate) async fn patch_topic(
     app: AdmittedApp,
     Topic(name): Topic,
     Settings(change): Settings<TopicConfigPatch>,
-) -> Result<axum::Json<TopicDetails>, ApiError> {
+) -> Result<(Warning, axum::Json<TopicDetails>), ApiError> {
     let change = change.ok_or_else(|| {
         ApiError::new(
             Code::InvalidBody,
             "the body is empty: name the settings to change",
         )
     })?;
+    let before = app.topics.cleanup_policy(&name).unwrap_or_default();
     let altered = app.topics.alter_topic_with(&name, &change).await?;
+    let after = change.cleanup.cleanup.unwrap_or(before);
+    let warning = Warning::of_cleanup(before, after, &altered.settings);
     let forgotten = app
         .local
         .forget_kafka_retention(altered.id, &change.settings)
@@ -209,7 +213,7 @@ pub(crate) async fn patch_topic(
     forgotten.map_err(|error| {
         ApiError::new(error.code(), error.to_string()).with_outcome(Outcome::Unknown)
     })?;
-    Ok(details(&app.features, altered))
+    Ok((warning, details(&app.features, altered)))
 }
 
 /// Deletes a topic and all its records.

@@ -12,6 +12,7 @@ use crate::AdmittedApp;
 use crate::codec::settings::{Patch, Settings};
 use crate::error::ApiError;
 use crate::extract::Json;
+use crate::warnings::Warning;
 use pilgrimage_api::v1::{
     Acl, AclList, AclListFields, AclRule, ApiKey, ApiKeyList, ApiKeyListFields, NewApiKey, Problem,
     User, UserList, UserListFields, UserPatch,
@@ -171,10 +172,7 @@ pub(crate) async fn delete_api_key(
     let key = app.api_keys().await.into_iter().find(|key| key.id == id);
     secured(&app)?.delete_api_key(&id).await?;
     let warning = key.and_then(|key| key.deletion_warning(WARNING_NAMES));
-    Ok((
-        warning.map(|text| [("pilgrimage-warning", text)]),
-        StatusCode::NO_CONTENT,
-    ))
+    Ok((Warning(warning), StatusCode::NO_CONTENT))
 }
 
 /// All ACLs.

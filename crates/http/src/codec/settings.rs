@@ -1,4 +1,4 @@
-//! Settings of topics, queues and schedules as people write them, and as a `GET` returns them.
+//! Settings of topics, queues, subscriptions and schedules as people write them, and as a `GET` returns them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use crate::App;
 use crate::error::ApiError;
 use crate::extract::{cut, json_body, parse};
-use pilgrimage_api::v1::{QueueConfigPatch, QueuePatch, ScheduleSettings};
+use pilgrimage_api::v1::{QueueConfigPatch, QueuePatch, ScheduleSettings, SubscriptionPatch};
 use pilgrimage_core::types::{TopicConfigPatch, duration_hint, parse_size, parse_span};
 use pilgrimage_schema::nesting::parse_json;
 
@@ -88,13 +88,50 @@ impl Patch for QueuePatch {
     ];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
-        Ok(match (name.strip_suffix("_ms"), value) {
-            (Some(name @ ("lock" | "backoff" | "max_backoff")), value) => match value {
-                Value::Number(millis) => (name.into(), format!("{millis}ms").into()),
-                value => (name.into(), value),
-            },
-            (_, value) => (name, value),
-        })
+        Ok(as_duration(
+            name,
+            value,
+            &["lock", "backoff", "max_backoff"],
+        ))
+    }
+}
+
+impl Patch for SubscriptionPatch {
+    const READ_ONLY: &[&str] = &[
+        "name",
+        "secret",
+        "state",
+        "paused_reason",
+        "warning",
+        "redacted",
+        "header_count",
+        "dead_letter",
+        "owner",
+        "created_at",
+        "previous_secret_expires_at",
+        "backlog",
+        "counts",
+        "node",
+        "delivered",
+        "failed",
+        "rate",
+        "last_error",
+        "recent_attempts",
+    ];
+
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        let durations = ["timeout", "backoff", "max_backoff", "give_up_after"];
+        Ok(as_duration(name, value, &durations))
+    }
+}
+
+/// Turns a description's `NAME_ms` into the setting `NAME`, if that is one of `durations`.
+fn as_duration(name: String, value: Value, durations: &[&str]) -> (String, Value) {
+    let setting = name.strip_suffix("_ms").filter(|it| durations.contains(it));
+    match (setting, value) {
+        (Some(setting), Value::Number(millis)) => (setting.into(), format!("{millis}ms").into()),
+        (Some(setting), value) => (setting.into(), value),
+        (None, value) => (name, value),
     }
 }
 
@@ -123,6 +160,21 @@ pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
         all.settings = patch(body)?;
     }
     Ok(all)
+}
+
+/// The settings of a subscription, and whether the body is a description. Any other body may hold only settings,
+/// because fields such as `secret` and `dead_letter` look like ones that could be set.
+pub(crate) fn subscription(body: &[u8]) -> Result<(SubscriptionPatch, bool), ApiError> {
+    let given = parse_json(body, MAX_DEPTH).unwrap_or_default();
+    if given.get("created_at").is_none() {
+        return Ok((parse(body)?, false));
+    }
+    if given.get("redacted") == Some(&Value::Bool(true)) {
+        return Err(ApiError::invalid(
+            "a redacted description lacks the url's path and the filter: send only the settings to change",
+        ));
+    }
+    Ok((patch(body)?, true))
 }
 
 /// The settings of a schedule, and the JSON of its record, which may have any form that a write takes.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::http::Method;
 use axum::http::header::{self, HeaderMap, HeaderValue};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use serde::Deserialize;
@@ -26,6 +26,7 @@ use crate::conn::response_budget::Desk;
 use crate::conn::tcp_acks::Ends;
 use crate::error::ApiError;
 use crate::extract::{Group, Params, no_page};
+use crate::warnings::{AUTO_COMMIT, Warning};
 use pilgrimage_api::v1::{Problem, SSE};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, GroupError, Place, Poll, Polled};
@@ -44,8 +45,9 @@ pub(crate) struct EventParams {
     /// Start position in partitions for which the group has no offset: `earliest` (the default), `latest`,
     /// or `timestamp:T`.
     start: Option<String>,
-    /// `auto` (the default) commits records three seconds after delivery. With `manual` the client commits,
-    /// using the member and generation of the last `assignment` event.
+    /// `auto` (the default) commits records three seconds after delivery, so a client that crashes loses those that
+    /// it has not processed. With `manual` the client commits, using the member and generation of the last `assignment`
+    /// event. Without this parameter, the stream starts with a warning in a comment.
     commit: Option<Commit>,
     /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
     /// `schema_id` to their records.
@@ -130,6 +132,7 @@ pub(crate) async fn group_events(
     app.groups.keep_alive(&group, SESSION / 3, member_lives);
     let mut events = Events {
         commits: params.commit != Some(Commit::Manual),
+        warning: params.commit.is_none().then_some(AUTO_COMMIT),
         decodes: params.decode,
         features: app.features.clone(),
         stop: app.shared.stop.clone(),
@@ -161,7 +164,8 @@ pub(crate) async fn group_events(
             }
         }
     });
-    Ok(events_of(flowing(body)))
+    let warning = Warning::when(params.commit.is_none(), AUTO_COMMIT);
+    Ok((warning, events_of(flowing(body))).into_response())
 }
 
 fn events_of(body: Body) -> Response {
@@ -258,6 +262,8 @@ impl Line {
 }
 
 struct Events {
+    /// Sent once as a comment, because people who try the stream do not see its headers.
+    warning: Option<&'static str>,
     /// Whether what has arrived is committed here, and not by the client.
     commits: bool,
     decodes: bool,
@@ -493,6 +499,9 @@ impl Events {
 
     fn write(&mut self, polled: &Polled, decoded: &[Decoded]) -> Result<Vec<u8>, ApiError> {
         let mut out = Vec::new();
+        if let Some(warning) = self.warning.take() {
+            out.extend_from_slice(format!(": warning: {warning}\n").as_bytes());
+        }
         if self.generation != Some(polled.generation) {
             // Tells a browser at once that it is connected, and how soon to connect again.
             out.extend_from_slice(b"retry: 1000\nevent: assignment\ndata: ");

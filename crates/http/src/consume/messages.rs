@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -14,6 +14,7 @@ use utoipa_axum::router::UtoipaMethodRouter;
 
 use super::queues::{ROOM, json_response};
 use crate::auth::caller::Caller;
+use crate::codec::query;
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::extract::{Json, Params, number_param, page_limit, path_param, plain_number, within};
@@ -69,6 +70,9 @@ pub(crate) struct DelayedParams {
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
     page_token: Option<String>,
+    /// Only the messages with this key: any bytes, percent-encoded. Each page searches a part of the messages, so
+    /// continue until there is no `next_page_token`.
+    key: Option<String>,
 }
 
 /// The queue or the subscription of the path.
@@ -179,6 +183,7 @@ pub(crate) async fn list_delayed(
     app: AdmittedApp,
     consumer: Consumer,
     Params(params): Params<DelayedParams>,
+    uri: Uri,
     headers: HeaderMap,
     caller: Caller,
     desk: Desk,
@@ -189,7 +194,10 @@ pub(crate) async fn list_delayed(
     let from = token.map(|token| page_start(token).ok_or_else(invalid));
     let (from, limit) = (from.transpose()?, page_limit(params.limit)?);
     let room = desk.take(ROOM).await?;
-    let page = messages.delayed(from, limit).await?;
+    let page = match params.key.and_then(|_| query::bytes(&uri, "key")) {
+        Some(key) => messages.delayed_with_key(&key, from, limit).await?,
+        None => messages.delayed(from, limit).await?,
+    };
     let (layout, plain) = (Layout::of_page(&headers), Decoded::default());
     let mut out = b"{\"messages\":[".to_vec();
     for (index, message) in page.messages.iter().enumerate() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::StatusCode;
 use axum::http::header::{self, HeaderMap, HeaderValue};
-use axum::response::Response;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -19,18 +19,19 @@ use super::params::AcquireParams;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::decoded::{DecodeParams, decoded_list};
-use crate::codec::settings;
+use crate::codec::{query, settings};
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::extract::{
     DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
 };
 use crate::schemas::ValuesHeader;
+use crate::warnings::Warning;
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
     QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields, QueueList,
-    QueuePartition, QueuePatch, QueueSettings, QueueSummary, RedriveRequest, Redriven,
-    ResetRequest, ResetResult,
+    QueuePartition, QueuePatch, QueueSettings, QueueSummary, RedriveOutcome, RedriveOutcomeFields,
+    RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
 use pilgrimage_broker::{
     Acquire, Authenticated, GroupError, ListedQueue, Message, QueueDescription, TopicError,
@@ -103,7 +104,7 @@ pub(crate) async fn put_queue(
     Group(queue): Group,
     caller: Caller,
     request: Request,
-) -> Result<(StatusCode, axum::Json<QueueDetails>), ApiError> {
+) -> Result<(StatusCode, Described), ApiError> {
     let body = json_body(request, &app.shared).await?;
     let QueueConfigPatch {
         settings: patch,
@@ -133,7 +134,15 @@ pub(crate) async fn put_queue(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    Ok((status, axum::Json(details(&app, &queue).await?)))
+    Ok((status, described(&app, &queue).await?))
+}
+
+type Described = (Warning, axum::Json<QueueDetails>);
+
+async fn described(app: &AdmittedApp, queue: &GroupName) -> Result<Described, ApiError> {
+    let details = details(app, queue).await?;
+    let warning = Warning::of_sources(app, &details.queue.settings.topics, details.latest_per_key);
+    Ok((warning, axum::Json(details)))
 }
 
 fn counts(at: &pilgrimage_broker::QueuePartition) -> QueueCounts {
@@ -228,8 +237,8 @@ fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
 pub(crate) async fn get_queue(
     app: AdmittedApp,
     Group(queue): Group,
-) -> Result<axum::Json<QueueDetails>, ApiError> {
-    Ok(axum::Json(details(&app, &queue).await?))
+) -> Result<Described, ApiError> {
+    described(&app, &queue).await
 }
 
 /// Lists queues by name, page by page.
@@ -430,6 +439,9 @@ pub(crate) async fn acknowledge(
 pub(crate) struct LettersParams {
     /// Maximum number of the newest dead letters, 1 to 100,000; absent = 100.
     limit: Option<usize>,
+    /// Only the letters with this key that are not redriven yet, among the newest 100,000 of each partition. Any bytes,
+    /// percent-encoded.
+    key: Option<String>,
     /// Returns keys and values in the schema registry's wire format as JSON.
     #[serde(default)]
     #[param(required = false)]
@@ -451,6 +463,7 @@ pub(crate) async fn dead_letters(
     app: AdmittedApp,
     Group(queue): Group,
     Params(params): Params<LettersParams>,
+    uri: Uri,
     headers: HeaderMap,
     caller: Caller,
     desk: Desk,
@@ -462,7 +475,10 @@ pub(crate) async fn dead_letters(
         .require_reads(Vec::from_iter(settings.dead_letter.clone()))
         .await?;
     let room = desk.take(ROOM).await?;
-    let letters = app.queues.dead_letters(&queue, limit).await?;
+    let key = params.key.and_then(|_| query::bytes(&uri, "key"));
+    let letters = app.queues.dead_letters_of(&queue, key.as_deref(), limit);
+    let letters = letters.await?;
+    let warning = Warning::of_expiring_letters(&app, &queue).await;
     let mut out = b"{\"topic\":".to_vec();
     let topic = settings.dead_letter.filter(|_| letters.is_some());
     put(&mut out, &topic);
@@ -470,7 +486,7 @@ pub(crate) async fn dead_letters(
     let (letters, layout) = (letters.unwrap_or_default(), Layout::of_page(&headers));
     if let Some(topic) = topic.filter(|_| params.decode) {
         let letters = letters.into_iter().map(|letter| (topic.clone(), letter));
-        return Ok(json_response(decoded_list(
+        let list = decoded_list(
             (app.features.clone(), desk, room.into_read()),
             out,
             letters.collect::<Vec<_>>(),
@@ -479,7 +495,8 @@ pub(crate) async fn dead_letters(
                 out.push(b'{');
                 put_stored(out, *partition, letter, decoded, layout);
             },
-        )));
+        );
+        return Ok((warning, json_response(list)).into_response());
     }
     let nothing = Decoded::default();
     for (index, (partition, letter)) in letters.iter().enumerate() {
@@ -487,7 +504,8 @@ pub(crate) async fn dead_letters(
         put_stored(&mut out, *partition, letter, &nothing, layout);
     }
     out.extend_from_slice(b"]}");
-    Ok(json_response(desk.hand_out(room, out.into())?.into()))
+    let list = desk.hand_out(room, out.into())?;
+    Ok((warning, json_response(list.into())).into_response())
 }
 
 /// Sends dead letters back to their source topics, each once.
@@ -505,7 +523,7 @@ pub(crate) async fn redrive(
     Group(queue): Group,
     caller: Caller,
     OptionalJson(request): OptionalJson<RedriveRequest>,
-) -> Result<axum::Json<Redriven>, ApiError> {
+) -> Result<RedriveResponse, ApiError> {
     let max = request.max.unwrap_or(REDRIVEN);
     let mut own_topics = None;
     if caller.user().is_some() {
@@ -532,8 +550,22 @@ pub(crate) async fn redrive(
         );
         return Err(ApiError::new(Code::Conflict, detail));
     }
-    let redriven = redriven?;
-    Ok(axum::Json(Redriven { redriven }))
+    Ok(redrive_response(&app, &queue, redriven?).await)
+}
+
+pub(crate) type RedriveResponse = (Warning, axum::Json<RedriveOutcome>);
+
+pub(crate) async fn redrive_response(
+    app: &AdmittedApp,
+    queue: &GroupName,
+    redriven: usize,
+) -> RedriveResponse {
+    let warning = Warning::of_remaining_letters(app, queue).await;
+    let more = warning.0.is_some();
+    (
+        warning,
+        axum::Json(RedriveOutcomeFields { redriven, more }.into()),
+    )
 }
 
 /// Moves a queue forward or back to another position. The tokens of in-flight messages become invalid.

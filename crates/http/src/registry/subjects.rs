@@ -1,11 +1,14 @@
 //! Subjects and their versions.
 
+use axum::response::IntoResponse;
+
 use super::TAG;
 use super::call::{Call, Refusal, Reply};
 use super::params::{
     Deleted, Format, Normalize, Page, Permanent, Prefix, Subject, Verbose, VersionNumber,
 };
 use super::request::{Json, SchemaRequest};
+use crate::warnings::{KEY_VERSION, Warning};
 use pilgrimage_api::v1::{
     CompatibilityReport, RegistryError, SchemaType, SchemaVersion, VersionId,
 };
@@ -52,7 +55,8 @@ async fn formatted(call: &Call, mut version: SchemaVersion) -> Result<SchemaVers
 pub(super) async fn register_schema(call: Call, Json(body, _share): Json<SchemaRequest>) -> Reply {
     let request = body.authorize(&call, Write).await?;
     let registered = call.schemas().register_requested(request).await?;
-    Ok(call.json(formatted(&call, registered).await?))
+    let warning = Warning::when(call.schemas().changes_keys(&registered), KEY_VERSION);
+    Ok((warning, call.json(formatted(&call, registered).await?)).into_response())
 }
 
 /// Find the version that has a schema.

@@ -9,10 +9,12 @@ use tokio::time::Instant;
 
 use super::Queues;
 use super::dead_letters::is_letter_of;
+use crate::coordinators::error::Denial;
 use crate::{FetchError, GroupError};
+use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::queue::Standing;
 use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
 const LOOKED_AT: u64 = 100_000;
@@ -26,12 +28,31 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The poll interval of that wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The oldest dead letter of a queue that was neither redriven nor discarded.
+#[derive(Debug, Clone)]
+pub struct PendingLetter {
+    /// The dead-letter topic.
+    pub topic: TopicName,
+    /// For how many more milliseconds that topic's retention time keeps the letter; none if it has no such limit.
+    pub kept_for_ms: Option<u64>,
+}
+
 impl Queues {
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
     /// partition in the dead-letter topic; none if the queue keeps none.
     pub async fn dead_letters(
         self: &Arc<Self>,
         queue: &GroupName,
+        limit: usize,
+    ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
+        self.dead_letters_of(queue, None, limit).await
+    }
+
+    /// As [`dead_letters`](Self::dead_letters). With a `key`, only its letters that were not redriven yet.
+    pub async fn dead_letters_of(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        key: Option<&[u8]>,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
         let Some(topic) = self.await_dead_letters(queue).await? else {
@@ -43,11 +64,18 @@ impl Queues {
             return Ok(Some(letters));
         }
         let removed = self.queue_messages(queue.clone()).removed(&topic).await?;
+        let redriven = match key {
+            Some(_) => self.redriven_below(queue, &topic).await?,
+            None => BTreeMap::new(),
+        };
         for partition in (0..self.reader.partition_count(&topic)?).map(Partition) {
             let is_listed = |letter: &StoredRecord| {
-                is_letter_of(queue, letter) && !removed.contains(partition, letter.offset)
+                key.is_none_or(|key| letter.record.key.as_deref() == Some(key))
+                    && is_letter_of(queue, letter)
+                    && !removed.contains(partition, letter.offset)
             };
             let (start, end) = self.reader.bounds(&topic, partition).await?;
+            let start = redriven.get(&partition).map_or(start, |at| start.max(*at));
             let oldest = Offset(end.0.saturating_sub(LOOKED_AT)).max(start);
             let (mut to, mut back, mut found) = (end, limit.max(1) as u64, Vec::new());
             while oldest < to && found.len() < limit {
@@ -66,6 +94,75 @@ impl Queues {
             keep_newest(&mut letters, limit, self.reader.budget.bound(BYTES));
         }
         Ok(Some(letters))
+    }
+
+    /// None if no letter is pending. In a topic that other queues share, it may be one of theirs that the search has
+    /// stopped at.
+    pub async fn oldest_pending_letter(
+        self: &Arc<Self>,
+        queue: &GroupName,
+    ) -> Result<Option<PendingLetter>, GroupError> {
+        let name = self.queue_settings(queue).await?.dead_letter;
+        let Some(found) = name.and_then(|name| self.node.find_topic(&name)) else {
+            return Ok(None);
+        };
+        let topic = &found.entry.name;
+        let removed = self.queue_messages(queue.clone()).removed(topic).await?;
+        let redriven = self.redriven_below(queue, topic).await?;
+        let mut oldest: Option<Timestamp> = None;
+        for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
+            let (start, end) = self.reader.bounds(topic, partition).await?;
+            let first = redriven.get(&partition).map_or(start, |at| start.max(*at));
+            let is_pending = |letter: &&StoredRecord| {
+                first.0 + LOOKED_AT <= letter.offset.0
+                    || (is_letter_of(queue, letter) && !removed.contains(partition, letter.offset))
+            };
+            let mut at = first;
+            while at < end && removed.remaining(partition, at, end) != 0 {
+                let read = self
+                    .reader
+                    .records_from(topic, partition, at.into(), READ_BYTES);
+                let (letters, next) = match read.await {
+                    Ok((letters, next)) => (letters, next.offset),
+                    Err(error) => (Vec::new(), error.goes_on().ok_or(error)?),
+                };
+                if let Some(letter) = letters.iter().find(is_pending) {
+                    oldest = oldest.into_iter().chain([letter.timestamp]).min();
+                    break;
+                }
+                if next <= at {
+                    break;
+                }
+                at = next;
+            }
+        }
+        Ok(oldest.map(|written| {
+            let age = self.node.now().0.saturating_sub(written.0).max(0);
+            let retention = found.entry.settings.retention_ms;
+            PendingLetter {
+                topic: topic.clone(),
+                kept_for_ms: retention.map(|ms| ms.saturating_sub(age.unsigned_abs())),
+            }
+        }))
+    }
+
+    /// For each partition of the dead-letter topic, the offset below which all letters are redriven.
+    async fn redriven_below(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+    ) -> Result<BTreeMap<Partition, Offset>, GroupError> {
+        let Ok(group) = format!("{queue}{REDRIVE}").parse::<GroupName>() else {
+            return Ok(BTreeMap::new());
+        };
+        let partitions = match self.groups.describe_group(&group).await {
+            Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
+            described => described?.partitions,
+        };
+        let own = partitions.iter().filter(|at| at.topic == *topic);
+        Ok(own
+            .filter_map(|at| Some((at.partition, at.offset?)))
+            .collect())
     }
 
     /// Waits until the messages that are dead by now are in the dead-letter topic, and returns its name. It gives

@@ -3,6 +3,7 @@
 mod acquire;
 pub(super) mod background_scans;
 pub(super) mod backlog;
+mod by_key;
 pub(super) mod chosen_letters;
 mod dead_letter_list;
 mod dead_letter_topic;
@@ -25,6 +26,7 @@ pub(super) mod retention_floor;
 pub(super) mod waiters;
 
 pub use acquire::{Acquire, Message};
+pub use dead_letter_list::PendingLetter;
 pub use dead_letters::DEAD_LETTER_HEADERS;
 
 use std::sync::Arc;

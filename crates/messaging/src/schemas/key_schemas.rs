@@ -2,7 +2,7 @@
 
 use super::{Stored, TOPIC_SCHEMA, TopicSchema};
 use pilgrimage_core::types::TopicId;
-use pilgrimage_metadata::Catalog;
+use pilgrimage_metadata::{Catalog, View};
 use pilgrimage_schema::key_form::KeyForm;
 use pilgrimage_schema::{Registry, RegistryError, SubjectName};
 
@@ -23,6 +23,16 @@ pub(crate) fn key_schema(catalog: &Catalog, topic: TopicId) -> Option<(String, u
     let bound = serde_json::from_str::<TopicSchema>(binding).ok()?.key?;
     let subject = SubjectName::parse(&bound.subject).ok()?;
     Some((subject.context().to_owned(), form.id))
+}
+
+/// Whether a topic that is not compacted has this key subject. Its encoded keys follow the latest version.
+pub(super) fn decides_key_ids(view: &View, subject: &SubjectName) -> bool {
+    view.catalog.topics().into_iter().any(|topic| {
+        let binding = Catalog::topic_key(topic, TOPIC_SCHEMA);
+        let bound = view.catalog.parsed::<TopicSchema>(&binding);
+        let key = bound.and_then(|it| it.key);
+        key.is_some_and(|it| it.subject == subject.as_str()) && !view.cleanup_of(topic).compacts()
+    })
 }
 
 /// Refuses to delete one version of a subject permanently, or all, if a compacted topic would lose its key schema.

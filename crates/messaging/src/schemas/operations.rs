@@ -1,7 +1,7 @@
 //! The registry's operations, as the embedded API and the HTTP routes call them.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-use super::key_schemas::check_deletion;
+use super::key_schemas::{check_deletion, decides_key_ids};
 use super::{Schemas, Stored, is_bound};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
@@ -32,6 +32,12 @@ impl Schemas {
             let _ = self.node.catch_up_all().await;
         }
         Ok(version)
+    }
+
+    /// Whether a topic's encoded keys change with this version, which is not the first of its subject.
+    pub fn changes_keys(&self, version: &SchemaVersion) -> bool {
+        let subject = SubjectName::parse(&version.subject);
+        1 < version.version && subject.is_ok_and(|it| decides_key_ids(&self.node.view(), &it))
     }
 
     /// The subjects of all contexts, except soft-deleted ones.

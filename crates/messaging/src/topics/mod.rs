@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use crate::coordinators::Coordinators;
 use pilgrimage_core::queue::Extent;
 use pilgrimage_core::types::{
-    CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, Timestamp,
-    TopicConfig, TopicId, TopicName, TopicSettings,
+    CleanupPolicy, CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
+    Timestamp, TopicConfig, TopicId, TopicName, TopicSettings,
 };
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::node::{Node, Topic, TopicError};
@@ -226,6 +226,12 @@ impl Topics {
     /// The cleanup settings of a topic that was described; the defaults if it has been deleted since.
     pub fn cleanup_settings(&self, topic: &TopicDescription) -> CleanupSettings {
         self.node.view().cleanup_of(topic.id)
+    }
+
+    /// The cleanup policy of a topic, from this node's metadata.
+    pub fn cleanup_policy(&self, name: &TopicName) -> Option<CleanupPolicy> {
+        let view = self.node.view();
+        Some(view.cleanup_of(view.topic(name)?.id).cleanup)
     }
 
     /// All settings of a topic that was described.

@@ -1,0 +1,100 @@
+//! The response header that tells a caller of a consequence that it may not expect.
+
+use std::convert::Infallible;
+
+use axum::http::HeaderValue;
+use axum::response::{IntoResponseParts, ResponseParts};
+
+use crate::AdmittedApp;
+use pilgrimage_api::v1::HEADER_WARNING;
+use pilgrimage_core::types::{CleanupPolicy, GroupName, TopicName, TopicSettings};
+
+const HOUR_MS: u64 = 3_600_000;
+/// As early as health warns of the unfinished messages of an idle queue.
+const LETTER_NOTICE_MS: u64 = 72 * HOUR_MS;
+
+pub(crate) const AUTO_COMMIT: &str = "records are committed 3 s after they are sent, so a client that crashes loses \
+    those that it has not processed; choose commit=manual to commit yourself, or commit=auto to accept that";
+pub(crate) const AT_MOST_ONCE: &str = "delivery is at most once: the position is stored before the message is \
+    returned; a consumer group delivers at least once";
+pub(crate) const KEY_SUBJECT: &str = "encoded keys contain their schema id, so a new version of the key subject \
+    moves keys to other partitions, which breaks their order";
+pub(crate) const KEY_VERSION: &str = "a topic encodes its keys with this subject: unless only spelling or annotations \
+    differ, keys now move to other partitions, and no longer match their older records";
+const LETTERS_REMAIN: &str =
+    "dead letters remain: redrive again, and discard those that cannot be sent";
+
+/// Sets the header if it has a text.
+#[derive(Debug, Default)]
+pub(crate) struct Warning(pub(crate) Option<String>);
+
+impl IntoResponseParts for Warning {
+    type Error = Infallible;
+
+    fn into_response_parts(self, mut parts: ResponseParts) -> Result<ResponseParts, Infallible> {
+        if let Some(value) = self.0.and_then(|text| HeaderValue::try_from(text).ok()) {
+            parts.headers_mut().insert(HEADER_WARNING, value);
+        }
+        Ok(parts)
+    }
+}
+
+impl Warning {
+    pub(crate) fn when(applies: bool, text: &str) -> Self {
+        Self(applies.then(|| text.to_owned()))
+    }
+
+    /// For a topic whose cleanup policy has changed, and that now has these settings.
+    pub(crate) fn of_cleanup(
+        before: CleanupPolicy,
+        after: CleanupPolicy,
+        settings: &TopicSettings,
+    ) -> Self {
+        let is_unlimited = settings.retention_ms.is_none() && settings.retention_bytes.is_none();
+        let mut texts = Vec::new();
+        if before == CleanupPolicy::Delete && after != before {
+            texts.push("compaction does not wait for groups, queues or subscriptions, which can miss a key's older records");
+        }
+        if before != after && after == CleanupPolicy::Compact {
+            texts.push("the topic's retention limits are removed, and changing cleanup back does not restore them");
+        }
+        if before == CleanupPolicy::Compact && after != before && is_unlimited {
+            texts.push("the topic has no retention limits, so retention deletes nothing: set retention_ms or retention_bytes");
+        }
+        Self((!texts.is_empty()).then(|| texts.join("; ")))
+    }
+
+    /// For a queue or a subscription. With `latest_per_key`, it drops a key's older messages anyway.
+    pub(crate) fn of_sources(app: &AdmittedApp, topics: &[String], latest_per_key: bool) -> Self {
+        let mut names = topics.iter().filter_map(|it| it.parse::<TopicName>().ok());
+        let compacted = names.find(|name| {
+            let policy = app.topics.cleanup_policy(name);
+            !latest_per_key && policy.is_some_and(|it| it != CleanupPolicy::Delete)
+        });
+        Self(compacted.map(|topic| {
+            format!(
+                "topic {topic} is compacted: an unfinished message can be removed without a dead letter once its key \
+                 has a newer record; the topic's min_compaction_lag_ms delays that"
+            )
+        }))
+    }
+
+    /// For a list of dead letters. A failed check must not hide the list.
+    pub(crate) async fn of_expiring_letters(app: &AdmittedApp, queue: &GroupName) -> Self {
+        let oldest = app.queues.oldest_pending_letter(queue).await.ok().flatten();
+        Self(oldest.and_then(|letter| {
+            let left = letter.kept_for_ms.filter(|ms| *ms <= LETTER_NOTICE_MS)?;
+            Some(format!(
+                "retention may delete pending dead letters within {} h: redrive them, or raise the retention of topic {}",
+                left / HOUR_MS + 1,
+                letter.topic
+            ))
+        }))
+    }
+
+    /// After a redrive. A failed check must neither hide its result nor claim that it is complete.
+    pub(crate) async fn of_remaining_letters(app: &AdmittedApp, queue: &GroupName) -> Self {
+        let oldest = app.queues.oldest_pending_letter(queue).await;
+        Self::when(!matches!(oldest, Ok(None)), LETTERS_REMAIN)
+    }
+}
