@@ -35,6 +35,13 @@ export function onUnauthorized(handler) {
   unauthorized = handler;
 }
 
+let warned = () => {};
+
+/** Calls `handler` with the warning of each change that has one. */
+export function onWarning(handler) {
+  warned = handler;
+}
+
 /**
  * The reads that were denied, by signal and path. The node writes each denial to the audit log, so a
  * view, which has one signal, gets the first error again instead of polling the route.
@@ -66,6 +73,9 @@ export async function request(method, path, { query, body, headers: extra, signa
     if (signal?.aborted) throw cause;
     throw new ApiError(`No response from ${location.host}. Check that the node is running and reachable from here.`);
   }
+  // Reads are polled, and would repeat their warning.
+  const warning = method !== "GET" && response.headers.get("Pilgrimage-Warning");
+  if (warning) warned(warning);
   if (response.ok) return response;
   const error = await problemOf(response);
   // A late 401 for an earlier session must not end the current one.

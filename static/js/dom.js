@@ -126,11 +126,11 @@ export function announce(text) {
 }
 
 /** Shows what has just happened, for a while. */
-export function toast(text) {
+export function toast(text, ms = 5000) {
   announce(text);
   const note = h("div", { class: "toast" }, text);
   document.getElementById("toasts").append(note);
-  setTimeout(() => note.remove(), 5000);
+  setTimeout(() => note.remove(), ms);
 }
 
 /** What to show in place of content: loading, nothing there, or a failure. */

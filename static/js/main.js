@@ -230,6 +230,8 @@ async function start() {
 themeButton();
 skipLink();
 addEventListener("hashchange", show);
+api.onWarning((text) => toast(sentence(text), 20_000));
+
 api.onUnauthorized(() => {
   if (!isLoggedOut()) showLogin(user() === null ? undefined : "Your session has ended. Log in again to continue.");
 });

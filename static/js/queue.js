@@ -1,6 +1,7 @@
 // One queue: where its messages are, which died and why, and its settings.
 
 import * as api from "./api.js";
+import { keySearch } from "./by_key.js";
 import { chart } from "./chart.js";
 import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
@@ -61,6 +62,7 @@ export function queue(root, signal, name) {
   const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
   const chooser = letterChooser("queues", name, () => load());
   const later = delayedCard("queues", name, signal, () => load());
+  const byKey = keySearch("queues", name, signal, () => load());
   const all = h("a", { class: "button quiet" }, "Open the dead-letter topic");
   const lettersPart = h("section", { class: "section" },
     h("div", { class: "card-head wrap" }, lettersHead, h("div", { class: "row" }, all, chooser.element, sendBack)), letters.element);
@@ -71,6 +73,7 @@ export function queue(root, signal, name) {
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
+    byKey.element,
     later.element,
     lettersPart,
     h("section", { class: "section" }, h("h2", {}, "Partitions"), partitions.element),
@@ -110,6 +113,8 @@ export function queue(root, signal, name) {
     reasons.element.hidden = box.waiting.length === 0;
     chooser.update({ topics: now.topics, letters: box.waiting, mayAlter: may("alter", "group", name) });
     later.update({ topics: now.topics, delayed: now.counts.delayed, mayAlter: may("alter", "group", name) });
+    const letterTopics = now.dead_letter === undefined ? now.topics : [now.dead_letter];
+    byKey.update({ topics: now.topics, letterTopics, isEmpty: now.counts.delayed + now.counts.dead + box.letters.length === 0, mayAlter });
     partitions.update(now.partitions);
     const { counts, partitions: _, exits: left, dying, ...told } = now;
     const ways = Object.entries(EXITS).filter(([key]) => left?.[key]);

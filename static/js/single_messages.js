@@ -22,7 +22,7 @@ const DELAYED_POLL_MS = 10_000;
 /** A list of dead letters of this size may have been cut short. */
 const LONG_LIST_BYTES = 1024 * 1024;
 
-const pathOf = (/** @type {Kind} */ kind, /** @type {string} */ name) => `/v1/${kind}/${encodeURIComponent(name)}`;
+export const pathOf = (/** @type {Kind} */ kind, /** @type {string} */ name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 const idOf = (/** @type {Stored} */ { partition, offset }) => `${partition}:${offset}`;
 const placeOf = (/** @type {Delayed} */ { topic, record }) => `${topic}/${idOf(record)}`;
 
@@ -50,6 +50,23 @@ export async function withoutRemoved(queue, records, signal) {
 }
 
 /**
+ * One page of delayed messages, and the token of the next; null after the last.
+ * @param {string} path
+ * @param {{ limit: number, page_token?: string | null, key?: string }} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ found: Delayed[], token: string | null }>}
+ */
+export async function delayedPage(path, query, signal) {
+  // JSON.parse would round the numbers in their values.
+  const body = members(await (await request("GET", `${path}/delayed`, { query, signal })).text());
+  const found = elements(body.get("messages") ?? "[]").map((/** @type {string} */ raw) => {
+    const message = members(raw);
+    return { topic: JSON.parse(message.get("topic")), due: Number(message.get("due")), record: /** @type {any} */ (decode(message.get("record"))) };
+  });
+  return { found, token: JSON.parse(body.get("next_page_token") ?? "null") };
+}
+
+/**
  * @param {string} path
  * @param {AbortSignal} signal
  */
@@ -59,15 +76,48 @@ async function firstDelayed(path, signal) {
   /** @type {string | null | undefined} */
   let token;
   for (let page = 0; page < PAGES && token !== null && found.length < DELAYED_SHOWN; page++) {
-    const query = { limit: DELAYED_SHOWN - found.length, page_token: token };
-    // JSON.parse would round the numbers in their values.
-    const body = members(await (await request("GET", `${path}/delayed`, { query, signal })).text());
-    for (const message of elements(body.get("messages") ?? "[]").map((/** @type {string} */ raw) => members(raw))) {
-      found.push({ topic: JSON.parse(message.get("topic")), due: Number(message.get("due")), record: /** @type {any} */ (decode(message.get("record"))) });
-    }
-    token = JSON.parse(body.get("next_page_token") ?? "null");
+    const next = await delayedPage(path, { limit: DELAYED_SHOWN - found.length, page_token: token }, signal);
+    found.push(...next.found);
+    token = next.token;
   }
   return found;
+}
+
+/**
+ * Asks whether to cancel a message, and cancels it.
+ * @param {Kind} kind
+ * @param {string} name
+ * @param {Delayed} message
+ * @param {() => void} done
+ */
+export function cancelDialog(kind, name, message, done) {
+  const { topic, record } = message;
+  formDialog({
+    title: `Cancel message ${placeOf(message)}?`,
+    intro: `${name} will not deliver it. The record stays in its topic, and other consumers still get it.`,
+    content: [],
+    action: "Cancel message",
+    kind: "danger",
+    async submit() {
+      await request("DELETE", `${pathOf(kind, name)}/messages/${encodeURIComponent(topic)}/${record.partition}/${record.offset}`);
+      toast("Message cancelled.");
+      done();
+    },
+  });
+}
+
+/**
+ * Redrives or discards dead letters, and says how many.
+ * @param {Kind} kind
+ * @param {string} name
+ * @param {string} action `redrive` or `discard`.
+ * @param {Stored[]} records
+ */
+export async function changeLetters(kind, name, action, records) {
+  const chosen = records.map((record) => `{"partition":${record.partition},"offset":${record.offset}}`);
+  const { body } = await json("POST", `${pathOf(kind, name)}/dead-letters/${action}`, { body: `{"letters":[${chosen}]}` });
+  toast(`${plural(body.redriven ?? body.discarded, "dead letter")} ${"redriven" in body ? "redriven" : "discarded"}.`);
+  removalCount++;
 }
 
 /**
@@ -93,19 +143,9 @@ export function delayedCard(kind, name, signal, reload) {
 
   /** @param {Delayed} message */
   function cancel(message) {
-    const { topic, record } = message;
-    formDialog({
-      title: `Cancel message ${placeOf(message)}?`,
-      intro: `${name} will not deliver it. The record stays in its topic, and other consumers still get it.`,
-      content: [],
-      action: "Cancel message",
-      kind: "danger",
-      async submit() {
-        await request("DELETE", `${pathOf(kind, name)}/messages/${encodeURIComponent(topic)}/${record.partition}/${record.offset}`);
-        toast("Message cancelled.");
-        readAt = -Infinity;
-        reload();
-      },
+    cancelDialog(kind, name, message, () => {
+      readAt = -Infinity;
+      reload();
     });
   }
 
@@ -154,11 +194,9 @@ export function letterChooser(kind, name, reload) {
       ],
       action: "Apply",
       async submit() {
-        const chosen = boxes.filter(({ box }) => box.checked).map(({ letter: { record } }) => `{"partition":${record.partition},"offset":${record.offset}}`);
+        const chosen = boxes.filter(({ box }) => box.checked).map(({ letter }) => letter.record);
         if (chosen.length === 0) throw new FormError("Choose at least one dead letter.", boxes[0].box);
-        const { body } = await json("POST", `${pathOf(kind, name)}/dead-letters/${action.value}`, { body: `{"letters":[${chosen}]}` });
-        toast(`${plural(body.redriven ?? body.discarded, "dead letter")} ${"redriven" in body ? "redriven" : "discarded"}.`);
-        removalCount++;
+        await changeLetters(kind, name, action.value, chosen);
         reload();
       },
     });

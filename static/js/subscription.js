@@ -1,5 +1,6 @@
 // One push subscription: its backlog, recent attempts, dead letters and settings.
 
+import { keySearch } from "./by_key.js";
 import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, denied, failure, h, notice, setText, table, tile, toast } from "./dom.js";
@@ -130,7 +131,11 @@ function lettersCard(name, signal, reload) {
       element.hidden = dead === 0;
     }
   }
-  return { element, update };
+  /** Makes the next update read the letters again. */
+  function expire() {
+    readAt = -Infinity;
+  }
+  return { element, update, expire };
 }
 
 /**
@@ -151,6 +156,10 @@ export function subscription(root, signal, name) {
   const attempts = attemptsCard();
   const letters = lettersCard(name, signal, () => load());
   const later = delayedCard("subscriptions", name, signal, () => load());
+  const byKey = keySearch("subscriptions", name, signal, () => {
+    letters.expire();
+    load();
+  });
   const settings = h("div", {});
 
   /** @type {(label: string, icon: string, work: () => Promise<unknown>) => HTMLButtonElement} A button whose failure the page shows. */
@@ -216,7 +225,7 @@ export function subscription(root, signal, name) {
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
-      lastErrorCard, later.element, letters.element, attempts.element,
+      lastErrorCard, byKey.element, later.element, letters.element, attempts.element,
       h("section", { class: "card section" },
         h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
         settings)),
@@ -225,6 +234,8 @@ export function subscription(root, signal, name) {
       paint();
       health.update(findingsOf(current, report));
       later.update({ topics: current.topics, delayed: current.counts?.delayed ?? 0, mayAlter: !current.redacted });
+      const { topics, counts, redacted } = current;
+      byKey.update({ topics, letterTopics: topics, isEmpty: !counts?.delayed && !counts?.dead, mayAlter: !redacted });
       await letters.update(current);
       return current;
     },

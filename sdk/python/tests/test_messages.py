@@ -46,6 +46,28 @@ def test_a_key_is_replaced_and_cancelled(client, http, name):
         assert [message.value for message in messages.delayed()] == ["new"]
 
 
+def test_messages_are_found_by_key_and_a_redrive_warns_of_the_rest(client, name, caplog):
+    queue = client.queue(name)
+    queue.configure()
+    for key in "ab":
+        client.publish(name, f"now {key}", key=key)
+        client.publish(name, f"later {key}", key=key, delay="1h")
+
+    def reject(_):
+        raise Reject("no")
+
+    with running(queue.work, reject):
+        wait_until(lambda: len(queue.dead_letters()) == 2)
+    assert [found.value for found in (*queue.dead_letters(key="b"), *queue.delayed(key=b"b"))] == ["now b", "later b"]
+    assert [(queue.redrive(limit=1), caplog.text.count("dead letters remain")) for _ in range(2)] == [(1, 1), (1, 1)]
+
+
+def test_a_subscription_takes_its_own_description(client, http, name):
+    hook = client.subscription(name)
+    hook.configure(topics=[name], url=f"{http.base_url}/healthz", give_up_after="1h")
+    assert hook.configure(**hook.describe() | {"batch": 2})["batch"] == 2
+
+
 def test_a_dead_letter_has_the_reason_of_the_last_retry(client, name):
     queue = client.queue(name)
     queue.configure(max_deliveries=2)

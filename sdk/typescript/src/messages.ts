@@ -7,6 +7,8 @@ export interface DeadLetterOptions {
   limit?: number | undefined;
   /** Only for a queue. */
   decode?: boolean | undefined;
+  /** Only the letters of this key that are not redriven yet. */
+  key?: string | undefined;
 }
 
 export interface DelayedMessage<T = unknown> extends StoredRecord<T> {
@@ -37,14 +39,14 @@ export class Messages {
     await this.#transport.send("DELETE", `${this.#path}/messages/${encodeURIComponent(topic)}/${place}`);
   }
 
-  /** The first `limit` delayed messages (default: 100), by topic, partition and offset. */
-  async delayed<T = unknown>(options: { limit?: number | undefined } = {}): Promise<Array<DelayedMessage<T>>> {
-    onlyOptions(options, ["limit"]);
-    const { limit = 100 } = options;
+  /** The first `limit` delayed messages (default: 100), by topic, partition and offset. With `key`, only those of that key. */
+  async delayed<T = unknown>(options: { limit?: number | undefined; key?: string | undefined } = {}): Promise<Array<DelayedMessage<T>>> {
+    onlyOptions(options, ["limit", "key"]);
+    const { limit = 100, key } = options;
     const found: Array<DelayedMessage<T>> = [];
     let token: string | undefined;
     do {
-      const call = { query: { limit: Math.min(limit - found.length, PAGE_MAX), page_token: token }, headers: EXACT_VALUES };
+      const call = { query: { limit: Math.min(limit - found.length, PAGE_MAX), page_token: token, key }, headers: EXACT_VALUES };
       const page: wire.DelayedMessages = await this.#transport.json("GET", `${this.#path}/delayed`, call);
       for (const { topic, due, attempts, record } of page.messages) found.push({ ...deserialise<T>(topic, record), due, attempts });
       token = page.next_page_token ?? undefined;
@@ -54,13 +56,13 @@ export class Messages {
 
   /** The newest dead letters, oldest first. Their `dead-letter-*` headers say where they came from and why. */
   async deadLetters<T = unknown>(options: DeadLetterOptions = {}): Promise<Array<StoredRecord<T>>> {
-    onlyOptions(options, ["limit", "decode"]);
+    onlyOptions(options, ["limit", "decode", "key"]);
     const call = { query: { ...options }, headers: EXACT_VALUES };
     const { topic, records } = await this.#transport.json<wire.DeadLetters>("GET", `${this.#path}/dead-letters`, call);
     return topic ? records.map((record) => deserialise<T>(topic, record)) : [];
   }
 
-  /** Delivers the chosen dead letters again, or else up to `max` of all (default: 1,000), and returns how many. */
+  /** Delivers the chosen dead letters again, or else up to `max` of all (default: 1,000), and returns how many. Warns if letters remain. */
   async redrive(which: Letters | { max?: number | undefined } = {}): Promise<number> {
     if (Symbol.iterator in which) return (await this.#onLetters<wire.Redriven>("redrive", which))?.redriven ?? 0;
     const body: wire.RedriveRequest = which;

@@ -154,6 +154,9 @@ export class Transport {
       const failed = reply instanceof PilgrimageError;
       if (!failed && reply.status >= 200 && reply.status < 300) {
         if (attempt > 1) this.#current = node;
+        // Reads are polled, and would repeat their warning.
+        const warning = method !== "GET" && reply.headers.get("pilgrimage-warning");
+        if (warning) console.warn(`${method} ${path}: ${warning}`);
         return reply;
       }
 

@@ -125,6 +125,7 @@ export type RedriveRequest = {
 };
 
 export type Redriven = {
+  more?: boolean;
   redriven: number;
 };
 

@@ -37,6 +37,30 @@ describe("single messages and trace context", () => {
     }
   });
 
+  test("messages are found by key, and a redrive warns of the rest", async (context) => {
+    const [queue, stop] = [client.queue("found"), new AbortController()];
+    await queue.configure({});
+    for (const key of ["a", "b"]) {
+      await client.publish("found", `later ${key}`, { key, delay: "1h" });
+      await client.publish("found", `now ${key}`, { key });
+    }
+    await queue.work(({ key }) => {
+      if (key === "b") stop.abort();
+      throw new Reject("no");
+    }, { signal: stop.signal });
+    const found = [...(await queue.deadLetters({ key: "b" })), ...(await queue.delayed({ key: "b" }))];
+    assert.deepEqual(found.map(({ value }) => value), ["now b", "later b"]);
+    const warn = context.mock.method(console, "warn", () => {});
+    assert.deepEqual([await queue.redrive({ max: 1 }), await queue.redrive({ max: 1 })], [1, 1]);
+    assert.deepEqual(warn.mock.calls.map((call) => /dead letters remain/.test(call.arguments[0])), [true]);
+  });
+
+  test("a subscription takes its own description", async () => {
+    const hook = client.subscription("described");
+    await hook.configure({ topics: ["described"], url: `${node.url}/healthz`, giveUpAfter: "1h" });
+    assert.equal((await hook.configure({ ...(await hook.describe()), batch: 2 })).batch, 2);
+  });
+
   test("a dead letter has the reason of the last retry", async () => {
     const [queue, stop] = [client.queue("busy"), new AbortController()];
     await queue.configure({ maxDeliveries: 2 });

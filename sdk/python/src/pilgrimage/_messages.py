@@ -20,24 +20,25 @@ class AsyncMessages:
         """Cancels a waiting or delayed message. Raises `ConflictError` if it is in flight, and `NotFoundError` if it is finished."""
         await self._transport.json("DELETE", f"{self._route}/messages/{quote(topic, safe='')}/{partition:d}/{offset:d}")
 
-    async def delayed(self, *, limit: int = 100) -> list[Delayed]:
-        """The first `limit` delayed messages, by topic, partition and offset."""
+    async def delayed(self, *, limit: int = 100, key: str | bytes | None = None) -> list[Delayed]:
+        """The first `limit` delayed messages, by topic, partition and offset. With `key`, only those of that key."""
         found: list[Delayed] = []
         token = None
         while True:
-            query = {"limit": min(limit - len(found), _PAGE_MAX), "page_token": token}
+            query = {"limit": min(limit - len(found), _PAGE_MAX), "page_token": token, "key": key}
             page: _wire.DelayedMessages = await self._transport.json("GET", f"{self._route}/delayed", query=query)
             found += map(decode_delayed, page["messages"])
             if not (token := page.get("next_page_token")) or len(found) >= limit:
                 return found
 
-    async def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
-        """The newest dead letters. Their `dead-letter-*` headers give the source and the reason. Only a queue can `decode`."""
-        found: _wire.DeadLetters = await self._transport.json("GET", f"{self._route}/dead-letters", query={"limit": limit, "decode": decode})
+    async def dead_letters(self, *, limit: int = 100, decode: bool = False, key: str | bytes | None = None) -> list[Record]:
+        """The newest dead letters, or the pending ones of `key`. Their `dead-letter-*` headers say where from and why. Only a queue can `decode`."""
+        query = {"limit": limit, "decode": decode, "key": key}
+        found: _wire.DeadLetters = await self._transport.json("GET", f"{self._route}/dead-letters", query=query)
         return [decode_record(found.get("topic") or "", record) for record in found["records"]]
 
     async def redrive(self, letters: Iterable[Record] | None = None, *, limit: int = 1000) -> int:
-        """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many."""
+        """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many. Logs a warning if letters remain."""
         if letters is not None:
             return await self._on_letters("redrive", "redriven", letters)
         result: _wire.Redriven = await self._transport.json("POST", f"{self._route}/redrive", {"max": limit}, idempotent=False)

@@ -106,16 +106,16 @@ class Messages:
         """Cancels a waiting or delayed message. Raises `ConflictError` if it is in flight, and `NotFoundError` if it is finished."""
         finish(self._messages.cancel(topic, partition, offset))
 
-    def delayed(self, *, limit: int = 100) -> list[Delayed]:
-        """The first `limit` delayed messages, by topic, partition and offset."""
-        return finish(self._messages.delayed(limit=limit))
+    def delayed(self, *, limit: int = 100, key: str | bytes | None = None) -> list[Delayed]:
+        """The first `limit` delayed messages, by topic, partition and offset. With `key`, only those of that key."""
+        return finish(self._messages.delayed(limit=limit, key=key))
 
-    def dead_letters(self, *, limit: int = 100, decode: bool = False) -> list[Record]:
-        """The newest dead letters. Their `dead-letter-*` headers give the source and the reason. Only a queue can `decode`."""
-        return finish(self._messages.dead_letters(limit=limit, decode=decode))
+    def dead_letters(self, *, limit: int = 100, decode: bool = False, key: str | bytes | None = None) -> list[Record]:
+        """The newest dead letters, or the pending ones of `key`. Their `dead-letter-*` headers say where from and why. Only a queue can `decode`."""
+        return finish(self._messages.dead_letters(limit=limit, decode=decode, key=key))
 
     def redrive(self, letters: Iterable[Record] | None = None, *, limit: int = 1000) -> int:
-        """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many."""
+        """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many. Logs a warning if letters remain."""
         return finish(self._messages.redrive(letters, limit=limit))
 
     def discard(self, letters: Iterable[Record]) -> int:

@@ -150,6 +150,9 @@ class Transport:
             else:
                 if response.is_success:
                     attempts.succeeded()
+                    # Reads are polled, and would repeat their warning.
+                    if method != "GET" and (warning := response.headers.get("pilgrimage-warning")):
+                        log.warning("%s %s: %s", method, route, warning)
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())

@@ -151,6 +151,7 @@ class DelayedMessages(TypedDict):
 
 class Redriven(TypedDict):
     redriven: int
+    more: NotRequired[bool]
 
 
 class QueuePatch(TypedDict, total=False):
