@@ -44,6 +44,9 @@ def main() -> None:
     guarantees = " ".join((ROOT / "src/docs/guarantees.md").read_text().split())
     if missing := [rule.value for rule in Rule if rule.value not in guarantees]:
         sys.exit(f"the model makes exceptions that guarantees.md does not state: {missing}")
+    exceptions = guarantees.split(" ## Exceptions ")[1].split(" ## ")[0].split(" - ")[1:]
+    if unchecked := [it for it in exceptions if not any(it.startswith(rule.value) for rule in Rule)]:
+        sys.exit(f"guarantees.md states exceptions that the model has no rule for: {unchecked}")
 
     has_failed = False
     for name, steps in chosen_sequences(options):

@@ -29,6 +29,7 @@ class Consumer:
         return (record for topic in sorted(self.topics) for record in self.logs[topic])
 
     def follow(self, topics: Iterable[str], start: Start, now: float) -> None:
+        """It owes nothing of the topics that it leaves. See `Rule.DETACHED`."""
         added, self.topics = set(topics) - self.topics, set(topics)
         for topic in added:
             self.start_at(topic, start, now)

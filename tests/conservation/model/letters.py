@@ -12,7 +12,7 @@ from model.rules import Rule, require
 class Letter:
     topic: str
     position: Position
-    # A letter without contents names only a position, which several topics of one name may have used.
+    # A letter without contents names only a position, which several topics of one name may have used. See `Rule.HOLLOW`.
     records: list[Record]
     has_contents: bool
     is_pending: bool = True
@@ -73,5 +73,5 @@ class Letters:
                 record.redriven.setdefault(queue.name, since)
 
     def leave_behind(self, queue: Queue) -> None:
-        """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one."""
+        """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one. See `Rule.LEFT_BEHIND`."""
         queue.handled.update(record for letter in self.listed(queue) for record in letter.records)
