@@ -36,13 +36,13 @@ pub use pilgrimage_messaging::{
     DelayedPage, Elsewhere, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
     GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
     KafkaTransactions, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalReplica,
-    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, OffsetReset, Once,
-    OrderedAppend, OrderedBatch, Page, PartitionOffset, PartitionStatus, Passed, PassedAnswer,
-    PassedRequest, Place, Placed, Poll, Polled, Portion, Produce, ProduceError, Produced,
-    QueueDescription, QueueMessages, QueuePartition, RecordList, ResetOffsets, SESSION, Schemas,
-    ScramLogin, SingleSignOn, Skipped, Source, SqsEntry, SqsStore, TopicDescription,
-    TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate, kafka_group_id,
-    kafka_group_name,
+    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MoveStatus, MoveTask,
+    MoveTasks, OffsetReset, Once, OrderedAppend, OrderedBatch, Page, PartitionOffset,
+    PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
+    Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, RecordList,
+    ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped, Source, SqsEntry, SqsStore,
+    TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate,
+    kafka_group_id, kafka_group_name,
 };
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys};
 pub use pilgrimage_node::node::{

@@ -102,6 +102,7 @@ pub struct SqsFeatures {
     pub writer: Arc<Writer>,
     pub queues: Arc<Queues>,
     pub consumers: Arc<Consumers>,
+    pub move_tasks: Arc<crate::MoveTasks>,
     pub budgets: Budgets,
 }
 
@@ -112,6 +113,7 @@ impl SqsFeatures {
             writer: all.writer.clone(),
             queues: all.queues.clone(),
             consumers: all.consumers.clone(),
+            move_tasks: all.move_tasks.clone(),
             budgets: all.budgets.clone(),
         }
     }

@@ -8,7 +8,7 @@ use crate::Broker;
 use pilgrimage_admin::autoscaler::{self, Provider};
 use pilgrimage_core::tasks::Tasks;
 
-/// Runs this node's subscriptions and schedules until `stop`. Authentication must be set up before.
+/// Runs this node's subscriptions, schedules and move tasks until `stop`. Authentication must be set up before.
 pub fn start_push_and_schedules(
     Broker { features }: &Broker,
     tasks: &Tasks,
@@ -18,6 +18,7 @@ pub fn start_push_and_schedules(
     tasks.spawn("push", pushing);
     let scheduling = pilgrimage_schedules::run(features.schedules.clone(), stop.clone());
     tasks.spawn("schedules", scheduling);
+    tasks.spawn("move-tasks", features.move_tasks.clone().run(stop.clone()));
 }
 
 /// Runs the autoscaler until `stop`, whenever this node is the controller.

@@ -11,6 +11,7 @@ use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
+use crate::move_tasks::MoveTasks;
 use crate::queues::{Queues, background_scans, retention_floor};
 use crate::read::Reader;
 use crate::read::positions::{self, Desks};
@@ -38,6 +39,7 @@ pub struct Messaging {
     pub kafka_transactions: Arc<KafkaTransactions>,
     pub consumers: Arc<Consumers>,
     pub access: Arc<Access>,
+    pub move_tasks: Arc<MoveTasks>,
     pub budgets: Budgets,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) node: Arc<Node>,
@@ -87,6 +89,13 @@ impl Messaging {
         let kafka_transactions = KafkaTransactions::new(node, replicas, coordinators, &writer);
         let consumers = Consumers::new(node, coordinators, &reader, &groups, &queues);
         let access = Access::new(node, coordinators, &topics, &writer, &groups, &queues);
+        let move_tasks = Arc::new(MoveTasks {
+            node: node.clone(),
+            topics: topics.clone(),
+            queues: queues.clone(),
+            transactions: transactions.clone(),
+            access: access.clone(),
+        });
         let messaging = Arc::new(Self {
             schemas,
             topics,
@@ -100,6 +109,7 @@ impl Messaging {
             kafka_transactions,
             consumers,
             access,
+            move_tasks,
             budgets,
             coordinators: coordinators.clone(),
             node: node.clone(),

@@ -16,6 +16,7 @@ pub mod groups;
 mod kafka_groups;
 pub mod kafka_transactions;
 mod local;
+mod move_tasks;
 pub mod peer_server;
 pub mod queues;
 mod read;
@@ -40,6 +41,7 @@ pub use groups::{
 pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
 pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
 pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
+pub use move_tasks::{MoveStatus, MoveTask, MoveTasks};
 pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};

@@ -26,13 +26,16 @@ impl Catalog {
     pub const SUBSCRIPTIONS: &str = "subscription/revision";
     /// The entry that every change of a schedule replaces.
     pub const SCHEDULES: &str = "schedule/revision";
+    /// The entry that every start of an SQS move task replaces.
+    pub const MOVE_TASKS: &str = "move-task/revision";
 
-    /// Whether subscriptions, schedules, users, ACLs or slow nodes differ, or encryption was switched on. Only such changes of
+    /// Whether subscriptions, schedules, move tasks, users, ACLs or slow nodes differ, or encryption was switched on. Only such changes of
     /// the catalog wake the watchers of the view.
     pub(super) fn wakes_watchers(&self, before: &Self) -> bool {
         let keys = [
             Self::SUBSCRIPTIONS,
             Self::SCHEDULES,
+            Self::MOVE_TASKS,
             super::slow_nodes::KEY,
             pilgrimage_core::auth::directory::REVISION,
         ];

@@ -26,7 +26,8 @@ pub fn response<B: From<String>>(result: Result<B, Error>) -> Response<B> {
 }
 
 fn error_response<B: From<String>>(Error { kind, message }: Error) -> Response<B> {
-    let body = json!({"__type": format!("com.amazonaws.sqs#{kind:?}"), "message": message});
+    let body =
+        json!({"__type": format!("com.amazonaws.sqs#{}", kind.json_name()), "message": message});
     let mut response = Response::new(body.to_string().into());
     *response.status_mut() = StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::BAD_REQUEST);
     let fault = if kind.is_sender_fault() {

@@ -63,10 +63,11 @@ impl Sqs {
             host: host(head),
             region: signature.as_ref().map_or("us-east-1", |it| it.region),
         };
+        let parse = |body: &[u8]| {
+            Request::parse(name, body).map(|it| it.traced(header(head, "x-amzn-trace-id")))
+        };
         if !self.admission.requires_auth() {
-            let (request, _memory) = body
-                .await
-                .map(|(body, memory)| (Request::parse(name, &body), memory))?;
+            let (request, _memory) = body.await.map(|(body, memory)| (parse(&body), memory))?;
             let features = self.admission.admit_anonymous()?;
             return Call {
                 sqs: self,
@@ -90,7 +91,7 @@ impl Sqs {
                 }
             })?;
         user.remember_grants();
-        let (request, bytes) = (Request::parse(name, &body), body.len());
+        let (request, bytes) = (parse(&body), body.len());
         drop(body);
         self.serve_user(&user, endpoint, name, request, bytes).await
     }
@@ -172,7 +173,10 @@ fn need(request: Option<&Request>) -> (Operation, Option<Resource>, Metering) {
         Action::DeleteMessages(_) | Action::ChangeVisibility(_) => {
             return (Operation::Read, Some(queue), Metering::Lenient);
         }
-        Action::ListTags => (Operation::Describe, queue),
+        Action::ListTags | Action::ListSources(_) | Action::ListMoves(_) => {
+            (Operation::Describe, queue)
+        }
+        Action::StartMove(_) | Action::CancelMove(_) => (Operation::Alter, queue),
         Action::Create(..) => (Operation::Create, queue),
         Action::Purge | Action::SetAttributes(_) | Action::Tag(_) | Action::Untag(_) => {
             (Operation::Alter, queue)

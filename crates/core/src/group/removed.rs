@@ -30,6 +30,14 @@ impl Removed {
         to.0.saturating_sub(from.0 + runs.map(|run| run.end - run.start).sum::<u64>())
     }
 
+    /// Counts these letters as removed too.
+    #[doc(hidden)]
+    pub fn add(&mut self, partition: Partition, offsets: &Ranges) {
+        for run in offsets.iter() {
+            self.0.entry(partition).or_default().insert(run.clone());
+        }
+    }
+
     /// Whether no more letters should be removed.
     pub fn is_full(&self) -> bool {
         let runs = self.0.values().map(|offsets| offsets.iter().count());

@@ -31,6 +31,7 @@ mod runs;
 mod salt;
 mod settings;
 mod share;
+mod standing;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -52,5 +52,6 @@ capabilities! {
     5 QueueRetention    "The request for how much longer retention spares a queue's unfinished messages."
     5 SaltedKeys        "Salted key hashes for `latest_per_key`."
     5 SlowNodes         "Nodes exchange their delays and apply holds."
+    5 SqsRedrive        "Move tasks, allow policies, purged deduplication ids, and the requests for late deletes and letters."
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
 }

@@ -121,7 +121,17 @@ pub(crate) async fn put_queue(
         Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,
         Err(error) => return Err(error.into()),
     };
-    let settings = patched(before, &patch)?;
+    let limit = before.max_deliveries;
+    let mut settings = patched(before, &patch)?;
+    // A queue of SQS has no dead-letter topic only because it has no limit. A limit alone must not drop messages.
+    if settings.max_deliveries != limit
+        && limit == pilgrimage_core::types::limits::QUEUE_DELIVERIES_UNLIMITED
+        && patch.dead_letter.is_none()
+        && settings.dead_letter.is_none()
+        && TopicName::try_from(queue.as_str()).is_ok_and(|it| app.topics.sqs().has_profile(&it))
+    {
+        settings.dead_letter = Settings::of(&queue).dead_letter;
+    }
     if let Some(user) = caller.user() {
         user.authorize_queue(&settings).await?;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Topics;
 use pilgrimage_core::types::{Capability, Timestamp, TopicId, TopicName};
-use pilgrimage_metadata::{Catalog, TopicEntry};
+use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
 /// A catalog entry that is deleted with its topic or its queue.
@@ -15,17 +15,26 @@ pub enum SqsEntry {
     Profile,
     /// The tags.
     Tags,
+    /// The latest tasks that move messages out of the queue. From cluster level 5.
+    MoveTasks,
+    /// Marks a topic that was created for the dead letters of an SQS queue, so that `CreateQueue` may own it.
+    Unclaimed,
 }
 
 impl SqsEntry {
+    const ALL: [Self; 4] = [Self::Profile, Self::Tags, Self::MoveTasks, Self::Unclaimed];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Profile => "sqs",
+            Self::Tags => "sqs-tags",
+            Self::MoveTasks => "sqs-moves",
+            Self::Unclaimed => "sqs-unclaimed",
+        }
+    }
+
     fn key(self, topic: TopicId) -> String {
-        Catalog::topic_key(
-            topic,
-            match self {
-                Self::Profile => "sqs",
-                Self::Tags => "sqs-tags",
-            },
-        )
+        Catalog::topic_key(topic, self.name())
     }
 }
 
@@ -44,6 +53,22 @@ impl SqsStore<'_> {
     /// Whether the cluster's level allows SQS.
     pub async fn is_available(self) -> bool {
         self.0.allows_by_now(Capability::Sqs).await
+    }
+
+    /// Whether it also allows [`Capability::SqsRedrive`].
+    pub async fn allows_redrive(self) -> bool {
+        self.0.allows_by_now(Capability::SqsRedrive).await
+    }
+
+    /// Whether the cluster encrypts records at rest.
+    pub fn is_encrypted(self) -> bool {
+        self.0.store().catalog().get(data_keys::STATE).is_some()
+    }
+
+    /// Whether SQS has created or configured the queue that has this topic's name.
+    pub fn has_profile(self, topic: &TopicName) -> bool {
+        self.topic(topic)
+            .is_some_and(|it| self.get(it.id, SqsEntry::Profile).is_some())
     }
 
     /// Cluster time.
@@ -84,13 +109,25 @@ impl SqsStore<'_> {
         entry: SqsEntry,
         change: impl Fn(Option<&str>) -> Result<Option<String>, E>,
     ) -> Result<(), E> {
+        self.edit_with(topic, entry, None, change).await
+    }
+
+    /// As [`edit`](Self::edit), and a change also writes `other`.
+    pub(crate) async fn edit_with<E: From<CatalogError>>(
+        self,
+        topic: TopicId,
+        entry: SqsEntry,
+        other: Option<CatalogEntry>,
+        change: impl Fn(Option<&str>) -> Result<Option<String>, E>,
+    ) -> Result<(), E> {
         let key = entry.key(topic);
         let decide = |catalog: Arc<Catalog>| {
             let before = catalog.get(&key).map(|it| &**it);
             ready(change(before).map(|after| {
                 let write =
                     (after.as_deref() != before).then(|| (key.clone(), after.map(Into::into)));
-                (Vec::from_iter(write), ())
+                let other = other.clone().filter(|_| write.is_some());
+                (Vec::from_iter(write.into_iter().chain(other)), ())
             }))
         };
         self.0.edit_catalog(&key, decide).await
@@ -101,7 +138,7 @@ impl SqsStore<'_> {
         let Some(topic) = queue.parse().ok().and_then(|name| self.topic(&name)) else {
             return Ok(());
         };
-        for entry in [SqsEntry::Profile, SqsEntry::Tags] {
+        for entry in SqsEntry::ALL {
             if self.get(topic.id, entry).is_some() {
                 let cleared = self
                     .edit::<CatalogError>(topic.id, entry, |_| Ok(None))

@@ -81,6 +81,15 @@ pub struct Transacted {
 /// What a transaction has for one topic: the places of its records in the request, and the records.
 type OfTopic = (Vec<usize>, Vec<(Option<Partition>, Record)>);
 
+/// How a transaction's records are stored.
+#[derive(Clone, Copy, Default)]
+struct Storing<'a> {
+    trace: Option<&'a TraceContext>,
+    compress: bool,
+    /// They are copies of stored records, so no limit on size or headers applies, and no topic is created for them.
+    are_copies: bool,
+}
+
 /// Single-request transactions.
 pub struct Transactions {
     node: Arc<Node>,
@@ -118,6 +127,32 @@ impl Transactions {
         encode: bool,
         trace: Option<&TraceContext>,
         compress: bool,
+    ) -> Result<Transacted, GroupError> {
+        let storing = Storing {
+            trace,
+            compress,
+            are_copies: false,
+        };
+        self.transact_as(request, encode, storing).await
+    }
+
+    /// A transaction whose records are copies of stored ones, for topics that exist.
+    pub(crate) async fn transact_copies(
+        &self,
+        request: &TransactionRequest,
+    ) -> Result<Transacted, GroupError> {
+        let storing = Storing {
+            are_copies: true,
+            ..Storing::default()
+        };
+        self.transact_as(request, false, storing).await
+    }
+
+    async fn transact_as(
+        &self,
+        request: &TransactionRequest,
+        encode: bool,
+        storing: Storing<'_>,
     ) -> Result<Transacted, GroupError> {
         self.writer.check_space().map_err(GroupError::Produce)?;
         if let Some(key) = request.key.clone() {
@@ -158,6 +193,7 @@ impl Transactions {
         }
         for (name, (indexes, records)) in &topics {
             let checked = match self.node.known_topic(name).await? {
+                None if storing.are_copies => Err(TopicError::NotFound((*name).clone()).into()),
                 None => validate::for_new_topic(
                     name,
                     &self.node.options().defaults,
@@ -238,7 +274,16 @@ impl Transactions {
         if let (None, Some(refusal)) = (&judged, refusal) {
             return Err(GroupError::Produce(refusal));
         }
-        let attempt = |id, trace| self.draft(id, &topics, (&once, trace, compress), now, decides);
+        let trace = storing.trace;
+        let attempt = |id, trace| {
+            self.draft(
+                id,
+                &topics,
+                (&once, Storing { trace, ..storing }),
+                now,
+                decides,
+            )
+        };
         let draft = |id| async move {
             match attempt(id, trace).await {
                 Err(GroupError::TransactionTooLarge) if trace.is_some() => attempt(id, None).await,
@@ -321,23 +366,23 @@ impl Transactions {
         &self,
         id: u128,
         topics: &BTreeMap<&TopicName, OfTopic>,
-        (once, trace, compress): (&Once, Option<&TraceContext>, bool),
+        (once, storing): (&Once, Storing<'_>),
         now: Timestamp,
         decides: Partition,
     ) -> Result<Decided, GroupError> {
         let (mut batches, mut spread) = (Vec::new(), Vec::new());
         for (name, (indexes, records)) in topics {
-            let topic = self
-                .topics
-                .topic_for_produce(name)
-                .await
-                .map_err(GroupError::Produce)?;
+            let topic = match storing.are_copies {
+                true => self.node.existing_topic(name).await?,
+                false => self.topics.topic_for_produce(name).await?,
+            };
             // It may have been created since the records were checked.
             if let Some(refusal) = super::enforcement::missing_key(&topic, records) {
                 return Err(refusal.in_request(indexes).into());
             }
             let mut marking = once.marking(records, now, Spread::of(&topic));
-            (marking.trace, marking.compress) = (trace.cloned(), compress);
+            (marking.trace, marking.compress) = (storing.trace.cloned(), storing.compress);
+            marking.max_record_bytes = storing.are_copies.then_some(u32::MAX);
             if let Some(key) = &mut marking.extension.key {
                 key.hash = id.to_le_bytes();
             }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};
 
-use super::Transactions;
 use super::requests::Decided;
+use super::{Storing, Transactions};
 use crate::{GroupError, Once};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::Fingerprint;
@@ -35,7 +35,7 @@ impl Transactions {
         self.draft(
             id,
             &topics,
-            (&Once::Key(key), None, false),
+            (&Once::Key(key), Storing::default()),
             self.node.now(),
             decides,
         )

@@ -57,7 +57,7 @@ pub(crate) struct Marking {
     /// Among how many partitions keys choose.
     pub(crate) partitions: u32,
     /// Replaces the topic's limit on the size of a record.
-    pub(super) max_record_bytes: Option<u32>,
+    pub(crate) max_record_bytes: Option<u32>,
     /// Added to the records as they are encoded, so that it is no part of their fingerprint (PROTOCOL P7).
     pub(crate) trace: Option<TraceContext>,
     /// The request was compressed, so its batches are too. Fingerprints cover the records, and do not depend on this.

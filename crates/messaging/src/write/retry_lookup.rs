@@ -100,7 +100,7 @@ impl Writer {
     }
 
     /// Where the partition has what was sent under the key, if it has it.
-    async fn find(
+    pub(super) async fn find(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,

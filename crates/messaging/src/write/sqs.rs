@@ -5,9 +5,17 @@ use super::{Placed, Produce, Writer, owned, validate};
 use crate::ProduceError;
 use pilgrimage_core::record::{BatchBuilder, Extension, Key, Producer, Record};
 use pilgrimage_core::types::{Acks, Partition, TopicName};
-use pilgrimage_node::partition::AppendRequest;
+use pilgrimage_node::partition::{ASKS, AppendRequest};
 
 impl Writer {
+    /// Whether a message with this identity was sent in the last five minutes.
+    pub async fn knows_sqs(&self, name: &TopicName, identity: &str) -> Result<bool, ProduceError> {
+        let topic = self.node.existing_topic(name).await?;
+        let key = Key::deduplicating(identity, self.node.now());
+        let found = self.find(&topic, Partition(0), Some(key), ASKS).await?;
+        Ok(found.is_some())
+    }
+
     /// Appends records with headers of any size. With `identities`, they go to partition 0 in order, and one whose
     /// identity was sent in the last five minutes only gets the position of the first.
     pub async fn produce_sqs(

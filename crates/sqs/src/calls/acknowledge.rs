@@ -1,7 +1,7 @@
 //! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
 
 use super::{Call, Done, reply_for_each};
-use crate::protocol::error::{Kind, Result, invalid};
+use crate::protocol::error::{Result, invalid};
 use crate::protocol::queue_attributes::Queue;
 use crate::protocol::requests::{Entries, VISIBILITY, within};
 use crate::service::Reply;
@@ -22,7 +22,8 @@ impl Call<'_> {
             true => Err(invalid("the receipt handle has expired")),
             false => Ok(Done {}),
         };
-        reply_for_each(ids, self.acknowledge(queue, actions, outdated).await?)
+        let results = self.acknowledge(queue, actions, queue.profile.is_fifo, outdated);
+        reply_for_each(ids, results.await?, Some(Vec::new()))
     }
 
     /// A timeout of 0 is a renewal too: after a release, the receipt handle could not delete the message.
@@ -36,32 +37,36 @@ impl Call<'_> {
             Ok((queue.name.token(&receipt)?, Action::Renew { lock_ms }))
         };
         let outdated = || {
-            Err(Kind::MessageNotInflight
-                .because("the message was deleted, moved or received again"))
+            Err(invalid(
+                "the message of this ReceiptHandle was deleted, moved or received again",
+            ))
         };
-        reply_for_each(
-            ids,
-            self.acknowledge(queue, items.into_iter().map(renew).collect(), outdated)
-                .await?,
-        )
+        let results = self.acknowledge(
+            queue,
+            items.into_iter().map(renew).collect(),
+            false,
+            outdated,
+        );
+        reply_for_each(ids, results.await?, Some(Vec::new()))
     }
 
     async fn acknowledge(
         &self,
         queue: &Queue,
         actions: Vec<Result<(Token, Action)>>,
+        only_in_time: bool,
         outdated: impl Fn() -> Result<Done>,
     ) -> Result<Vec<Result<Done>>> {
         if let Some(user) = self.user {
             user.authorize_acknowledge(&queue.name.queue).await?;
         }
         let valid = actions.iter().flatten().cloned().collect();
-        let mut outcomes = self
-            .features
-            .queues
-            .acknowledge(&queue.name.queue, valid)
-            .await?
-            .into_iter();
+        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        let outcomes = match only_in_time {
+            true => Box::pin(queues.acknowledge_in_time(name, valid)).await,
+            false => queues.acknowledge(name, valid).await,
+        };
+        let mut outcomes = outcomes?.into_iter();
         let results = actions.into_iter().map(|action| {
             action.and_then(|_| match outcomes.next() {
                 Some(Ok(())) => Ok(Done {}),

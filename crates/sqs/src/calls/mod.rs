@@ -1,6 +1,7 @@
 //! Runs admitted calls on the broker's features.
 
 mod acknowledge;
+mod move_tasks;
 mod queues;
 mod receive;
 mod send;
@@ -48,10 +49,11 @@ where
     ))
 }
 
-/// The result of each entry of a batch, or of the only one without `ids`.
+/// The result of each entry of a batch, or of the only one without `ids`. `no_failures` is what `Failed` is without any.
 fn reply_for_each<T: Serialize>(
     ids: Option<Vec<String>>,
     mut results: Vec<Result<T>>,
+    no_failures: Option<Vec<serde_json::Value>>,
 ) -> Result<Reply> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -64,17 +66,18 @@ fn reply_for_each<T: Serialize>(
     #[serde(rename_all = "PascalCase")]
     struct Batch<T> {
         successful: Vec<Success<T>>,
-        failed: Vec<serde_json::Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failed: Option<Vec<serde_json::Value>>,
     }
 
     let Some(ids) = ids else {
         return reply(results.pop().transpose()?);
     };
-    let (mut successful, mut failed) = (Vec::new(), Vec::new());
+    let (mut successful, mut failed) = (Vec::new(), no_failures);
     for (id, result) in ids.into_iter().zip(results) {
         match result {
             Ok(result) => successful.push(Success { id, result }),
-            Err(error) => failed.push(json!({
+            Err(error) => failed.get_or_insert_default().push(json!({
                 "Id": id, "Code": error.kind.query_code(), "SenderFault": error.kind.is_sender_fault(), "Message": error.message,
             })),
         }
@@ -116,6 +119,12 @@ impl Call<'_> {
             Action::SetAttributes(attributes) => {
                 Box::pin(self.set_attributes(&name, &attributes)).await
             }
+            Action::ListSources(page) => {
+                Box::pin(self.list_sources(&latest().await?.0, page)).await
+            }
+            Action::StartMove(start) => Box::pin(self.start_move(&name, start)).await,
+            Action::CancelMove(id) => Box::pin(self.cancel_move(&name, id)).await,
+            Action::ListMoves(max) => Box::pin(self.list_moves(&name, max)).await,
             Action::ListTags => self.tags(&latest().await?.0),
             Action::Tag(tags) => {
                 self.change_tags(latest().await?.0.topic_id, &tags, &[])
@@ -133,6 +142,15 @@ impl Call<'_> {
             user.authorize(operation, &resource).await?;
         }
         Ok(())
+    }
+
+    async fn require_level_5(&self, what: &str) -> Result<()> {
+        match self.features.topics.sqs().allows_redrive().await {
+            true => Ok(()),
+            false => Err(Kind::UnsupportedOperation.because(format!(
+                "{what} needs cluster level 5: run `pilgrimage cluster finalize`"
+            ))),
+        }
     }
 
     /// The queue as this node's metadata has it. One that SQS has never configured gets the `default` profile.

@@ -6,13 +6,14 @@ use super::{Call, Done, reply, reply_with};
 use crate::protocol::error::{Error, Kind, Result, invalid};
 use crate::protocol::names::QueueName;
 use crate::protocol::queue_attributes::{
-    COORDINATED, Configuration, DEFAULT_RETENTION_MS, Queue, check_tags, coordinated,
+    COORDINATED, Configuration, DEFAULT_RETENTION_MS, Profile, Queue, check_encryption, check_tags,
+    coordinated,
 };
 use crate::protocol::requests::{List, Strings};
 use crate::service::Reply;
 use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{TimestampType, TopicId, TopicPatch};
+use pilgrimage_core::types::{GroupName, TimestampType, TopicId, TopicPatch};
 
 const SWAP_ATTEMPTS: usize = 10;
 
@@ -25,7 +26,7 @@ fn retention_patch(retention_ms: Option<u64>, owns_topic: bool) -> TopicPatch {
     }
 }
 
-fn if_exists<T>(found: Result<T>) -> Result<Option<T>> {
+pub(super) fn if_exists<T>(found: Result<T>) -> Result<Option<T>> {
     match found {
         Err(error) if error.kind == Kind::QueueDoesNotExist => Ok(None),
         found => found.map(Some),
@@ -37,8 +38,38 @@ impl Call<'_> {
         reply(json!({"QueueUrl": self.endpoint.url(&name.queue)}))
     }
 
-    pub(super) async fn list(&self, List { prefix, after, max }: List) -> Result<Reply> {
+    pub(super) async fn list(&self, page: List) -> Result<Reply> {
         let names = self.features.consumers.queues_with_own_topic().await?;
+        match self.page(&names, page) {
+            (urls, Some(next)) => reply(json!({"QueueUrls": urls, "NextToken": next})),
+            (urls, None) => reply_with::<Vec<_>>("QueueUrls", urls),
+        }
+    }
+
+    pub(super) async fn list_sources(&self, queue: &Queue, page: List) -> Result<Reply> {
+        self.require_level_5("ListDeadLetterSourceQueues").await?;
+        let mut names = self
+            .features
+            .queues
+            .letter_sources(&queue.name.topic)
+            .await?;
+        // This shows their redrive policies.
+        names.retain(|name| {
+            self.user
+                .is_none_or(|user| user.may(Operation::Describe, &Resource::Group(name.clone())))
+        });
+        match self.page(&names, page) {
+            (urls, Some(next)) => reply(json!({"queueUrls": urls, "NextToken": next})),
+            (urls, None) => reply(json!({"queueUrls": urls})),
+        }
+    }
+
+    /// The URLs of the sorted queues that the caller may see, and the token of the next page.
+    fn page(
+        &self,
+        names: &[GroupName],
+        List { prefix, after, max }: List,
+    ) -> (Vec<String>, Option<GroupName>) {
         let names = names
             .iter()
             .map(|it| it.as_str())
@@ -51,13 +82,11 @@ impl Call<'_> {
         });
         let page = Vec::from_iter(visible.by_ref().take(max.unwrap_or(1000) as usize));
         let urls = Vec::from_iter(page.iter().map(|it| self.endpoint.url(&it.queue)));
-        match page
-            .last()
-            .filter(|_| max.is_some() && visible.next().is_some())
-        {
-            Some(last) => reply(json!({"QueueUrls": urls, "NextToken": last.queue})),
-            None => reply_with::<Vec<_>>("QueueUrls", urls),
-        }
+        let has_more = max.is_some() && visible.next().is_some();
+        (
+            urls,
+            page.last().filter(|_| has_more).map(|it| it.queue.clone()),
+        )
     }
 
     /// The queue itself is stored last, so a retry completes what a failure left.
@@ -77,11 +106,12 @@ impl Call<'_> {
             ));
         }
         check_tags(&tags)?;
+        check_encryption(attributes, self.features.topics.sqs().is_encrypted())?;
         let taken =
             |why| Kind::QueueNameExists.because(format!("queue {} exists, {why}", name.queue));
         if let Some((queue, settings)) = if_exists(self.latest_queue(name).await)? {
             let current = Configuration::of(&queue, settings);
-            return if current.with(attributes)? == current {
+            return if current.is_equivalent(current.with(attributes)?) {
                 self.url(name)
             } else {
                 Err(taken("with other attributes"))
@@ -120,12 +150,14 @@ impl Call<'_> {
             self.require(Operation::Alter, Resource::Group(name.queue.clone()))
                 .await?;
         }
-        self.check_settings(&defaults, &wanted).await?;
+        self.check_settings(name, &defaults, &wanted).await?;
         let topic = match existing {
-            Some(topic) => self
-                .change_retention(name, &defaults, &wanted)
-                .await
-                .map(|()| topic.id)?,
+            Some(topic) => {
+                wanted.profile.owns_topic =
+                    topics.sqs().get(topic.id, SqsEntry::Unclaimed).is_some();
+                self.change_retention(name, &defaults, &wanted).await?;
+                topic.id
+            }
             None => {
                 self.require(Operation::Create, Resource::Topic(name.topic.clone()))
                     .await?;
@@ -151,11 +183,12 @@ impl Call<'_> {
         name: &QueueName,
         attributes: &Strings,
     ) -> Result<Reply> {
+        check_encryption(attributes, self.features.topics.sqs().is_encrypted())?;
         for _ in 0..SWAP_ATTEMPTS {
             let (queue, settings) = self.latest_queue(name).await?;
             let current = Configuration::of(&queue, settings);
             let wanted = current.with(attributes)?;
-            self.check_settings(&current, &wanted).await?;
+            self.check_settings(name, &current, &wanted).await?;
             self.change_retention(name, &current, &wanted).await?;
             self.store_profile(queue.topic_id, &wanted, attributes)
                 .await?;
@@ -171,7 +204,15 @@ impl Call<'_> {
         Err(Kind::RequestThrottled.because("too many requests are changing the queue's attributes"))
     }
 
-    async fn check_settings(&self, current: &Configuration, wanted: &Configuration) -> Result<()> {
+    async fn check_settings(
+        &self,
+        name: &QueueName,
+        current: &Configuration,
+        wanted: &Configuration,
+    ) -> Result<()> {
+        if wanted.profile.allow_policy.is_some() {
+            self.require_level_5("RedriveAllowPolicy").await?;
+        }
         let settings = &wanted.settings;
         if let Some(user) = self.user {
             user.authorize_queue(settings).await?;
@@ -188,6 +229,15 @@ impl Call<'_> {
             None => "does not exist",
             Some((target, _)) if target.profile.is_fifo != wanted.profile.is_fifo => {
                 "must be of the same type, FIFO or standard"
+            }
+            Some((target, _))
+                if target
+                    .profile
+                    .allow_policy
+                    .as_ref()
+                    .is_some_and(|it| !it.allows(name)) =>
+            {
+                "has a RedriveAllowPolicy that does not allow this queue"
             }
             Some(_) => return Ok(()),
         };
@@ -227,6 +277,7 @@ impl Call<'_> {
         store
             .edit(topic, SqsEntry::Profile, |stored| {
                 let profile = stored.map_or(Ok(wanted.profile.clone()), serde_json::from_str)?;
+                let was_per_group = profile.deduplicates_per_group;
                 let mut profile = Configuration {
                     profile,
                     ..wanted.clone()
@@ -235,6 +286,9 @@ impl Call<'_> {
                 .profile;
                 profile.owns_topic |= wanted.profile.owns_topic;
                 profile.modified_at = Some(store.now());
+                if profile.deduplicates_per_group != was_per_group {
+                    profile.rescoped_at = profile.modified_at;
+                }
                 Ok(Some(serde_json::to_string(&profile)?))
             })
             .await
@@ -268,11 +322,16 @@ impl Call<'_> {
                             delayed + counts.delayed,
                         ]
                     });
-            values = coordinated(&described.settings, counts, self.endpoint);
+            values = coordinated((&described.settings, &queue.profile), counts, self.endpoint);
         }
         reply_with::<Strings>(
             "Attributes",
-            queue.attributes(wanted, values, self.endpoint)?,
+            queue.attributes(
+                wanted,
+                values,
+                self.features.topics.sqs().is_encrypted(),
+                self.endpoint,
+            )?,
         )
     }
 
@@ -311,13 +370,26 @@ impl Call<'_> {
         reply(Done {})
     }
 
-    pub(super) async fn purge(&self, Queue { name, .. }: &Queue) -> Result<Reply> {
+    pub(super) async fn purge(&self, queue: &Queue) -> Result<Reply> {
+        let (name, store) = (&queue.name, self.features.topics.sqs());
         let reset = ResetOffsets {
             to: Some(From::Latest),
             ..ResetOffsets::default()
         };
         if let Some(user) = self.user {
             user.authorize_queue_reset(&name.queue, &reset).await?;
+        }
+        // First, so that a message that survives the purge keeps its deduplication id.
+        if queue.profile.is_fifo && store.allows_redrive().await {
+            let forget_ids = |stored: Option<&str>| -> Result<_> {
+                let mut profile: Profile =
+                    stored.map_or(Ok(queue.profile.clone()), serde_json::from_str)?;
+                profile.purges = Some(profile.purges.unwrap_or(0) + 1);
+                Ok(Some(serde_json::to_string(&profile)?))
+            };
+            store
+                .edit(queue.topic_id, SqsEntry::Profile, forget_ids)
+                .await?;
         }
         self.features
             .consumers

@@ -84,6 +84,13 @@ impl Call<'_> {
             error = self.revoked() => return Err(error.into()),
             () = self.sqs.stop.cancelled() => Default::default(),
         };
+        // Programs look in the dead-letter queue right after the receive that has moved a message there.
+        if messages.is_empty()
+            && queue.profile.dead_letter_arn.is_some()
+            && request.wait.unwrap_or(queue.profile.wait) == 0
+        {
+            Box::pin(self.features.queues.await_copies(&queue.name.queue)).await;
+        }
         if let Some(user) = self.user {
             user.recheck()?;
             user.authorize_messages(&messages).await?;
@@ -128,9 +135,7 @@ impl Call<'_> {
     /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
     async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
         let (queues, began, wait) = (&self.features.queues, Instant::now(), acquire.wait);
-        let retention = queue
-            .retention_ms
-            .filter(|_| queue.profile.owns_topic && queue.has_append_times);
+        let retention = queue.expiry_ms();
         loop {
             let (mut messages, memory) = queues
                 .acquire_with(&queue.name.queue, &acquire, queue.profile.is_fifo)

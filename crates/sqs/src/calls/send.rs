@@ -2,10 +2,14 @@
 
 use super::{Call, reply_for_each};
 use crate::protocol::error::{Kind, Result, invalid};
+use crate::protocol::message::Prepared;
 use crate::protocol::queue_attributes::{MESSAGE_BYTES, Queue};
 use crate::protocol::requests::{Entries, Outgoing};
 use crate::service::Reply;
 use pilgrimage_broker::ProduceError;
+
+/// How long ids of the former `DeduplicationScope` may be known: their five minutes, and one for the change to spread.
+const RESCOPING_MS: i64 = 6 * 60_000;
 
 impl Call<'_> {
     pub(super) async fn send(
@@ -19,7 +23,15 @@ impl Call<'_> {
                 "a batch has at most {MESSAGE_BYTES} bytes, not {bytes}"
             )));
         }
+        if ids.is_some() {
+            items.iter().try_for_each(|it| it.check_in_batch(queue))?;
+        }
         let mut messages = Vec::from_iter(items.into_iter().map(|it| it.prepare(queue)));
+        if let Some(at) = queue.profile.rescoped_at
+            && self.features.topics.sqs().now().0 < at.0 + RESCOPING_MS
+        {
+            Box::pin(self.find_in_former_scope(queue, &mut messages)).await?;
+        }
         let mut places = loop {
             let valid = || messages.iter().flatten();
             let records = valid().map(|it| it.record.clone()).collect();
@@ -46,6 +58,25 @@ impl Call<'_> {
             let unplaced = || Kind::InternalFailure.because("the message's position is unknown");
             Ok(message?.placed(queue, places.next().ok_or_else(unplaced)?))
         });
-        reply_for_each(ids, results.collect())
+        reply_for_each(ids, results.collect(), None)
+    }
+
+    /// Gives a duplicate the identity under which its original was sent.
+    async fn find_in_former_scope(
+        &self,
+        queue: &Queue,
+        messages: &mut [Result<Prepared>],
+    ) -> Result<()> {
+        let writer = &self.features.writer;
+        for message in messages {
+            if let Ok(message) = message
+                && writer
+                    .knows_sqs(&queue.name.topic, &message.other_identity)
+                    .await?
+            {
+                std::mem::swap(&mut message.identity, &mut message.other_identity);
+            }
+        }
+        Ok(())
     }
 }

@@ -4,7 +4,7 @@ use pilgrimage_core::types::Code;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Each variant has its name in the JSON protocol.
+/// The variants have the names of SQS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     AccessDenied,
@@ -19,7 +19,6 @@ pub(crate) enum Kind {
     InvalidClientTokenId,
     InvalidMessageContents,
     InvalidParameterValue,
-    MessageNotInflight,
     MissingAuthenticationToken,
     MissingParameter,
     OverLimit,
@@ -28,6 +27,7 @@ pub(crate) enum Kind {
     ReceiptHandleIsInvalid,
     RequestThrottled,
     RequestTimeout,
+    ResourceNotFoundException,
     ServiceUnavailable,
     SignatureDoesNotMatch,
     TooManyEntriesInBatchRequest,
@@ -45,6 +45,15 @@ impl Kind {
         }
     }
 
+    /// Its name in the JSON protocol.
+    pub(crate) fn json_name(self) -> String {
+        match self {
+            Self::InvalidParameterValue => "InvalidParameterValueException".into(),
+            Self::MissingParameter => "MissingRequiredParameterException".into(),
+            _ => format!("{self:?}"),
+        }
+    }
+
     /// Its name in the query protocol, which SDKs still report as the error's code.
     pub(crate) fn query_code(self) -> String {
         match self {
@@ -54,7 +63,6 @@ impl Kind {
             | Self::BatchRequestTooLong
             | Self::EmptyBatchRequest
             | Self::InvalidBatchEntryId
-            | Self::MessageNotInflight
             | Self::TooManyEntriesInBatchRequest
             | Self::UnsupportedOperation => format!("AWS.SimpleQueueService.{self:?}"),
             _ => format!("{self:?}"),
@@ -67,6 +75,7 @@ impl Kind {
             | Self::InvalidClientTokenId
             | Self::MissingAuthenticationToken
             | Self::SignatureDoesNotMatch => 403,
+            Self::ResourceNotFoundException => 404,
             Self::InternalFailure => 500,
             Self::ServiceUnavailable => 503,
             _ => 400,

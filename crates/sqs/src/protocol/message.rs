@@ -79,6 +79,8 @@ pub(crate) struct Prepared {
     pub(crate) record: Record,
     /// Equal for duplicates in a FIFO queue.
     pub(crate) identity: String,
+    /// What that would be under the other `DeduplicationScope`.
+    pub(crate) other_identity: String,
     sent: Sent,
 }
 
@@ -136,16 +138,32 @@ impl Outgoing {
         }
     }
 
-    fn effective_deduplication_id(&self, Queue { profile, .. }: &Queue) -> Result<Option<String>> {
-        match (&self.deduplication_id, profile.is_fifo) {
-            (None, false) => Ok(None),
-            (Some(_), false) => Err(invalid("only a FIFO queue takes a MessageDeduplicationId")),
-            _ if self.group.is_none() => Err(missing("MessageGroupId")),
-            (Some(id), _) => Ok(Some(id.clone())),
-            _ if profile.deduplicates_content => Ok(Some(hex(&Sha256::digest(&self.body)))),
-            _ => Err(invalid(
+    fn check_fifo(&self, Queue { profile, .. }: &Queue) -> Result<()> {
+        match (&self.group, &self.deduplication_id) {
+            (None, _) => Err(missing("MessageGroupId")),
+            (_, None) if !profile.deduplicates_content => Err(invalid(
                 "the message needs a MessageDeduplicationId, or the queue ContentBasedDeduplication",
             )),
+            _ => Ok(()),
+        }
+    }
+
+    fn effective_deduplication_id(&self, queue: &Queue) -> Result<Option<String>> {
+        match (self.deduplication_id.clone(), queue.profile.is_fifo) {
+            (None, false) => Ok(None),
+            (Some(_), false) => Err(invalid("only a FIFO queue takes a MessageDeduplicationId")),
+            (id, true) => {
+                self.check_fifo(queue)?;
+                Ok(id.or_else(|| Some(hex(&Sha256::digest(&self.body)))))
+            }
+        }
+    }
+
+    /// What fails a whole batch, and not only this entry.
+    pub(crate) fn check_in_batch(&self, queue: &Queue) -> Result<()> {
+        match queue.profile.is_fifo {
+            true => self.check_fifo(queue).map_err(|it| invalid(it.message)),
+            false => Ok(()),
         }
     }
 
@@ -160,16 +178,31 @@ impl Outgoing {
             }
             headers.push((TRACE_HEADER.into(), it.value().into()));
         }
+        if let Some(trace) = self
+            .trace
+            .clone()
+            .filter(|_| self.system_attributes.is_empty())
+        {
+            headers.push((TRACE_HEADER.into(), trace.into()));
+        }
         if let seconds @ 1.. = self.delay_seconds(queue)? {
             headers.push((DELIVER_AFTER.into(), format!("{seconds}s").into()));
         }
-        let mut identity = String::new();
+        let [mut identity, mut other_identity] = [String::new(), String::new()];
         if let Some(id) = self.effective_deduplication_id(queue)? {
-            let scope = self
-                .group
-                .as_deref()
-                .filter(|_| queue.profile.deduplicates_per_group);
-            identity = format!("{} {id}", scope.unwrap_or_default());
+            let profile = &queue.profile;
+            let purges = profile
+                .purges
+                .map(|it| format!(" {it}"))
+                .unwrap_or_default();
+            let scopes = [
+                profile.deduplicates_per_group,
+                !profile.deduplicates_per_group,
+            ];
+            [identity, other_identity] = scopes.map(|is_per_group| {
+                let group = self.group.as_deref().filter(|_| is_per_group);
+                format!("{} {id}{purges}", group.unwrap_or_default())
+            });
             headers.push((DEDUPLICATION_ID.into(), id.into()));
         }
         let sent = Sent {
@@ -186,6 +219,7 @@ impl Outgoing {
         Ok(Prepared {
             record,
             identity,
+            other_identity,
             sent,
         })
     }

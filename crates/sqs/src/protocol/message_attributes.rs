@@ -48,8 +48,8 @@ fn is_name(name: &str) -> bool {
     let is_part = |part: &str| {
         !part.is_empty()
             && part
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+                .chars()
+                .all(|it| it.is_alphanumeric() || "-_".contains(it))
     };
     let is_reserved = name.split_once('.').is_some_and(|(first, _)| {
         ["aws", "amazon"]

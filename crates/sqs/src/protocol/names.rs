@@ -11,6 +11,8 @@ use pilgrimage_core::types::{GroupName, TopicName};
 pub const ACCOUNT: &str = "000000000000";
 const FIFO_SUFFIX: &str = ".fifo";
 const NAME_BYTES: usize = 80;
+/// ARNs are stored as clients have written them.
+const ARN_BYTES: usize = 512;
 
 /// The one name of a queue and its topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +69,7 @@ impl QueueName {
 
     pub(crate) fn from_arn(arn: &str) -> Option<Self> {
         match arn.splitn(6, ':').collect::<Vec<_>>()[..] {
-            ["arn", _, "sqs", _, _, name] => Self::parse(name).ok(),
+            ["arn", _, "sqs", _, _, name] if arn.len() <= ARN_BYTES => Self::parse(name).ok(),
             _ => None,
         }
     }

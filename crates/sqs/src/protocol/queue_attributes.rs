@@ -1,13 +1,14 @@
 //! The attributes and tags of a queue. Those with an equivalent are our own settings, and the others its [`Profile`].
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::error::{Kind, Result, invalid};
 use super::names::{Endpoint, QueueName};
-use super::requests::{DELAY, Strings, VISIBILITY, WAIT, check_values, within};
+use super::redrive_policies::{AllowPolicy, RedrivePolicy};
+use super::requests::{DELAY, Strings, VISIBILITY, WAIT, within};
 use pilgrimage_core::queue::Settings;
-use pilgrimage_core::types::{Timestamp, TopicId, TopicName, limits};
+use pilgrimage_core::types::{Timestamp, TopicId, limits};
 
 /// The largest message, and the largest batch.
 pub(crate) const MESSAGE_BYTES: u32 = 1024 * 1024;
@@ -26,6 +27,21 @@ pub(crate) struct Profile {
     pub(crate) deduplicates_per_group: bool,
     is_limited_per_group: bool,
     pub(crate) modified_at: Option<Timestamp>,
+    /// When `DeduplicationScope` last changed. Older versions ignore this and the fields below.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rescoped_at: Option<Timestamp>,
+    /// How often the queue's deduplication ids were purged. From cluster level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) purges: Option<u64>,
+    /// The target of the redrive policy, with the region and account that its client expects to read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dead_letter_arn: Option<String>,
+    /// From cluster level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) allow_policy: Option<AllowPolicy>,
+    /// `SqsManagedSseEnabled` was set to false, and reads so even if the cluster encrypts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    declines_encryption: bool,
 }
 
 impl Profile {
@@ -40,6 +56,11 @@ impl Profile {
             deduplicates_per_group: false,
             is_limited_per_group: false,
             modified_at: None,
+            rescoped_at: None,
+            purges: None,
+            dead_letter_arn: None,
+            allow_policy: None,
+            declines_encryption: false,
         }
     }
 }
@@ -65,13 +86,19 @@ pub(crate) struct Configuration {
 }
 
 /// Attributes of SQS that no queue here has.
-const UNSUPPORTED: [&str; 5] = [
-    "Policy",
-    "RedriveAllowPolicy",
-    "KmsMasterKeyId",
-    "KmsDataKeyReusePeriodSeconds",
-    "SqsManagedSseEnabled",
-];
+const UNSUPPORTED: [&str; 3] = ["Policy", "KmsMasterKeyId", "KmsDataKeyReusePeriodSeconds"];
+const MANAGED_ENCRYPTION: &str = "SqsManagedSseEnabled";
+
+/// Refuses to promise encryption that the cluster does not do.
+pub(crate) fn check_encryption(attributes: &Strings, is_encrypted: bool) -> Result<()> {
+    let value = attributes.get(MANAGED_ENCRYPTION);
+    match !is_encrypted && value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        true => Err(Kind::InvalidAttributeName.because(format!(
+            "{MANAGED_ENCRYPTION} needs encryption at rest: start every node with --master-key-file, or set it to false"
+        ))),
+        false => Ok(()),
+    }
+}
 
 impl Configuration {
     /// The defaults of SQS.
@@ -100,6 +127,16 @@ impl Configuration {
         }
     }
 
+    /// Whether a queue behaves the same with both. What is only read back does not count.
+    pub(crate) fn is_equivalent(&self, mut other: Self) -> bool {
+        other
+            .profile
+            .dead_letter_arn
+            .clone_from(&self.profile.dead_letter_arn);
+        other.profile.declines_encryption = self.profile.declines_encryption;
+        *self == other
+    }
+
     pub(crate) fn with(&self, attributes: &Strings) -> Result<Self> {
         let mut next = self.clone();
         attributes
@@ -126,6 +163,7 @@ impl Configuration {
                 .map(|it| it == 1)
                 .ok_or_else(|| refuse(format!("{name} must be {no} or {yes}")))
         };
+        let is_off = ["", "false"].contains(&value);
         let (profile, settings) = (&mut self.profile, &mut self.settings);
         match name {
             // A queue's shortest lock is 1 ms.
@@ -136,17 +174,30 @@ impl Configuration {
             "DelaySeconds" => profile.delay = number(DELAY)?,
             "ReceiveMessageWaitTimeSeconds" => profile.wait = number(WAIT)?,
             "MaximumMessageSize" => profile.max_bytes = number(1024..=MESSAGE_BYTES)?,
-            "RedrivePolicy" => {
-                (settings.dead_letter, settings.max_deliveries) = redrive_policy(value)?
+            "RedrivePolicy" if value.is_empty() => {
+                (settings.dead_letter, profile.dead_letter_arn) = (None, None);
+                settings.max_deliveries = limits::QUEUE_DELIVERIES_UNLIMITED;
             }
+            "RedrivePolicy" => {
+                let policy = RedrivePolicy::parse(value)?;
+                settings.dead_letter = Some(policy.target);
+                settings.max_deliveries = policy.max_receives;
+                profile.dead_letter_arn = Some(policy.target_arn);
+            }
+            "RedriveAllowPolicy" if is_off => profile.allow_policy = None,
+            "RedriveAllowPolicy" => profile.allow_policy = Some(AllowPolicy::parse(value)?),
+            MANAGED_ENCRYPTION => profile.declines_encryption = is_off || !choice("false", "true")?,
             "FifoQueue" if choice("false", "true")? == profile.is_fifo => {}
-            "FifoQueue" => return Err(refuse("FifoQueue cannot be changed".into())),
-            "ContentBasedDeduplication" | "DeduplicationScope" | "FifoThroughputLimit"
+            "FifoQueue"
+            | "ContentBasedDeduplication"
+            | "DeduplicationScope"
+            | "FifoThroughputLimit"
                 if !profile.is_fifo =>
             {
                 return Err(Kind::InvalidAttributeName
                     .because(format!("only a FIFO queue has the attribute {name}")));
             }
+            "FifoQueue" => return Err(refuse("FifoQueue cannot be changed".into())),
             "ContentBasedDeduplication" => profile.deduplicates_content = choice("false", "true")?,
             "DeduplicationScope" => {
                 profile.deduplicates_per_group = choice("queue", "messageGroup")?
@@ -154,45 +205,22 @@ impl Configuration {
             "FifoThroughputLimit" => {
                 profile.is_limited_per_group = choice("perQueue", "perMessageGroupId")?
             }
-            // These values switch the feature off.
-            _ if UNSUPPORTED.contains(&name) && ["", "false"].contains(&value) => {}
+            _ if UNSUPPORTED.contains(&name) && is_off => {}
             _ => {
-                return Err(Kind::InvalidAttributeName
-                    .because(format!("Pilgrimage cannot set the attribute {name}")));
+                let remedy = match name {
+                    "Policy" => ": remove it, and grant rights with `pilgrimage acl`",
+                    _ if UNSUPPORTED.contains(&name) => {
+                        ": remove it, start every node with --master-key-file, and set SqsManagedSseEnabled"
+                    }
+                    _ => "",
+                };
+                return Err(Kind::InvalidAttributeName.because(format!(
+                    "Pilgrimage cannot set the attribute {name}{remedy}"
+                )));
             }
         }
         Ok(())
     }
-}
-
-fn redrive_policy(text: &str) -> Result<(Option<TopicName>, u32)> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase", deny_unknown_fields)]
-    struct Policy {
-        dead_letter_target_arn: String,
-        max_receive_count: Option<Value>,
-    }
-
-    if text.is_empty() {
-        return Ok((None, limits::QUEUE_DELIVERIES_UNLIMITED));
-    }
-    check_values(text.as_bytes())?;
-    let policy: Policy =
-        serde_json::from_str(text).map_err(|error| invalid(format!("RedrivePolicy: {error}")))?;
-    let target = QueueName::from_arn(&policy.dead_letter_target_arn);
-    let target = target
-        .ok_or_else(|| invalid("RedrivePolicy: deadLetterTargetArn is not the ARN of a queue"))?;
-    let count = policy.max_receive_count.map_or(Some(10), |it| {
-        it.as_i64().or_else(|| it.as_str()?.parse().ok())
-    });
-    Ok((
-        Some(target.topic),
-        within(
-            "RedrivePolicy: maxReceiveCount",
-            count.unwrap_or(-1),
-            1..=limits::QUEUE_DELIVERIES_MAX,
-        )?,
-    ))
 }
 
 /// The attributes that only the coordinator knows.
@@ -206,12 +234,19 @@ pub(crate) const COORDINATED: [&str; 5] = [
 
 /// Their values, in the same order.
 pub(crate) fn coordinated(
-    settings: &Settings,
+    (settings, profile): (&Settings, &Profile),
     counts: [u64; 3],
     endpoint: Endpoint<'_>,
 ) -> [Option<String>; 5] {
     let [ready, in_flight, delayed] = counts.map(|it| Some(it.to_string()));
-    let policy = settings.dead_letter.as_ref().map(|target| json!({"deadLetterTargetArn": endpoint.arn(target), "maxReceiveCount": settings.max_deliveries}));
+    let policy = settings.dead_letter.as_ref().map(|target| {
+        // Our own API may have changed the target since.
+        let is_target =
+            |arn: &String| QueueName::from_arn(arn).is_some_and(|it| it.topic == *target);
+        let arn = profile.dead_letter_arn.clone().filter(is_target);
+        let arn = arn.unwrap_or_else(|| endpoint.arn(target));
+        json!({"deadLetterTargetArn": arn, "maxReceiveCount": settings.max_deliveries})
+    });
     [
         ready,
         in_flight,
@@ -222,11 +257,18 @@ pub(crate) fn coordinated(
 }
 
 impl Queue {
+    /// The age from which a message is skipped, although its segment is still there.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        self.retention_ms
+            .filter(|_| self.profile.owns_topic && self.has_append_times)
+    }
+
     /// Those of the `wanted` attributes that the queue has.
     pub(crate) fn attributes(
         &self,
         wanted: &[String],
         coordinated: [Option<String>; 5],
+        is_encrypted: bool,
         endpoint: Endpoint<'_>,
     ) -> Result<Strings> {
         let profile = &self.profile;
@@ -269,6 +311,17 @@ impl Queue {
                     "perQueue",
                     "perMessageGroupId",
                 ),
+            ),
+            (
+                "RedriveAllowPolicy",
+                profile
+                    .allow_policy
+                    .as_ref()
+                    .map(|it| json!(it).to_string()),
+            ),
+            (
+                MANAGED_ENCRYPTION,
+                Some((is_encrypted && !profile.declines_encryption).to_string()),
             ),
             ("All", None),
         ];

@@ -6,15 +6,19 @@ use std::ops::RangeInclusive;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use uuid::Uuid;
 
 use super::error::{Kind, Result, invalid};
 use super::message_attributes::Attributes;
+use super::move_tasks::{StartMove, parse_handle, queue_in};
 use super::names::{QueueName, is_identifier};
 
 /// The largest request: 1 MiB of text in which JSON escapes every character.
 pub const BODY_BYTES: usize = 7 * 1024 * 1024;
 /// Most JSON values in a request. A parsed one can take a hundred times the memory of its text.
 const VALUES: usize = 2_000;
+/// The longest trace header that is passed on.
+const TRACE_BYTES: usize = 1024;
 pub(crate) const BATCH_ENTRIES: u32 = 10;
 
 pub(crate) type Strings = BTreeMap<String, String>;
@@ -35,6 +39,10 @@ pub(crate) enum Action {
     Receive(Receive),
     DeleteMessages(Entries<String>),
     ChangeVisibility(Entries<(String, i64)>),
+    ListSources(List),
+    StartMove(StartMove),
+    CancelMove(Uuid),
+    ListMoves(u32),
 }
 
 #[derive(Debug)]
@@ -65,6 +73,8 @@ pub(crate) struct Outgoing {
     pub(crate) system_attributes: Attributes,
     pub(crate) deduplication_id: Option<String>,
     pub(crate) group: Option<String>,
+    /// The request's `X-Amzn-Trace-Id`.
+    pub(crate) trace: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -181,11 +191,27 @@ impl Parameters {
             system_attributes: self.or_empty("MessageSystemAttributes")?,
             deduplication_id: self.optional("MessageDeduplicationId")?,
             group: self.optional("MessageGroupId")?,
+            trace: None,
+        })
+    }
+
+    /// A list in the form of the query protocol, which Celery 5.3 and 5.4 also send in JSON.
+    fn numbered(&mut self, name: &str) -> Result<Vec<String>> {
+        let items = (1..).map_while(|it| self.optional(&format!("{name}.{it}")).transpose());
+        items.collect()
+    }
+
+    fn page(&mut self, prefix: String) -> Result<List> {
+        Ok(List {
+            prefix,
+            after: self.or_empty("NextToken")?,
+            max: self.bounded("MaxResults", 1..=1000)?,
         })
     }
 
     fn receive(&mut self) -> Result<Receive> {
-        let names: [Vec<String>; 2] = [
+        let names: [Vec<String>; 3] = [
+            self.numbered("AttributeName")?,
             self.or_empty("AttributeNames")?,
             self.or_empty("MessageSystemAttributeNames")?,
         ];
@@ -212,11 +238,28 @@ impl Parameters {
     fn request(&mut self, call: &str) -> Result<Request> {
         let action = match call {
             "ListQueues" => {
-                return Ok(Request::List(List {
-                    prefix: self.or_empty("QueueNamePrefix")?,
-                    after: self.or_empty("NextToken")?,
-                    max: self.bounded("MaxResults", 1..=1000)?,
-                }));
+                let prefix = self.or_empty("QueueNamePrefix")?;
+                return Ok(Request::List(self.page(prefix)?));
+            }
+            "CancelMessageMoveTask" => {
+                let (name, id) = parse_handle(&self.required::<String>("TaskHandle")?)?;
+                return Ok(Request::On(name, Action::CancelMove(id)));
+            }
+            "StartMessageMoveTask" => Action::StartMove(StartMove {
+                source_arn: self.required("SourceArn")?,
+                destination_arn: self
+                    .optional("DestinationArn")?
+                    .filter(|it: &String| !it.is_empty()),
+                rate: self.bounded("MaxNumberOfMessagesPerSecond", 1..=500)?,
+            }),
+            "ListMessageMoveTasks" => {
+                Action::ListMoves(self.bounded("MaxResults", 1..=10)?.unwrap_or(1))
+            }
+            "ListDeadLetterSourceQueues" => Action::ListSources(self.page(String::new())?),
+            "AddPermission" | "RemovePermission" => {
+                return Err(Kind::UnsupportedOperation.because(format!(
+                    "Pilgrimage does not support the call {call}: grant rights with `pilgrimage acl`"
+                )));
             }
             "CreateQueue" => Action::Create(self.or_empty("Attributes")?, self.or_empty("tags")?),
             "GetQueueUrl" => Action::GetUrl,
@@ -240,7 +283,9 @@ impl Parameters {
                     .because(format!("Pilgrimage does not support the call {call}")));
             }
         };
-        let name = match action {
+        let name = match &action {
+            Action::StartMove(start) => queue_in("SourceArn", &start.source_arn)?,
+            Action::ListMoves(_) => queue_in("SourceArn", &self.required::<String>("SourceArn")?)?,
             Action::Create(..) => QueueName::parse_new(&self.required::<String>("QueueName")?)?,
             Action::GetUrl => {
                 // As in a URL, every account has the same queues.
@@ -285,5 +330,16 @@ impl Request {
         let request = parameters.request(call)?;
         parameters.refuse_rest()?;
         Ok(request)
+    }
+
+    /// Gives the messages of a send the trace header of their request.
+    pub(crate) fn traced(mut self, trace: Option<&str>) -> Self {
+        let trace = trace.filter(|it| (1..=TRACE_BYTES).contains(&it.len()));
+        if let Self::On(_, Action::Send(entries)) = &mut self {
+            for message in &mut entries.items {
+                message.trace = trace.map(Into::into);
+            }
+        }
+        self
     }
 }

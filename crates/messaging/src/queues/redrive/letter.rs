@@ -34,12 +34,15 @@ fn message_of(mut record: Record) -> Record {
 }
 
 impl Redrive<'_> {
-    /// Returns false if the letter is not this queue's, was redriven before, or its message was replaced.
+    /// Returns false if the letter is not this queue's, was redriven or deleted before, or its message was replaced.
     pub(in crate::queues) async fn send(
         &self,
         partition: Partition,
         stored: StoredRecord,
     ) -> Result<bool, GroupError> {
+        if is_letter_of(self.queue, &stored) && self.has_left(partition, stored.offset).await? {
+            return Ok(false);
+        }
         let Some(letter) = self.open(partition, &stored).await? else {
             return Ok(false);
         };
@@ -58,10 +61,12 @@ impl Redrive<'_> {
                 appended.await.map_err(GroupError::from)
             }
         };
-        sent.map_err(|error| match error.code() {
+        let is_new = sent.map_err(|error| match error.code() {
             Code::IdempotencyKeyReuse => letter.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
             _ => error,
-        })
+        })?;
+        self.withdraw(partition, stored.offset).await?;
+        Ok(is_new)
     }
 
     async fn open(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::Queues;
 use super::dead_letters::FIRST;
+use super::letter_queue::LetterQueue;
 use super::record_cursor::RecordCursor;
 use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
@@ -31,6 +32,8 @@ pub(super) struct Redrive<'a> {
     /// The dead-letter topic. One that was recreated has another id, and other letters at the same offsets.
     from: &'a TopicName,
     from_id: TopicId,
+    /// Present if that topic is an SQS queue.
+    letter_queue: Option<LetterQueue<'a>>,
     latest_per_key: bool,
     may_write: MayWrite<'a>,
 }
@@ -75,6 +78,7 @@ impl<'a> Redrive<'a> {
             queue,
             from,
             from_id: queues.node.existing_topic(from).await?.entry.id,
+            letter_queue: LetterQueue::of(queues, from),
             latest_per_key: queues.queue_details(queue).await?.0,
             may_write,
         })
@@ -181,6 +185,7 @@ impl<'a> Redrive<'a> {
             }
             self.append(self.from, Checked::exempt(vec![(None, letter)]), key)
                 .await?;
+            self.withdraw(partition, at).await?;
         }
         let place = Place {
             topic: self.from.clone(),
@@ -192,6 +197,31 @@ impl<'a> Redrive<'a> {
             .groups
             .commit(&self.group()?, None, &[place])
             .await
+    }
+
+    /// Whether a letter has left the dead-letter queue. It fails while a consumer or a move task has the letter.
+    async fn has_left(&self, partition: Partition, offset: Offset) -> Result<bool, GroupError> {
+        let Some(queue) = &self.letter_queue else {
+            return Ok(false);
+        };
+        match queue.finished(partition, offset.0..offset.0 + 1).await? {
+            (finished, false) => Ok(finished.contains(offset.0)),
+            (_, true) => {
+                let why = format!(
+                    "{partition}:{offset} is in flight in queue {}; retry after its visibility timeout",
+                    queue.name
+                );
+                Err(GroupError::Denied(super::refuse("dead letter", &why)))
+            }
+        }
+    }
+
+    /// Takes a letter out of the dead-letter queue, once its copy is stored.
+    async fn withdraw(&self, partition: Partition, offset: Offset) -> Result<(), GroupError> {
+        match &self.letter_queue {
+            Some(queue) => queue.withdraw(partition, offset).await,
+            None => Ok(()),
+        }
     }
 
     fn identity(&self, partition: Partition, offset: Offset) -> String {

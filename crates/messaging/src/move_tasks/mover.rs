@@ -1,0 +1,382 @@
+//! Runs one move task, a batch at a time.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
+
+use super::{MoveStatus, MoveTask, MoveTasks};
+use crate::budget::Share;
+use crate::gate::{Gate, Metering};
+use crate::queues::letter_queue::{HandledLetters, message_in};
+use crate::{
+    Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, TransactionRequest,
+};
+use pilgrimage_core::auth::{AuthError, Operation};
+use pilgrimage_core::queue::Action;
+use pilgrimage_core::record::Record;
+use pilgrimage_core::types::{Code, GroupName, Partition, TopicName};
+
+/// The most messages in a batch, and the bytes after which no further one joins its transaction.
+const BATCH: u64 = 100;
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// How long a batch stays invisible after a crash.
+const LOCK: Duration = Duration::from_secs(5);
+/// How long a task waits for messages in flight. That outlasts an undecided transaction and the lock after it.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Reasons for a failure that programs know from SQS.
+const NO_QUEUE: &str = "AWS.SimpleQueueService.NonExistentQueue";
+const NO_SOURCE: &str = "CouldNotDetermineMessageSource";
+
+/// Why a batch was not moved.
+enum Setback {
+    /// A retry may move it.
+    Transient(String),
+    /// Its messages have gone to another consumer, or were moved already.
+    LocksLost,
+    /// The task fails.
+    Fatal(String),
+}
+
+impl Setback {
+    fn of(code: Code, error: &dyn std::error::Error) -> Self {
+        match code {
+            Code::GroupNotFound | Code::TopicNotFound => Self::Fatal(NO_QUEUE.into()),
+            Code::LockLost | Code::IdempotencyKeyReuse => Self::LocksLost,
+            _ if matches!(code.status(), 400 | 403 | 409 | 413) => Self::Fatal(error.to_string()),
+            _ => Self::Transient(error.to_string()),
+        }
+    }
+}
+
+impl From<GroupError> for Setback {
+    fn from(error: GroupError) -> Self {
+        Self::of(error.code(), &error)
+    }
+}
+
+impl From<AuthError> for Setback {
+    fn from(error: AuthError) -> Self {
+        Self::of(error.code(), &error)
+    }
+}
+
+/// What one batch has looked up about other queues.
+#[derive(Default)]
+struct Lookups {
+    handled: BTreeMap<GroupName, HandledLetters>,
+    destinations: BTreeMap<GroupName, TopicName>,
+}
+
+fn header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
+    let mut headers = message.record.record.headers.iter();
+    str::from_utf8(&headers.find(|it| it.0 == name)?.1).ok()
+}
+
+pub(super) struct Mover<'a> {
+    tasks: &'a MoveTasks,
+    /// Its counts are ahead of the stored ones.
+    task: MoveTask,
+    /// Acquired, and not moved yet. A retry keeps them, because another delivery could use up their receives.
+    held: Vec<Message>,
+    memory: Share,
+    /// Since when the queue has had no visible message.
+    empty_since: Option<Instant>,
+}
+
+impl<'a> Mover<'a> {
+    pub(super) fn new(tasks: &'a MoveTasks, task: MoveTask) -> Self {
+        Self {
+            tasks,
+            task,
+            held: Vec::new(),
+            memory: Share::default(),
+            empty_since: None,
+        }
+    }
+
+    /// Returns the task's id once it has ended, or has gone to another node.
+    pub(super) async fn run(mut self) -> Uuid {
+        let (tasks, id, topic) = (self.tasks, self.task.id, self.task.topic);
+        let is_own = |it: &MoveTask| it.id == id && tasks.is_assigned(it);
+        while let Some(stored) = tasks.list(topic).into_iter().find(is_own) {
+            let (began, moved) = (Instant::now(), self.task.moved);
+            let mut pause = RETRY_INTERVAL;
+            if stored.status == MoveStatus::Cancelling {
+                self.task.status = MoveStatus::Cancelled;
+            } else if self.task.status.is_active() {
+                match Box::pin(self.step()).await {
+                    Ok(()) if self.empty_since.is_some() => {}
+                    Ok(()) => pause = self.time_for(self.task.moved - moved),
+                    Err(setback) => self.note(setback),
+                }
+            }
+            if !self.task.status.is_active() {
+                self.release().await;
+            }
+            if self.held.is_empty() {
+                self.memory = Share::default();
+            }
+            self.store().await;
+            sleep_until(began + pause).await;
+        }
+        self.release().await;
+        id
+    }
+
+    fn time_for(&self, messages: u64) -> Duration {
+        let rate = self.task.rate;
+        rate.map_or(Duration::ZERO, |it| {
+            Duration::from_secs(messages) / it.max(1)
+        })
+    }
+
+    fn note(&mut self, setback: Setback) {
+        let queue = &self.task.source.0;
+        self.empty_since = None;
+        match setback {
+            Setback::Transient(error) => tracing::debug!(%queue, %error, "a move task will retry"),
+            Setback::LocksLost => self.held.clear(),
+            Setback::Fatal(error) => {
+                tracing::warn!(%queue, %error, "a move task has failed");
+                (self.task.status, self.task.failure) = (MoveStatus::Failed, Some(error));
+            }
+        }
+    }
+
+    /// If this fails, the next round stores it.
+    async fn store(&self) {
+        let own = &self.task;
+        let stored = self.tasks.update(own, |it| {
+            (it.moved, it.to_move) = (it.moved.max(own.moved), it.to_move.min(own.to_move));
+            if !own.status.is_active() {
+                (it.status, it.failure) = (own.status, own.failure.clone());
+            }
+        });
+        if let Err(error) = stored.await {
+            tracing::debug!(%error, "cannot store the progress of a move task");
+        }
+    }
+
+    /// Makes the held messages visible. If this fails, their locks expire.
+    async fn release(&mut self) {
+        let visible = Action::Renew { lock_ms: 0 };
+        let actions = Vec::from_iter(self.held.drain(..).map(|it| (it.token, visible.clone())));
+        if !actions.is_empty() {
+            let _ = self
+                .tasks
+                .queues
+                .acknowledge(&self.task.source.0, actions)
+                .await;
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), Setback> {
+        let (queues, source) = (&self.tasks.queues, &self.task.source.0);
+        let (left, mut lookups) = (self.left(), Lookups::default());
+        if self.held.is_empty() && left != 0 {
+            // Before the acquire, which counts as a receive.
+            let topics = queues.queue_settings(source).await?.topics;
+            self.permit(Operation::Read, &topics, Metering::Enforced, 0)?;
+            if let Some((destination, _)) = &self.task.destination {
+                self.destination(destination, &mut lookups).await?;
+            }
+            let acquire = Acquire {
+                max: left.min(BATCH).min(self.task.rate.map_or(BATCH, u64::from)) as usize,
+                lock: Some(LOCK),
+                wait: Duration::ZERO,
+                make: None,
+            };
+            (self.held, self.memory) = queues.acquire(source, &acquire).await?;
+        }
+        let is_drained = match self.held.is_empty() {
+            true => left == 0 || self.is_drained().await?,
+            false => {
+                self.empty_since = None;
+                self.expire().await?;
+                self.move_batch(&mut lookups).await?;
+                self.left() == 0
+            }
+        };
+        if is_drained {
+            self.task.status = MoveStatus::Completed;
+        }
+        Ok(())
+    }
+
+    fn left(&self) -> u64 {
+        self.task.to_move.saturating_sub(self.task.moved)
+    }
+
+    /// Whether no message is left that a crashed mover may have acquired.
+    async fn is_drained(&mut self) -> Result<bool, GroupError> {
+        let queue = self
+            .tasks
+            .queues
+            .describe_queue(&self.task.source.0)
+            .await?;
+        let is_empty = queue.partitions.iter().all(|at| {
+            let counts = at.standing.counts;
+            at.end.is_some()
+                && at.unseen() + counts.waiting + counts.delayed + counts.in_flight == 0
+        });
+        let since = self.empty_since.get_or_insert_with(Instant::now);
+        Ok(is_empty || IN_FLIGHT_TIMEOUT < since.elapsed())
+    }
+
+    /// Finishes the held messages that a receive would skip for their age.
+    async fn expire(&mut self) -> Result<(), GroupError> {
+        let (tasks, task) = (self.tasks, &mut self.task);
+        let oldest = task
+            .retention_ms
+            .and_then(|ms| tasks.topics.sqs().expired_before(ms));
+        let is_expired = |it: &Message| {
+            it.topic.as_str() == task.source.0.as_str() && Some(it.record.timestamp) < oldest
+        };
+        let expired = Vec::from_iter(
+            self.held
+                .iter()
+                .filter(|it| is_expired(it))
+                .map(|it| it.token),
+        );
+        if !expired.is_empty() {
+            let count = expired.len() as u64;
+            tasks.queues.expire(&task.source.0, expired).await?;
+            self.held.retain(|it| !is_expired(it));
+            task.to_move = task.to_move.saturating_sub(count);
+        }
+        Ok(())
+    }
+
+    /// Moves the first held messages, up to one that cannot be moved.
+    async fn move_batch(&mut self, lookups: &mut Lookups) -> Result<(), Setback> {
+        let (mut records, mut actions, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let partition = self.task.is_fifo.then_some(Partition(0));
+        for message in &self.held {
+            match self.copy_of(message, lookups).await {
+                Ok(copy) => records.extend(copy.map(|(to, record)| (to, partition, record))),
+                Err(setback) if actions.is_empty() => return Err(setback),
+                Err(_) => break,
+            }
+            actions.push((message.token, Action::Accept));
+            bytes += message.record.record.size();
+            if BATCH_BYTES <= bytes {
+                break;
+            }
+        }
+        let Some((first, _)) = actions.first() else {
+            return Ok(());
+        };
+        let (taken, copied) = (actions.len(), records.len());
+        let topics = records.iter().map(|it| &it.0);
+        self.permit(Operation::Write, topics, Metering::Exempt, bytes)?;
+        let request = TransactionRequest {
+            key: Some(format!("{}/{first}", self.task.id)),
+            records,
+            offsets: None,
+            messages: Some(FinishedMessages {
+                queue: self.task.source.0.clone(),
+                actions,
+            }),
+        };
+        self.tasks.transactions.transact_copies(&request).await?;
+        self.held.drain(..taken);
+        self.task.moved += copied as u64;
+        self.task.to_move = self.task.to_move.saturating_sub((taken - copied) as u64);
+        Ok(())
+    }
+
+    /// The copy of a message, and where it goes. None if the queue that gave it up has redriven or discarded it.
+    async fn copy_of(
+        &self,
+        message: &Message,
+        lookups: &mut Lookups,
+    ) -> Result<Option<(TopicName, Record)>, Setback> {
+        let [queue, topic, ..] = DEAD_LETTER_HEADERS.map(|it| header(message, it));
+        let is_letter = message.topic.as_str() == self.task.source.0.as_str();
+        let origin = queue.and_then(|it| it.parse::<GroupName>().ok());
+        let origin = origin.filter(|_| is_letter);
+        if let Some(origin) = &origin {
+            let handled = match lookups.handled.entry(origin.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(
+                    self.tasks
+                        .queues
+                        .handled_letters(origin, self.task.topic)
+                        .await?,
+                ),
+            };
+            if handled.contains(message.partition, message.record.offset) {
+                return Ok(None);
+            }
+        }
+        let to = match (&self.task.destination, &origin) {
+            (Some((named, _)), _) => named,
+            (None, Some(origin)) if queue == topic => origin,
+            (None, _) => return Err(Setback::Fatal(NO_SOURCE.into())),
+        };
+        let to = self.destination(to, lookups).await?;
+        let copy = message_in(&message.record.record).ok_or_else(|| {
+            Setback::Fatal(format!(
+                "dead letter {}:{} lacks its contents: run `pilgrimage queue redrive` on its source, or delete it",
+                message.partition, message.record.offset
+            ))
+        })?;
+        Ok(Some((to, copy)))
+    }
+
+    /// The topic of a queue that may get the messages.
+    async fn destination(
+        &self,
+        queue: &GroupName,
+        lookups: &mut Lookups,
+    ) -> Result<TopicName, Setback> {
+        if let Some(topic) = lookups.destinations.get(queue) {
+            return Ok(topic.clone());
+        }
+        let MoveTasks { node, queues, .. } = self.tasks;
+        let settings = queues.queue_settings(queue).await?;
+        // Any producer can write a letter's headers, so they choose only among the queue's own sources.
+        let letters = settings.dead_letter.as_ref().map(TopicName::as_str);
+        if self.task.destination.is_none() && letters != Some(self.task.source.0.as_str()) {
+            return Err(Setback::Fatal(NO_SOURCE.into()));
+        }
+        let mut topics = settings.topics.into_iter();
+        let topic = topics.find(|it| it.as_str() == queue.as_str());
+        let topic = topic.ok_or_else(|| Setback::Fatal(NO_QUEUE.into()))?;
+        self.permit(Operation::Write, [&topic], Metering::Exempt, 0)?;
+        let found = node.existing_topic(&topic).await;
+        if found.map_err(GroupError::from)?.cleanup.compacts()
+            || queues.queue_details(queue).await?.0
+        {
+            return Err(Setback::Fatal(format!(
+                "in queue {queue}, an old message would replace a newer one of its key: run `pilgrimage queue redrive`"
+            )));
+        }
+        lookups.destinations.insert(queue.clone(), topic.clone());
+        Ok(topic)
+    }
+
+    /// Checks the owner's present rights, and counts `bytes` against its quota.
+    fn permit<'t>(
+        &self,
+        operation: Operation,
+        topics: impl IntoIterator<Item = &'t TopicName>,
+        metering: Metering,
+        bytes: usize,
+    ) -> Result<(), AuthError> {
+        let (owner, queue) = (self.task.owner.as_ref(), &self.task.source.0);
+        let action = || format!("move task of queue {queue}");
+        if let Some(mut gate) = Gate::for_owner(&self.tasks.access, owner, queue, action) {
+            let current = gate.check(operation, topics, metering)?;
+            if bytes != 0 {
+                gate.count(&current, bytes);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! A move task as the catalog stores it.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::auth::Owner;
+use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
+
+/// Where a task is in its life, with the names that SQS has for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+#[expect(missing_docs, reason = "their names describe them")]
+pub enum MoveStatus {
+    Running,
+    Cancelling,
+    Cancelled,
+    Completed,
+    Failed,
+}
+
+impl MoveStatus {
+    /// Whether the task may still move messages.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Running | Self::Cancelling)
+    }
+}
+
+/// The order to move the messages of a dead-letter queue, and how far that has come.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct MoveTask {
+    /// Its id.
+    pub id: Uuid,
+    /// The dead-letter queue, and the ARN by which the client has named it.
+    pub source: (GroupName, String),
+    /// The topic of that queue, with which the task is stored.
+    pub topic: TopicId,
+    /// The same of the destination. Without one, each message returns to the queue that gave it up.
+    pub destination: Option<(GroupName, String)>,
+    /// Whether the queues are FIFO queues, whose messages are all in partition 0.
+    pub is_fifo: bool,
+    /// The age from which a message expires instead of moving.
+    pub retention_ms: Option<u64>,
+    /// The most messages in a second.
+    pub rate: Option<u32>,
+    /// Whose rights it uses. None on a node without authentication.
+    pub owner: Option<Owner>,
+    /// When it started.
+    pub started: Timestamp,
+    /// The messages that were waiting then. It moves no more, or it would never end while they keep failing.
+    pub to_move: u64,
+    /// The messages that it has moved. A crash can leave its last batch uncounted.
+    pub moved: u64,
+    /// Its status.
+    pub status: MoveStatus,
+    /// Why it has failed.
+    pub failure: Option<String>,
+}
+
+/// The tasks in a catalog entry, the latest first.
+pub(super) fn parse(entry: Option<&str>) -> Vec<MoveTask> {
+    entry
+        .and_then(|it| serde_json::from_str(it).ok())
+        .unwrap_or_default()
+}

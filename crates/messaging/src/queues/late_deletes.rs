@@ -1,0 +1,55 @@
+//! What SQS does with a delete that comes after its visibility timeout. The requests are from cluster level 5.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Acknowledge, Queues, find};
+use crate::GroupError;
+use crate::coordinators::question;
+use pilgrimage_core::queue::{Action, LockLost, Token};
+use pilgrimage_core::types::{Capability, GroupName};
+
+/// Acknowledges only the messages whose locks have not expired.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct AcknowledgeInTime(Acknowledge);
+
+question!(
+    AcknowledgeInTime,
+    "/queue/acknowledge-in-time",
+    Vec<Result<(), LockLost>>,
+    |asked, desk| {
+        let (now, mut request) = (desk.now, asked.0);
+        let queue = find(desk, &request.queue)?;
+        let late = Vec::from_iter(
+            request
+                .actions
+                .iter()
+                .map(|it| queue.has_expired(&it.0, now)),
+        );
+        request.actions.retain(|it| !queue.has_expired(&it.0, now));
+        let mut timely = request.answer(desk)?.into_iter();
+        let results = late.into_iter().map(|is_late| match is_late {
+            true => Err(LockLost),
+            false => timely.next().unwrap_or(Err(LockLost)),
+        });
+        Ok(results.collect())
+    },
+    confirmed
+);
+
+impl Queues {
+    /// As [`acknowledge`](Self::acknowledge), but an expired lock is lost even if its message was not delivered again.
+    pub async fn acknowledge_in_time(
+        &self,
+        queue: &GroupName,
+        actions: Vec<(Token, Action)>,
+    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+        if !self.node.allows(Capability::SqsRedrive) {
+            return self.acknowledge(queue, actions).await;
+        }
+        let request = AcknowledgeInTime(Acknowledge {
+            queue: queue.clone(),
+            actions,
+        });
+        self.coordinators.consult(queue, request).await
+    }
+}

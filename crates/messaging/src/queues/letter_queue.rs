@@ -1,0 +1,167 @@
+//! A dead-letter topic that is an SQS queue itself. A letter can leave through that queue or through a redrive of its
+//! source, and must not leave twice. The requests are from cluster level 5.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::chosen_letters::FindRemoved;
+use super::dead_letters::{CUT, is_ours_or_due};
+use super::{Queues, find, keep};
+use crate::GroupError;
+use crate::coordinators::question;
+use pilgrimage_core::group::{REDRIVE, Removed};
+use pilgrimage_core::queue::{Position, Ranges};
+use pilgrimage_core::record::Record;
+use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_node::coordinator::Held;
+
+/// How long an empty receive waits for the letters that it has caused.
+const COPY_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Lists the queues that consume the topic of their name, and have this dead-letter topic.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindSources(TopicName);
+
+question!(
+    FindSources,
+    "/queue/letter-sources",
+    Vec<(GroupName, ())>,
+    |asked, desk| {
+        let sources = desk.groups().filter(|(name, held)| {
+            matches!(held, Held::Queue(queue)
+                if queue.settings().dead_letter.as_ref() == Some(&asked.0)
+                    && queue.settings().topics.iter().any(|it| it.as_str() == name.as_str()))
+        });
+        Ok(sources.map(|(name, _)| (name.clone(), ())).collect())
+    }
+);
+
+/// Returns the finished messages among these offsets, and whether another is in flight.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindFinished(GroupName, (TopicId, Partition), Range<u64>);
+
+question!(
+    FindFinished,
+    "/queue/finished",
+    (Ranges, bool),
+    |asked, desk| {
+        let now = desk.now;
+        Ok(find(desk, &asked.0)?.finished_among(asked.1, asked.2, now))
+    },
+    confirmed
+);
+
+/// Finishes a message unless it is in flight.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Withdraw(GroupName, Position);
+
+question!(Withdraw, "/queue/withdraw", (), |asked, desk| {
+    let now = desk.now;
+    let (_, changes) = find(desk, &asked.0)?.cancel(asked.1, now)?;
+    keep(desk, asked.0, changes, true);
+    Ok(())
+});
+
+/// The letters that their source queue has redriven or discarded.
+#[derive(Default)]
+pub(crate) struct HandledLetters(Removed, std::collections::BTreeMap<Partition, Offset>);
+
+impl HandledLetters {
+    pub(crate) fn contains(&self, partition: Partition, offset: Offset) -> bool {
+        self.0.contains(partition, offset) || Some(&offset) < self.1.get(&partition)
+    }
+}
+
+/// The message that a letter holds. None if a part of it was left out.
+pub(crate) fn message_in(letter: &Record) -> Option<Record> {
+    let mut message = letter.clone();
+    message.timestamp = None;
+    message.headers.retain(|(name, _)| !is_ours_or_due(name));
+    let is_whole = letter.headers.iter().all(|(name, _)| name != CUT);
+    is_whole.then_some(message)
+}
+
+/// The SQS queue of a dead-letter topic.
+pub(super) struct LetterQueue<'a> {
+    queues: &'a Queues,
+    pub(super) name: GroupName,
+    topic: TopicId,
+}
+
+impl<'a> LetterQueue<'a> {
+    /// Other queues on the topic only observe its letters.
+    pub(super) fn of(queues: &'a Queues, topic: &TopicName) -> Option<Self> {
+        let store = queues.topics.sqs();
+        if !queues.node.allows(Capability::SqsRedrive) || !store.has_profile(topic) {
+            return None;
+        }
+        Some(Self {
+            queues,
+            name: topic.as_str().parse().ok()?,
+            topic: store.topic(topic)?.id,
+        })
+    }
+
+    /// The letters among these that have left the queue, and whether another is in flight.
+    pub(super) async fn finished(
+        &self,
+        partition: Partition,
+        offsets: Range<u64>,
+    ) -> Result<(Ranges, bool), GroupError> {
+        let request = FindFinished(self.name.clone(), (self.topic, partition), offsets);
+        or_default_if_deleted(self.queues.coordinators.consult(&self.name, request).await)
+    }
+
+    /// Takes a letter out of the queue.
+    pub(super) async fn withdraw(
+        &self,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<(), GroupError> {
+        let at = Position {
+            topic: self.topic,
+            partition,
+            offset,
+        };
+        let request = Withdraw(self.name.clone(), at);
+        or_default_if_deleted(self.queues.coordinators.consult(&self.name, request).await)
+    }
+}
+
+fn or_default_if_deleted<T: Default>(result: Result<T, GroupError>) -> Result<T, GroupError> {
+    match result {
+        Err(error) if error.code() == Code::GroupNotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
+impl Queues {
+    /// The queues whose letters go to this topic and that SQS can address, by name.
+    pub async fn letter_sources(&self, topic: &TopicName) -> Result<Vec<GroupName>, GroupError> {
+        let request = FindSources(topic.clone());
+        let listed = self.coordinators.consult_all(request).await;
+        let names = listed.all.into_iter().map(|it| it.0).collect();
+        listed.missing.map_or(Ok(names), Err)
+    }
+
+    /// Waits briefly until the queue's dead messages are in its dead-letter topic.
+    pub async fn await_copies(&self, queue: &GroupName) {
+        // They are copied in any case.
+        let _ = tokio::time::timeout(COPY_TIMEOUT, self.await_dead_letters(queue)).await;
+    }
+
+    pub(crate) async fn handled_letters(
+        &self,
+        source: &GroupName,
+        topic: TopicId,
+    ) -> Result<HandledLetters, GroupError> {
+        let Ok(group) = format!("{source}{REDRIVE}").parse::<GroupName>() else {
+            return Ok(HandledLetters::default());
+        };
+        let request = FindRemoved(group.clone(), topic);
+        let (removed, redriven) = self.coordinators.consult(&group, request).await?;
+        Ok(HandledLetters(removed, redriven))
+    }
+}
