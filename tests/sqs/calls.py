@@ -1,14 +1,13 @@
 """Every call with boto3: on a node with default settings, and through each node of a cluster in turn."""
 
 import itertools
+import json
 import threading
 import time
-import traceback
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from common import connect, create, fifo, identity, outcome, refused
-from harness import Cluster, Node, equal, main, run
+from common import connect, create, fifo, identity, outcome, refused, side_by_side, text
+from harness import BINARY, Cluster, Node, equal, main, run
 from refusals import requests
 from semantics import CASES
 
@@ -31,16 +30,44 @@ def limits_and_errors_are_those_of_sqs(sqs: Any) -> None:
 
 def the_rest_is_refused_by_name(sqs: Any) -> None:
     queue = create(sqs)
-    for call in ("add_permission", "remove_permission", "list_dead_letter_source_queues", "start_message_move_task", "cancel_message_move_task", "list_message_move_tasks"):
+    for call in ("add_permission", "remove_permission"):
         with refused("UnsupportedOperation", sqs.meta.method_to_api_mapping[call]):
             getattr(sqs, call)()
-    for name, value in {"Policy": "{}", "RedriveAllowPolicy": "{}", "KmsMasterKeyId": "key", "SqsManagedSseEnabled": "true"}.items():
-        with refused("InvalidAttributeName", name):
+    for name, value, remedy in (("Policy", "{}", "acl"), ("KmsMasterKeyId", "key", "--master-key-file"), ("SqsManagedSseEnabled", "true", "--master-key-file")):
+        with refused("InvalidAttributeName", remedy):
             queue.set(**{name: value})
         with refused("InvalidAttributeName", name):
             create(sqs, "refused", **{name: value})
     with refused("QueueDoesNotExist"):
         sqs.get_queue_url(QueueName="refused")
+    with refused("InvalidAttributeName", "FifoQueue"):
+        queue.set(FifoQueue="true")
+    equal(queue.attributes()["SqsManagedSseEnabled"], "false")
+
+
+def a_purge_forgets_deduplication_ids(sqs: Any) -> None:
+    queue = fifo(sqs)
+    for body in ("first", "second", "third"):
+        queue.purge_queue()
+        for _ in range(2):
+            queue.send(body, MessageGroupId="g", MessageDeduplicationId="d")
+        queue.has(1)
+        equal(queue.one()["Body"], body)
+
+
+def trace_headers_and_numbered_parameters_are_read(sqs: Any) -> None:
+    queue = create(sqs)
+
+    def post(call: str, **parameters: object) -> Any:
+        headers = [f"-HX-Amz-Target: AmazonSQS.{call}", "-HContent-Type: application/x-amz-json-1.0", "-HX-Amzn-Trace-Id: Root=header"]
+        return json.loads(run(["curl", "-sS", *headers, "-d", json.dumps(parameters | {"QueueUrl": queue.url}), queue.url]))
+
+    for system, trace in (({}, "Root=header"), ({"AWSTraceHeader": text("Root=own")}, "Root=own")):
+        post("SendMessage", MessageBody="tea", MessageSystemAttributes=system)
+        (message,) = post("ReceiveMessage", WaitTimeSeconds=20, **{"AttributeName.1": "ApproximateReceiveCount", "AttributeName.2": "AWSTraceHeader"})["Messages"]
+        equal(message["Attributes"], {"ApproximateReceiveCount": "1", "AWSTraceHeader": trace})
+    equal(post("SendMessage")["__type"], "com.amazonaws.sqs#MissingRequiredParameterException")
+    equal(post("ReceiveMessage", WaitTimeSeconds=21)["__type"], "com.amazonaws.sqs#InvalidParameterValueException")
 
 
 def a_node_remembers_its_receives(sqs: Any) -> None:
@@ -76,17 +103,9 @@ def other_requests_get_a_useful_error(sqs: Any) -> None:
     queue.has(2)
 
 
-def side_by_side(sqs: Any, *cases: Any) -> None:
-    with ThreadPoolExecutor(6) as pool:
-        runs = {case.__name__: pool.submit(case, sqs) for case in cases}
-    failures = {name: it.exception() for name, it in runs.items() if it.exception()}
-    for failure in failures.values():
-        traceback.print_exception(failure)
-    equal(list(failures), [])
-
-
 def one_node() -> None:
     own = [limits_and_errors_are_those_of_sqs, the_rest_is_refused_by_name, a_node_remembers_its_receives, other_requests_get_a_useful_error]
+    own += [a_purge_forgets_deduplication_ids, trace_headers_and_numbered_parameters_are_read]
     side_by_side(connect(Node().url), *own, *CASES)
 
 
@@ -100,6 +119,14 @@ def three_nodes() -> None:
     side_by_side(Balancer(nodes), *CASES)
 
 
+def an_encrypting_node() -> None:
+    run([BINARY, "keys", "generate", "master.key"])
+    sqs = connect(Node("one", "--master-key-file", "master.key").url)
+    equal(create(sqs).attributes()["SqsManagedSseEnabled"], "true")
+    for value in ("true", "false"):
+        equal(create(sqs, SqsManagedSseEnabled=value).attributes()["SqsManagedSseEnabled"], value)
+
+
 def unlimited_deliveries() -> None:
     """Our own queues allow at most 1,000."""
     queue = create(connect(Node().url), VisibilityTimeout=0)
@@ -108,4 +135,4 @@ def unlimited_deliveries() -> None:
         equal(identity(queue.one()), (sent["MessageId"], count))
 
 
-main(one_node, three_nodes, unlimited_deliveries)
+main(one_node, three_nodes, an_encrypting_node, unlimited_deliveries)

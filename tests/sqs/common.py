@@ -3,7 +3,9 @@
 import itertools
 import json
 import os
+import traceback
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -140,3 +142,22 @@ def create(sqs: Any, name: str = "", **attributes: object) -> Queue:
 
 def fifo(sqs: Any, name: str = "", **attributes: object) -> Queue:
     return create(sqs, name or f"q{next(numbers)}.fifo", **{"FifoQueue": "true", "ContentBasedDeduplication": "true"} | attributes)
+
+
+def side_by_side(sqs: Any, *cases: Any) -> None:
+    with ThreadPoolExecutor(6) as pool:
+        runs = {case.__name__: pool.submit(case, sqs) for case in cases}
+    failures = {name: it.exception() for name, it in runs.items() if it.exception()}
+    for failure in failures.values():
+        traceback.print_exception(failure)
+    equal(list(failures), [])
+
+
+def wait_until_served(*queues: Queue) -> None:
+    def is_served(queue: Queue) -> bool:
+        found = outcome(queue.attributes)
+        assert found in ("accepted", "code ServiceUnavailable"), found
+        return found == "accepted"
+
+    for queue in queues:
+        wait_for(queue.name, partial(is_served, queue))

@@ -70,6 +70,7 @@ def requests(sqs: Any) -> dict[str, tuple[str, Callable[[], object]]]:
         row(f"body U+{ord(character):04X}", "InvalidMessageContents", queue.send, character)
     for name in ("AWS.a", "amazon.a", ".a", "a.", "a..b", "a b"):
         row(f"attribute named {name}", INVALID, queue.send, MessageAttributes={name: text("b")})
+    row("attribute named größe", "accepted", queue.send, MessageAttributes={"größe": text("b")})
     for kind, value in (("String", ""), ("Number", "seven"), ("Binary", "text"), ("Colour", "red")):
         row(f"attribute value {kind} '{value}'", INVALID, queue.send, MessageAttributes={"a": text(value, kind)})
     row("attribute of 100 KB", "accepted", queue.send, MessageAttributes={"a": text("b" * 100_000)})

@@ -29,6 +29,9 @@ def program(client: str) -> Command:
         return ["node", ROOT / "tests/sqs/client.cjs"]
     if client == "celery":
         return [sys.executable, "-B", ROOT / "tests/sqs/celery_app.py"]
+    if client.startswith("celery-"):
+        tools = subprocess.check_output([ROOT / ".ci/install-tools", ROOT / "tests/sqs" / client], text=True).strip()
+        return [f"{tools}/venv/bin/python", "-B", ROOT / "tests/sqs/celery_app.py"]
     built = subprocess.check_output([ROOT / ".ci/build-kafka-clients", client, "sqs"], text=True).strip()
     return [built] if client == "go" else ["java", *JVM_TUNING, "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-cp", built, "Client"]
 
@@ -108,6 +111,6 @@ def survives_a_kill_of_the_coordinator(client: str) -> None:
 main(
     **for_each(["javascript", "java", "go"], tours_the_calls),
     **for_each(["javascript"], consumes_with_heartbeats_and_dead_letters),
-    **for_each(["celery"], runs_tasks_through_a_retry_and_a_killed_worker),
+    **for_each(["celery", "celery-53", "celery-54"], runs_tasks_through_a_retry_and_a_killed_worker),
     **for_each(["go"], survives_a_kill_of_the_leader, survives_a_kill_of_the_coordinator),
 )

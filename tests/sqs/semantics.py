@@ -166,6 +166,16 @@ def batches_have_a_result_for_each_entry(sqs: Any) -> None:
 
 
 @case
+def a_fifo_batch_is_refused_whole_for_a_missing_id(sqs: Any) -> None:
+    queue, good = fifo(sqs, ContentBasedDeduplication="false"), {"MessageBody": "tea", "MessageGroupId": "g", "MessageDeduplicationId": "d"}
+    for name in ("MessageGroupId", "MessageDeduplicationId"):
+        with refused("code InvalidParameterValue", name):
+            queue.send_message_batch(Entries=entries(good, {key: value for key, value in good.items() if key != name}))
+    queue.has(0)
+    assert "Failed" not in queue.send_message_batch(Entries=entries(good))
+
+
+@case
 def redeliveries_are_counted_without_backoff_or_limit(sqs: Any) -> None:
     queue, handles = create(sqs), set()
     sent = queue.send()
@@ -206,8 +216,20 @@ def the_latest_handle_deletes_even_late_or_twice(sqs: Any) -> None:
         queue.delete(message)
         queue.has(0)
     queue.delete(message)
-    with refused("MessageNotInflight"):
+    with refused("code InvalidParameterValue", "deleted"):
         queue.hide(message, 0)
+
+
+@case
+def a_fifo_queue_refuses_a_late_delete(sqs: Any) -> None:
+    queue = fifo(sqs)
+    for group in "ab":
+        queue.send(group, MessageGroupId=group)
+    timely, late = queue.one(), queue.one(VisibilityTimeout=1)
+    queue.has(1, 1)
+    deleted = queue.delete_message_batch(Entries=entries(*({"ReceiptHandle": it["ReceiptHandle"]} for it in (late, timely))))
+    equal(results(deleted), {"e0": ("InvalidParameterValue", True), "e1": "ok"})
+    equal(identity(queue.one()), (late["MessageId"], 2))
 
 
 @case
@@ -330,3 +352,47 @@ def deduplication_can_be_limited_to_groups(sqs: Any) -> None:
     ids = [queue.send(MessageGroupId=it)["MessageId"] for it in "aba"]
     assert ids[0] == ids[2] != ids[1]
     queue.has(2)
+
+
+@case
+def a_deduplication_id_outlives_a_change_of_scope(sqs: Any) -> None:
+    for before, after in (("queue", "messageGroup"), ("messageGroup", "queue")):
+        queue = fifo(sqs, DeduplicationScope=before)
+        first = queue.send(MessageGroupId="g")
+        queue.set(DeduplicationScope=after)
+        equal(queue.send(MessageGroupId="g")["MessageId"], first["MessageId"])
+        queue.send("milk", MessageGroupId="g")
+        queue.has(2)
+
+
+@case
+def a_redrive_allow_policy_is_read_back_and_enforced(sqs: Any) -> None:
+    allowed, other = create(sqs), create(sqs)
+    policy = {"redrivePermission": "byQueue", "sourceQueueArns": [f"arn:aws:sqs:eu-west-1:123456789012:{allowed.name}"]}
+    dead = create(sqs, RedriveAllowPolicy=json.dumps(policy))
+    equal(json.loads(dead.attributes()["RedriveAllowPolicy"]), policy)
+    redrive = {"deadLetterTargetArn": f"arn:aws:sqs:eu-west-1:123456789012:{dead.name}", "maxReceiveCount": 4}
+    allowed.set(RedrivePolicy=json.dumps(redrive))
+    equal(json.loads(allowed.attributes()["RedrivePolicy"]), redrive)
+    create(sqs, allowed.name, RedrivePolicy=dead.after(4))
+    for denying in (policy, {"redrivePermission": "denyAll"}):
+        dead.set(RedriveAllowPolicy=json.dumps(denying))
+        with refused("code InvalidParameterValue", "RedriveAllowPolicy"):
+            other.set(RedrivePolicy=dead.after(1))
+    for wrong in ({"redrivePermission": "byQueue"}, policy | {"redrivePermission": "allowAll"}, policy | {"sourceQueueArns": ["x"]}, {}):
+        with refused("InvalidAttributeValue", "RedriveAllowPolicy"):
+            dead.set(RedriveAllowPolicy=json.dumps(wrong))
+    for allowing in ('{"redrivePermission":"allowAll"}', ""):
+        dead.set(RedriveAllowPolicy=allowing)
+        equal(dead.attributes().get("RedriveAllowPolicy", ""), allowing)
+        create(sqs, RedrivePolicy=dead.after(1))
+
+
+@case
+def the_sources_of_a_dead_letter_queue_are_listed_in_pages(sqs: Any) -> None:
+    dead = create(sqs)
+    equal(dead.list_dead_letter_source_queues()["queueUrls"], [])
+    *_, former = (create(sqs, f"source-{it}", RedrivePolicy=dead.after(1)) for it in "abcd")
+    former.set(RedrivePolicy="")
+    pages = sqs.get_paginator("list_dead_letter_source_queues").paginate(QueueUrl=dead.url, PaginationConfig={"PageSize": 2})
+    equal([[Queue(sqs, url).name for url in page["queueUrls"]] for page in pages], [["source-a", "source-b"], ["source-c"]])

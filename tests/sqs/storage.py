@@ -1,6 +1,5 @@
 """SQS messages are records: other protocols share them, and they survive `kill -9`."""
 
-from functools import partial
 from pathlib import Path
 
 from common import (
@@ -10,22 +9,12 @@ from common import (
     create,
     fifo,
     identity,
-    outcome,
     refused,
     text,
+    wait_until_served,
 )
 from harness import Cluster, Node, equal, http, main, run, wait_for
 from semantics import TYPED, md5
-
-
-def wait_until_served(*queues: Queue) -> None:
-    def is_served(queue: Queue) -> bool:
-        found = outcome(queue.attributes)
-        assert found in ("accepted", "code ServiceUnavailable"), found
-        return found == "accepted"
-
-    for queue in queues:
-        wait_for(queue.name, partial(is_served, queue))
 
 
 def curl_and_kafka_share_the_log() -> None:

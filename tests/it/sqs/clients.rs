@@ -14,7 +14,7 @@ fn run(arguments: &[&str]) {
 
 #[test]
 fn boto3_makes_every_call_to_a_default_node() {
-    run(&["calls", "one_node"]);
+    run(&["calls", "one_node", "an_encrypting_node"]);
 }
 
 #[test]
@@ -25,6 +25,24 @@ fn boto3_makes_every_call_through_any_node() {
 #[test]
 fn sqs_messages_are_shared_records_that_survive_kills() {
     run(&["storage"]);
+}
+
+#[test]
+fn sqs_dead_letters_go_back_once() {
+    run(&[
+        "dead_letters",
+        "one_node",
+        "tasks_need_rights_on_both_queues",
+    ]);
+}
+
+#[test]
+fn sqs_move_tasks_lose_and_double_nothing_through_kills() {
+    run(&[
+        "dead_letters",
+        "a_node_is_killed",
+        "a_coordinator_is_killed",
+    ]);
 }
 
 #[test]
@@ -47,6 +65,18 @@ fn sqs_deliveries_are_unlimited_without_a_redrive_policy() {
 #[ignore = "soak: takes minutes"]
 fn celery_and_the_java_and_go_sdks_work() {
     run(&["sdks", "celery", "java", "go"]);
+}
+
+#[test]
+#[ignore = "soak: installs two more versions of Celery"]
+fn older_versions_of_celery_work() {
+    run(&["sdks", "celery-53", "celery-54"]);
+}
+
+#[test]
+#[ignore = "soak: installs OpenTofu and the AWS provider"]
+fn the_aws_provider_applies_queues_without_drift() {
+    run(&["../terraform/aws/suite"]);
 }
 
 #[test]

@@ -23,6 +23,7 @@ const ROWS: &[(&str, u8)] = &[
     ("auth", 10),
     ("kafka_transactions", 10),
     ("kafka_groups", 11),
+    ("move_tasks", 11),
     ("coordinator_host", TOP),
     ("features", TOP),
     ("peer_server", TOP),
