@@ -157,6 +157,41 @@ def a_limit_of_deliveries_alone_drops_nothing(node: Node, sqs: Any) -> None:
     equal(node.values(f"{queue.name}.dead-letters"), ["tea"])
 
 
+def health_counts_only_the_letters_that_remain(node: Node, sqs: Any) -> None:
+    queue, dead = pair(sqs)
+
+    def becomes(state: str) -> None:
+        wait_for(state, lambda: [it for it in node.get("/v1/consumer-health")["consumers"] if (it["name"], it["state"]) == (queue.name, state)])
+
+    give_up(queue, ["tea"])
+    becomes("dead_letters")
+    dead.delete(dead.one())
+    becomes("healthy")
+
+
+def a_message_dies_only_at_the_receive_after_its_last_timeout(node: Node, sqs: Any) -> None:
+    queue, dead = pair(sqs)
+    for body in ("slow", "extended", "abandoned"):
+        queue.send(body)
+    slow, extended, _ = queue.receive(VisibilityTimeout=1)
+    queue.has(3)
+    equal(dead.receive(WaitTimeSeconds=2), [])
+    queue.delete(slow)
+    queue.hide(extended, 900)
+    equal(queue.receive(), [])
+    queue.has(0, 1)
+    equal(node.values(dead.name), ["abandoned"])
+
+
+def a_queue_owns_the_topic_that_a_letter_has_created_again(node: Node, sqs: Any) -> None:
+    queue, dead = pair(sqs)
+    dead.delete_queue()
+    give_up(queue, ["tea"])
+    equal(create(sqs, dead.name).one()["Body"], "tea")
+    dead.delete_queue()
+    create(sqs, dead.name).has(0)
+
+
 def one_node() -> None:
     node = Node()
     cases = [
@@ -165,6 +200,9 @@ def one_node() -> None:
         wrong_tasks_are_refused_or_fail_and_keep_their_messages,
         our_redrive_and_the_dead_letter_queue_agree,
         a_limit_of_deliveries_alone_drops_nothing,
+        health_counts_only_the_letters_that_remain,
+        a_message_dies_only_at_the_receive_after_its_last_timeout,
+        a_queue_owns_the_topic_that_a_letter_has_created_again,
     ]
     side_by_side(connect(node.url), *(update_wrapper(partial(it, node), it) for it in cases))
 

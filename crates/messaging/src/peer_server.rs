@@ -184,6 +184,7 @@ carried!(
     crate::topics::reminders::FindPending,
     queues::foreign_copies::FindRedundant,
     queues::late_deletes::AcknowledgeInTime,
+    queues::late_deletes::SpareOverdue,
     queues::letter_queue::FindFinished,
     queues::letter_queue::FindSources,
     queues::letter_queue::Withdraw,

@@ -29,6 +29,8 @@ pub(super) struct Agenda {
     pub(super) behind: BTreeMap<(u64, Slot), (Timestamp, u64)>,
     /// Messages whose last delivery is over: the next tick ends them.
     pub(super) exhausted: BTreeSet<(Slot, u64)>,
+    /// Such messages that wait for an acquire instead, and until when. They may be finished or renewed by now.
+    pub(super) overdue: BTreeSet<(u64, Slot, u64)>,
     /// Where messages may be delivered again.
     pub(super) ready: BTreeSet<Slot>,
     /// Where there may be new messages.

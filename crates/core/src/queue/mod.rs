@@ -24,6 +24,7 @@ mod idle;
 mod key_modes;
 mod latest;
 mod obstacles;
+mod overdue;
 mod parked;
 mod prepared;
 mod reserve;

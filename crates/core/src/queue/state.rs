@@ -36,6 +36,9 @@ pub struct Queue {
     /// The secret in the key hashes of `latest_per_key`. From cluster level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) salt: Option<[u8; 16]>,
+    /// Whether a message outlives its last lock until the next acquire. From cluster level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) spares_overdue: bool,
     #[serde(skip)]
     pub(super) agenda: Agenda,
 }
@@ -71,6 +74,7 @@ impl Queue {
             latest_per_key: false,
             exits: Exits::default(),
             salt: None,
+            spares_overdue: false,
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -345,6 +349,7 @@ impl Queue {
         if self.defers_deaths(now) {
             return Vec::new();
         }
+        self.sort_overdue(now);
         let mut draft = Draft::default();
         for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
             let step = match self
@@ -377,7 +382,14 @@ impl Queue {
         });
         let reserved = agenda.reservations.first_key_value();
         let reserved = reserved.map(|(_, reserved)| reserved.until);
-        [timer, scheduled, reserved].into_iter().flatten().min()
+        let overdue = agenda
+            .overdue
+            .first()
+            .map(|it| it.0.max(agenda.defers_until));
+        [timer, scheduled, reserved, overdue]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether messages are dying, or held for a transaction.

@@ -21,6 +21,7 @@ pub(super) async fn prepare(
     let Some(existing) = node.known_topic(to).await? else {
         let settings = settings(queues, queue, &source).await;
         queues.topics.put_topic_with(to, &settings).await?;
+        topics.sqs().note_letter_topic(&source.entry.name, to).await;
         return Ok(true);
     };
     if !topics.is_untiered(source.entry.id) || topics.is_untiered(existing.entry.id) {

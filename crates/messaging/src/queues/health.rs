@@ -121,7 +121,7 @@ impl Queues {
         let Some(id) = self.node.view().topic(topic).map(|it| it.id) else {
             return Ok(0);
         };
-        let (removed, redriven) = match format!("{queue}{REDRIVE}").parse::<GroupName>() {
+        let (mut removed, redriven) = match format!("{queue}{REDRIVE}").parse::<GroupName>() {
             Ok(group) => {
                 self.coordinators
                     .consult(&group, FindRemoved(group.clone(), id))
@@ -134,6 +134,12 @@ impl Queues {
             let bounds = self.reader.bounds(topic, partition);
             let (start, end) = self.reader.while_led(topic, partition, bounds).await?;
             let mut from = redriven.get(&partition).map_or(start, |at| start.max(*at));
+            if let Some(queue) = super::letter_queue::LetterQueue::of(self, topic) {
+                removed.add(
+                    partition,
+                    &queue.finished(partition, from.0..end.0).await?.0,
+                );
+            }
             // The usual topic holds exactly this queue's letters, and need not be read.
             if end.0 != dead && removed.remaining(partition, from, end) != 0 {
                 let (mut letters, next) = self

@@ -7,6 +7,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Acknowledges only the messages whose locks have not expired.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -36,7 +37,29 @@ question!(
     confirmed
 );
 
+/// Lets a queue's messages outlive their last locks until the next acquire.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SpareOverdue(GroupName);
+
+question!(SpareOverdue, "/queue/spare-overdue", (), |asked, desk| {
+    let queue = find(desk, &asked.0)?;
+    if queue.spare_overdue() {
+        let whole = Held::Queue(Box::new(queue.clone()));
+        desk.put(Subject::Group(asked.0), whole);
+    }
+    Ok(())
+});
+
 impl Queues {
+    /// From now on, a message whose last lock has expired can be accepted until the next acquire.
+    pub async fn spare_overdue(&self, queue: &GroupName) -> Result<(), GroupError> {
+        if !self.node.allows(Capability::SqsRedrive) {
+            return Ok(());
+        }
+        let request = SpareOverdue(queue.clone());
+        self.coordinators.consult(queue, request).await
+    }
+
     /// As [`acknowledge`](Self::acknowledge), but an expired lock is lost even if its message was not delivered again.
     pub async fn acknowledge_in_time(
         &self,

@@ -178,6 +178,10 @@ question!(
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
         let has_runs = asked.runs && Capability::MessageRuns.level() <= desk.level;
+        let deaths = find(desk, &asked.queue)?.end_overdue(now, wall);
+        if !deaths.is_empty() {
+            keep(desk, asked.queue.clone(), deaths, true);
+        }
         let queue = find(desk, &asked.queue)?;
         for (topic, partition, end) in asked.ends {
             queue.grown(topic, partition, end);

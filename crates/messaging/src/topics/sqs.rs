@@ -133,6 +133,19 @@ impl SqsStore<'_> {
         self.0.edit_catalog(&key, decide).await
     }
 
+    /// Marks a topic that a dead letter of `source` has created as [`SqsEntry::Unclaimed`].
+    pub(crate) async fn note_letter_topic(self, source: &TopicName, created: &TopicName) {
+        if let Some(topic) = self.topic(created).filter(|_| self.has_profile(source)) {
+            let mark = |_: Option<&str>| Ok(Some("true".to_owned()));
+            if let Err(error) = self
+                .edit::<CatalogError>(topic.id, SqsEntry::Unclaimed, mark)
+                .await
+            {
+                tracing::warn!(topic = %created, %error, "a dead-letter topic will outlive its SQS queue");
+            }
+        }
+    }
+
     /// Deletes the entries of a queue that no longer consumes the topic of its name.
     pub(crate) async fn clear(self, queue: &str) -> Result<(), TopicError> {
         let Some(topic) = queue.parse().ok().and_then(|name| self.topic(&name)) else {

@@ -175,6 +175,7 @@ impl Call<'_> {
         queues
             .put_queue(&name.queue, wanted.settings, From::Earliest, None)
             .await?;
+        self.apply_redrive_policy(name, attributes).await?;
         self.url(name)
     }
 
@@ -198,10 +199,22 @@ impl Call<'_> {
                 .swap_settings(&name.queue, current.settings, wanted.settings)
                 .await?
             {
+                self.apply_redrive_policy(name, attributes).await?;
                 return reply(Done {});
             }
         }
         Err(Kind::RequestThrottled.because("too many requests are changing the queue's attributes"))
+    }
+
+    /// SQS moves a message only at the receive after its last one.
+    async fn apply_redrive_policy(&self, name: &QueueName, attributes: &Strings) -> Result<()> {
+        if attributes
+            .get("RedrivePolicy")
+            .is_some_and(|it| !it.is_empty())
+        {
+            self.features.queues.spare_overdue(&name.queue).await?;
+        }
+        Ok(())
     }
 
     async fn check_settings(
