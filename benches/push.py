@@ -1,9 +1,9 @@
 #!/usr/bin/env -S python3 -B
-"""Measures push subscriptions: the delivery rate, the latency, and the cost of idle subscriptions.
+"""Measures push subscriptions: the delivery rate, the latency, the cost of idle subscriptions, and many filters on one topic.
 
-usage: benches/push.py PILGRIMAGE [rate] [latency] [idle] [--rounds N] [--seconds S] [--storage DIR]
+usage: benches/push.py PILGRIMAGE [rate] [latency] [idle] [filters] [--rounds N] [--seconds S] [--subscriptions N] [--storage DIR]
 
-Needs wrk. Each measurement starts its own node on loopback. The receiver is a process of this script: an epoll loop
+The rate needs wrk. Each measurement starts its own node on loopback. The receiver is a process of this script: an epoll loop
 that reads each request whole and responds with 204.
 """
 
@@ -13,6 +13,7 @@ import http.client
 import json
 import multiprocessing
 import os
+import random
 import re
 import resource
 import select
@@ -34,6 +35,10 @@ WARMUP_SECONDS = 0.3
 LATENCY_SAMPLES = 500
 IDLE_SUBSCRIPTIONS = 1000
 IDLE_SECONDS = 8
+FILTER_RATE = 2000
+# Long enough to include the samples for health, and the positions that subscriptions store twice a minute.
+FILTER_SECONDS = 30
+FILTER_WRITES_PER_SECOND = 100
 CONTENT_LENGTH = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: *(\d+)")
 
 
@@ -203,18 +208,50 @@ def measure_idle(_args: argparse.Namespace, api: Connection, receiver: Receiver,
     print(f"  without them: {memory_before:.0f} MiB, {cpu_before:.1f} %")
 
 
+def measure_filters(args: argparse.Namespace, api: Connection, receiver: Receiver, _root: Path) -> None:
+    """Offers records with random keys at a steady rate, to one subscription for each key: first to 10, then to all."""
+    keys = random.Random(0)
+
+    def offer(subscriptions: int, seconds: int) -> tuple[float, float, float]:
+        """Deliveries per second, the node's CPU time for each, and how long the last one came after its write."""
+        size, writes = FILTER_RATE // FILTER_WRITES_PER_SECOND, seconds * FILTER_WRITES_PER_SECOND
+        cpu, began, before = api.cpu_seconds(), time.monotonic(), receiver.requests.value
+        for n in range(writes):
+            time.sleep(max(0, began + n / FILTER_WRITES_PER_SECOND - time.monotonic()))
+            records = [{"key": f"c{keys.randrange(subscriptions)}", "value": VALUE} for _ in range(size)]
+            api.call("POST", "topics/events/records", {"records": records})
+        written, count = time.monotonic(), size * writes
+        while receiver.requests.value < before + count:
+            receiver.wait_for(receiver.requests.value + 1)
+        ended = receiver.last_at.value
+        return count / (ended - began), (api.cpu_seconds() - cpu) / count, max(0, ended - written)
+
+    created, costs = 0, []
+    for subscriptions, seconds in [(10, 5), (args.subscriptions, FILTER_SECONDS)]:
+        for n in range(created, subscriptions):
+            settings = {"topics": ["events"], "url": receiver.url, "filter": {"key": f"c{n}"}, "start": "latest"}
+            api.call("PUT", f"subscriptions/c{n}", settings)
+        created = subscriptions
+        rate, cpu, late = offer(subscriptions, seconds)
+        costs.append(cpu)
+        print(f"{subscriptions:,} filters by key (goal: {FILTER_RATE:,}/s): {rate:,.0f} deliveries/s, the last {late * 1000:,.0f} ms after its write")
+        print(f"  the node's CPU time: {cpu * 1e6:.0f} µs per record; its memory: {api.call('GET', 'node')['memory'] / 2**20:.0f} MiB")
+    print(f"  a record costs {costs[1] / costs[0]:.1f} times as much among {created:,} as among 10")
+
+
 def main() -> None:
-    measurements = {"rate": measure_rate, "latency": measure_latency, "idle": measure_idle}
+    measurements = {"rate": measure_rate, "latency": measure_latency, "idle": measure_idle, "filters": measure_filters}
     parser = argparse.ArgumentParser(description="Measures push subscriptions.")
     parser.add_argument("program", help="a release build of pilgrimage")
-    parser.add_argument("only", nargs="*", help="rate, latency or idle; by default all")
+    parser.add_argument("only", nargs="*", help="rate, latency, idle or filters; by default all")
     parser.add_argument("--rounds", type=int, default=5, help="of the rate; at least 2")
     parser.add_argument("--seconds", type=float, default=1.5, help="of each turn")
+    parser.add_argument("--subscriptions", type=int, default=10_000, help="that filter one topic; at least 10")
     parser.add_argument("--storage", help="a directory on the disk to measure")
     args = parser.parse_args()
-    if not measurements.keys() >= set(args.only) or args.rounds < 2:
-        parser.error("the measurements are rate, latency and idle, and --rounds is at least 2")
-    if shutil.which("wrk") is None:
+    if not measurements.keys() >= set(args.only) or args.rounds < 2 or args.subscriptions < 10:
+        parser.error("the measurements are rate, latency, idle and filters; --rounds is at least 2, and --subscriptions at least 10")
+    if "rate" in (args.only or measurements) and shutil.which("wrk") is None:
         parser.error("wrk is not installed")
     # The receiver has a connection for each idle subscription.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

@@ -188,6 +188,8 @@ carried!(
     queues::letter_queue::FindFinished,
     queues::letter_queue::FindSources,
     queues::letter_queue::Withdraw,
+    queues::routing::ReserveFiltered,
+    queues::routing::SkipFiltered,
     queues::messages::Cancel,
     queues::messages::FindDelayed,
     queues::chosen_letters::CutLetters,

@@ -33,7 +33,7 @@ pub struct Endpoint {
     headers: HeaderMap,
     /// The keys that sign, each with its expiry.
     keys: Vec<(SigningKey, Timestamp)>,
-    filter: Filter,
+    pub(super) filter: Arc<Filter>,
     timeout: Duration,
     is_batched: bool,
 }
@@ -63,7 +63,7 @@ impl Endpoint {
             url: parse_url(&secrets.url)?,
             headers,
             keys,
-            filter: compile_filter(&secrets.filter)?,
+            filter: Arc::new(compile_filter(&secrets.filter)?),
             timeout: Duration::from_millis(settings.timeout_ms.into()),
             is_batched: 1 < settings.batch,
         })

@@ -8,6 +8,7 @@
 mod assignment;
 mod delivery;
 mod endpoint;
+mod filtering;
 mod operations;
 mod payload;
 pub mod peer_server;
@@ -17,7 +18,7 @@ mod webhook;
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Semaphore;
 
 use self::assignment::{Assignment, Definitions};
@@ -41,6 +42,7 @@ use pilgrimage_messaging::consumers::Consumers;
 use pilgrimage_messaging::coordinators::Coordinators;
 use pilgrimage_messaging::groups::Groups;
 use pilgrimage_messaging::queues::Queues;
+use pilgrimage_messaging::queues::routing::Router;
 use pilgrimage_messaging::topics::Topics;
 use pilgrimage_messaging::{GroupError, Messaging};
 use pilgrimage_metadata::EncryptionError;
@@ -61,6 +63,8 @@ pub struct Subscriptions {
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     activities: ArcSwap<Activities>,
+    /// Set while this node runs subscriptions.
+    router: ArcSwapOption<Router>,
 }
 
 impl Subscriptions {
@@ -85,6 +89,7 @@ impl Subscriptions {
                 .map(|bytes| Budget::within(node.memory(), bytes, Exhausted::Responses)),
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
+            router: ArcSwapOption::empty(),
         })
     }
 }

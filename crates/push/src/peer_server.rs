@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::Subscriptions;
+use crate::filtering::FindExcluded;
 use crate::status::DescribeActivity;
 use pilgrimage_messaging::peer_server::Served;
 use pilgrimage_node::node::rpc::{Ask, plain};
@@ -13,6 +14,7 @@ pub async fn serve(subscriptions: &Subscriptions, path: &str, bytes: Bytes) -> S
         DescribeActivity::PATH => {
             Some(plain(bytes, |ask| subscriptions.serve_describe_activity(ask)).await)
         }
+        FindExcluded::PATH => Some(plain(bytes, |ask| subscriptions.excluded_here(ask)).await),
         _ => None,
     }
 }

@@ -80,8 +80,14 @@ impl Activity {
     }
 }
 
-/// The activity of the subscriptions that run on a node, by their queues.
-pub(crate) type Activities = BTreeMap<GroupName, watch::Receiver<Activity>>;
+/// A subscription that is assigned to this node.
+pub(crate) struct Running {
+    pub(crate) definition: Arc<Definition>,
+    pub(crate) activity: watch::Sender<Activity>,
+}
+
+/// The subscriptions that run on a node, by their queues.
+pub(crate) type Activities = BTreeMap<GroupName, Running>;
 
 /// Returns the activity of those of these subscriptions that the node runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -114,30 +120,30 @@ pub struct SubscriptionStatus {
 }
 
 impl Subscriptions {
-    pub fn publish_activities(&self, activities: Activities) {
+    pub(crate) fn publish_activities(&self, activities: Activities) {
         self.activities.store(Arc::new(activities));
     }
 
     /// Health samples of the subscriptions that run here.
     pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
-        let each = Vec::from_iter(
-            self.subscriptions_here()
-                .await
-                .into_iter()
-                .map(|it| self.sample(it)),
-        );
+        let running = self.activities.load_full();
+        let definitions = running.values().map(|it| (*it.definition).clone());
+        let statuses = self.subscription_statuses(definitions.collect(), false);
+        let statuses = statuses.await;
+        let each = Vec::from_iter(statuses.into_iter().map(|it| Box::pin(self.sample(it))));
         stream::iter(each).buffer_unordered(AT_ONCE).collect().await
     }
 
     async fn sample(&self, status: SubscriptionStatus) -> (ConsumerKind, GroupName, Sample) {
         let of = status.definition;
         let partitions = status.queue.as_ref().map_or(&[][..], |it| &it.partitions);
-        let mut sample = self.queues.sample(&of.queue, partitions).await;
+        let settings = status.queue.is_some().then(|| of.queue_settings());
+        let mut sample = self.queues.sample(&of.queue, partitions, settings).await;
         let last = self
             .activities
             .load()
             .get(&of.queue)
-            .and_then(|it| it.borrow().recent.front().cloned());
+            .and_then(|it| it.activity.borrow().recent.front().cloned());
         let is_retrying =
             last.is_some_and(|it| it.error.is_some() && it.attempt < of.settings.max_deliveries);
         sample.processing_ms = if is_retrying {
@@ -175,7 +181,7 @@ impl Subscriptions {
         let all = self.activities.load();
         let with_attempts = request.with_attempts;
         let found = request.queues.into_iter().filter_map(|queue| {
-            let mut activity = all.get(&queue)?.borrow().clone();
+            let mut activity = all.get(&queue)?.activity.borrow().clone();
             activity.warning = self.queues.warning(&queue);
             if !with_attempts {
                 activity.recent = VecDeque::new();
@@ -215,21 +221,26 @@ impl Subscriptions {
         statuses.collect()
     }
 
+    /// These queues, by the node that runs their subscription.
+    pub(super) fn by_runner<'a>(
+        &self,
+        queues: impl Iterator<Item = &'a GroupName>,
+    ) -> BTreeMap<NodeId, Vec<GroupName>> {
+        let (view, mut by_node) = (self.node.view(), BTreeMap::<_, Vec<_>>::new());
+        for queue in queues {
+            if let Some(node) = runner_of(&view, queue) {
+                by_node.entry(node).or_default().push(queue.clone());
+            }
+        }
+        by_node
+    }
+
     pub(super) async fn activities(
         &self,
         definitions: &[Definition],
         with_attempts: bool,
     ) -> BTreeMap<GroupName, Activity> {
-        let view = self.node.view();
-        let mut by_node = BTreeMap::<NodeId, Vec<GroupName>>::new();
-        for definition in definitions {
-            if let Some(node) = runner_of(&view, &definition.queue) {
-                by_node
-                    .entry(node)
-                    .or_default()
-                    .push(definition.queue.clone());
-            }
-        }
+        let by_node = self.by_runner(definitions.iter().map(|it| &it.queue));
         let each = by_node.into_iter().map(|(node, queues)| async move {
             let request = DescribeActivity {
                 queues,
@@ -267,7 +278,11 @@ impl Subscriptions {
             missing: None,
             more: false,
         };
-        let queues = self.consumers.with_bounds(listed).await.all.into_iter();
+        let by_node = self.by_runner(listed.all.iter().map(|(queue, _)| queue));
+        let listed = self
+            .consumers
+            .with_bounds_less(listed, self.excluded(by_node));
+        let queues = listed.await.all.into_iter();
         queues.map(|queue| (queue.name.clone(), queue)).collect()
     }
 }

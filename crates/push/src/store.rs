@@ -68,6 +68,11 @@ impl Definition {
         format!("{}.push-dead-letters", self.name).parse().ok()
     }
 
+    /// Its key in the catalog.
+    pub(super) fn entry(&self) -> String {
+        format!("{PREFIX}{}", self.name)
+    }
+
     /// The URL with only its scheme, host and port.
     pub(super) fn origin(&self) -> String {
         let url = Url::parse(&self.shown_url);

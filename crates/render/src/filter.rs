@@ -75,6 +75,12 @@ impl Filter {
         self.key.is_none() && self.headers.is_empty() && self.json.is_empty() && self.text.is_none()
     }
 
+    /// Bytes that every record that it lets through has as its key or as a header's value, unless keys are decoded.
+    pub fn anchor(&self) -> Option<&[u8]> {
+        let header = || self.headers.first().map(|(_, value)| &value[..]);
+        self.key.as_deref().or_else(header)
+    }
+
     pub fn lets_through(&self, record: &impl Fields, decoded: &Decoded) -> bool {
         // A key that is decoded to a string matches with and without its quotes.
         let is_decoded = |key: &[u8]| {

@@ -5,6 +5,7 @@ mod cluster;
 mod delivery;
 mod description;
 mod failures;
+mod filters;
 mod outages;
 mod pausing;
 mod policy;

@@ -17,6 +17,7 @@ use crate::groups::Groups;
 use crate::groups::offsets::{AT_ONCE, lag, places};
 use crate::queues::Queues;
 use crate::queues::backlog::Backlog;
+use crate::queues::routing::Excluded;
 use crate::read::Reader;
 use crate::{GroupError, Listed, QueuePartition};
 use pilgrimage_core::group::{Description, Phase, REDRIVE};
@@ -227,7 +228,10 @@ impl Consumers {
         let mut queues = Vec::new();
         for queue in self.queues_here().await {
             queues.push(async move {
-                let sample = self.queues.sample(&queue.name, &queue.partitions).await;
+                let sample = self
+                    .queues
+                    .sample(&queue.name, &queue.partitions, None)
+                    .await;
                 (ConsumerKind::Queue, queue.name, sample)
             });
         }
@@ -334,25 +338,41 @@ impl Consumers {
     }
 
     /// Adds the bounds of their partitions to queues as their coordinators have listed them.
-    pub async fn with_bounds(
+    async fn with_bounds(&self, listed: Listed<(GroupName, Vec<Standing>)>) -> Listed<ListedQueue> {
+        let nothing = std::future::ready(Excluded::new());
+        self.with_bounds_less(listed, nothing).await
+    }
+
+    /// The same, without the records that filters exclude. `excluded` is awaited after the bounds, so that it reaches them.
+    pub async fn with_bounds_less(
         &self,
         Listed {
             all: queues,
             missing,
             more,
         }: Listed<(GroupName, Vec<Standing>)>,
+        excluded: impl Future<Output = Excluded>,
     ) -> Listed<ListedQueue> {
         let all = queues.iter().flat_map(|(_, standings)| {
             let key = |standing: &Standing| (standing.topic, standing.partition);
             standings.iter().map(key)
         });
         let (names, bounds) = self.bounds_of(all.collect(), None).await;
-        let mut backlogs = Vec::new();
+        let (mut backlogs, mut excluded) = (Vec::new(), excluded.await);
         for (name, standings) in queues {
+            let excluded = excluded.remove(&name).unwrap_or_default();
             let mut backlog = Backlog::new(name);
-            for standing in standings {
+            for mut standing in standings {
                 if let Some(topic) = names.get(&standing.topic) {
-                    let bounds = bounds.get(&(standing.topic, standing.partition));
+                    let key = (standing.topic, standing.partition);
+                    let bounds = bounds.get(&key);
+                    let first = excluded.partition_point(|(at, _)| (at.topic, at.partition) < key);
+                    for (at, offsets) in &excluded[first..] {
+                        match bounds.filter(|_| (at.topic, at.partition) == key) {
+                            Some((_, end)) => standing.pass_excluded(offsets, *end),
+                            None => break,
+                        }
+                    }
                     backlog.push(topic.clone(), standing, bounds.copied());
                 }
             }

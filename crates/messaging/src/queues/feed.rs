@@ -10,11 +10,12 @@ use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::routing::Route;
 use super::{Configure, Message, Queues, Reserve};
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
 use pilgrimage_core::queue::{Position, Settings};
-use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicId};
+use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,6 +45,8 @@ pub struct Feed {
     window: usize,
     /// How often in a row they did not fit.
     misfits: u32,
+    /// Filters the records before they are acquired.
+    route: Option<Box<Route>>,
 }
 
 impl Feed {
@@ -61,6 +64,21 @@ impl Feed {
             due: Instant::now(),
             window: usize::MAX,
             misfits: 0,
+            route: None,
+        }
+    }
+
+    /// Acquires few records besides the matches of this route. The consumer must still apply its filter.
+    pub fn with_route(mut self, route: Option<Route>) -> Self {
+        self.route = route.map(Box::new);
+        self
+    }
+
+    /// Stores what the route has excluded so far.
+    pub async fn flush(&mut self) -> Result<(), GroupError> {
+        match &mut self.route {
+            Some(route) => route.flush(&self.queues).await,
+            None => Ok(()),
         }
     }
 
@@ -85,12 +103,21 @@ impl Feed {
                 runs: false,
             };
             // A reservation is not stored, so there is no commit to wait for.
-            let reserved = self
-                .queues
-                .coordinators
-                .consult_ahead(&self.queue, reserve, true)
-                .await?
-                .0;
+            let reserved = match &mut self.route {
+                Some(route) if self.queues.node.allows(Capability::FilteredQueues) => {
+                    let reserved = route.reserve(&self.queues, self.topics, &reserve).await;
+                    self.progress = vec![route.progress()];
+                    (self.is_incomplete, is_refreshed) = (route.must_poll(self.topics), true);
+                    reserved?
+                }
+                _ => {
+                    let coordinators = &self.queues.coordinators;
+                    coordinators
+                        .consult_ahead(&self.queue, reserve, true)
+                        .await?
+                        .0
+                }
+            };
             match reserved {
                 Ok(reservation) => {
                     let mut fits = |bytes| {

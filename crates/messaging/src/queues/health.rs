@@ -10,7 +10,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::health::{HealthState, Lane, Sample};
-use pilgrimage_core::queue::Counts;
+use pilgrimage_core::queue::{Counts, Settings};
 use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
 
 /// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
@@ -68,7 +68,13 @@ impl Queues {
             .await
     }
 
-    pub async fn sample(&self, queue: &GroupName, partitions: &[QueuePartition]) -> Sample {
+    /// With its `settings`, an empty queue costs no request.
+    pub async fn sample(
+        &self,
+        queue: &GroupName,
+        partitions: &[QueuePartition],
+        settings: Option<Settings>,
+    ) -> Sample {
         let (mut sample, mut lane, mut counts) =
             (Sample::default(), Lane::default(), Counts::default());
         for at in partitions {
@@ -86,7 +92,7 @@ impl Queues {
             .states
             .extend(self.warning(queue).map(|_| HealthState::Full));
         let counted = async {
-            if self.has_scans() {
+            if self.has_scans() && counts.in_flight + counts.waiting + counts.delayed != 0 {
                 let (retried, blocked) = self
                     .coordinators
                     .consult(queue, FindObstacles(queue.clone()))
@@ -94,7 +100,10 @@ impl Queues {
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
             }
             sample.kept_for_ms = self.kept_for(queue, partitions).await?;
-            let settings = self.queue_settings(queue).await?;
+            let settings = match settings {
+                Some(settings) => settings,
+                None => self.queue_settings(queue).await?,
+            };
             sample.processing_ms = settings.lock_ms.into();
             match &settings.dead_letter {
                 Some(topic) => {

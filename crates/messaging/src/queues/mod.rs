@@ -25,6 +25,7 @@ mod record_cursor;
 mod redrive;
 mod reminder_topics;
 pub(super) mod retention_floor;
+pub mod routing;
 pub(super) mod waiters;
 
 pub use acquire::{Acquire, Message};

@@ -17,9 +17,11 @@ use uuid::Uuid;
 
 use self::runner::Runner;
 use super::Subscriptions;
+use crate::status::Running;
 use crate::{Activity, Assignment, Definition, Definitions, SubscriptionError};
 use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_messaging::queues::routing::Router;
 
 /// How often the assignments are checked for what wakes no watcher: expired API keys and encryption.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +35,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 struct Task {
     /// The revision and `needs_upkeep` of its assignment. A change of either restarts it.
     version: (Uuid, bool),
+    definition: Arc<Definition>,
     stop: CancellationToken,
     ended: CancellationToken,
     activity: watch::Sender<Activity>,
@@ -41,6 +44,8 @@ struct Task {
 /// Runs this node's subscriptions in `tasks` until `stop`.
 #[boxed]
 pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: CancellationToken) {
+    let router = Router::spawn(subscriptions.queues.clone(), &tasks);
+    subscriptions.router.store(Some(Arc::new(router)));
     let sweep = async {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -52,6 +57,8 @@ pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: Cancella
         () = supervise(&subscriptions, &tasks, &stop) => {}
         () = sweep => {}
     }
+    // The router ends with the last runner.
+    subscriptions.router.store(None);
 }
 
 async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &CancellationToken) {
@@ -91,6 +98,7 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
             };
             let task = Task {
                 version,
+                definition: definition.clone(),
                 stop: stop.child_token(),
                 ended: CancellationToken::new(),
                 activity: activity.clone(),
@@ -117,7 +125,15 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
         }
         if is_changed {
             let all = running.iter();
-            let all = all.map(|(queue, task)| (queue.clone(), task.activity.subscribe()));
+            let all = all.map(|(queue, task)| {
+                (
+                    queue.clone(),
+                    Running {
+                        definition: task.definition.clone(),
+                        activity: task.activity.clone(),
+                    },
+                )
+            });
             subscriptions.publish_activities(all.collect());
         }
         if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await {

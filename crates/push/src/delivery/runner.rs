@@ -44,6 +44,7 @@ const ACKNOWLEDGE_LAG: Duration = Duration::from_secs(1);
 /// How long requests in flight may take to end when the runner stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most records that are remembered as blamed while they wait for a retry.
 const BLAMED: usize = 20_000;
 
@@ -114,6 +115,13 @@ impl Runner {
         if is_down {
             pacing.continue_outage();
         }
+        let feed = Feed::new(
+            subscriptions.queues.clone(),
+            queue,
+            topics,
+            settings.key_ordered,
+        )
+        .with_route(subscriptions.route(definition, &endpoint));
         Self {
             subscriptions: subscriptions.clone(),
             definition: definition.clone(),
@@ -126,12 +134,7 @@ impl Runner {
             scanned_at: Some(now),
             batching: Batching::new(settings.batch as usize),
             work: FuturesUnordered::new(),
-            feed: Some(Feed::new(
-                subscriptions.queues.clone(),
-                queue,
-                topics,
-                settings.key_ordered,
-            )),
+            feed: Some(feed),
             may_have_more: true,
             lineup: Lineup::new(),
             blamed: BTreeSet::new(),
@@ -199,6 +202,10 @@ impl Runner {
                 .queues
                 .acknowledge(&self.definition.queue, actions);
             let _ = timeout(RELEASE_TIMEOUT, released).await;
+        }
+        if let Some(feed) = &mut self.feed {
+            // If this fails, the next runner filters those records again.
+            let _ = timeout(FLUSH_TIMEOUT, feed.flush()).await;
         }
     }
 

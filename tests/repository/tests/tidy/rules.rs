@@ -72,6 +72,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
     "crates/schedules/src/timetable.rs",
+    "crates/messaging/src/queues/routing/table.rs",
     "crates/push/src/webhook/address.rs",
     "crates/push/src/payload.rs",
     "crates/push/src/webhook/secrets.rs",

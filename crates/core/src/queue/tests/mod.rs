@@ -5,6 +5,7 @@ mod acquiring;
 mod cancelling;
 mod due;
 mod exits;
+mod filtered;
 mod gaps;
 mod idle;
 mod keeping;

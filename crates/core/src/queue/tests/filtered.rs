@@ -1,0 +1,68 @@
+//! Skipping the records that a filter excludes.
+
+use std::ops::Range;
+
+use super::*;
+
+/// Returns where filtering must start over.
+fn skip(bed: &mut Bed, offsets: Range<u64>, matches: &[u64]) -> Vec<u64> {
+    let stretch = Stretch {
+        topic: TOPIC,
+        partition: P0,
+        offsets,
+        matches: matches.iter().map(|at| *at..at + 1).collect(),
+    };
+    let (demand, changes) = bed.queue.skip_filtered(&[stretch], bed.now);
+    bed.write(changes);
+    demand.restarts.iter().map(|at| at.offset.0).collect()
+}
+
+#[test]
+fn only_matches_are_leased_and_nothing_beyond_the_stretch() {
+    let mut bed = Bed::with(settings(), 200);
+    assert_eq!(skip(&mut bed, 0..0, &[]), [0]);
+    assert_eq!(bed.taken(10), []);
+    assert!(skip(&mut bed, 0..100, &[7, 60]).is_empty());
+    assert_eq!(bed.taken(10), [(7, 1), (60, 1)]);
+    let written = bed.written.len();
+    assert!(skip(&mut bed, 100..100, &[]).is_empty());
+    assert_eq!((bed.taken(10), bed.written.len()), (vec![], written));
+}
+
+#[test]
+fn a_stretch_finishes_no_message_that_a_consumer_has() {
+    let mut bed = Bed::with(settings(), 10);
+    skip(&mut bed, 0..0, &[]);
+    bed.queue.grown(TOPIC, P0, Offset(10));
+    assert_eq!(bed.taken(1), [(0, 1)]);
+    skip(&mut bed, 0..10, &[]);
+    assert_eq!(bed.counts(), json!({"in_flight": 1, "finished_ahead": 9}));
+}
+
+#[test]
+fn filtering_starts_over_after_a_lost_stretch_or_a_truncation() {
+    let mut bed = Bed::with(settings(), 100);
+    skip(&mut bed, 0..0, &[]);
+    skip(&mut bed, 0..20, &[]);
+    assert_eq!(skip(&mut bed, 30..40, &[]), [20]);
+    let end = Position {
+        topic: TOPIC,
+        partition: P0,
+        offset: Offset(15),
+    };
+    let changes = bed.queue.cut(vec![end], bed.now);
+    bed.write(changes);
+    assert_eq!(skip(&mut bed, 20..40, &[]), [15]);
+    assert_eq!(bed.counts(), json!({"done": 15}));
+}
+
+#[test]
+fn a_description_passes_only_the_excluded_offsets_that_come_next() {
+    let bed = Bed::with(settings(), 100);
+    let mut standing = bed.queue.describe(bed.now, bed.wall)[0];
+    let done = [5..9, 0..5, 5..200].map(|excluded| {
+        standing.pass_excluded(&excluded, Offset(100));
+        standing.done.0
+    });
+    assert_eq!(done, [0, 5, 100]);
+}

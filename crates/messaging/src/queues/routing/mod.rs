@@ -1,0 +1,36 @@
+//! Filters records before they are acquired, so that a record costs nothing in the queues that exclude it (PROTOCOL Q19).
+//!
+//! A node's [`Router`] reads each partition once for all its subscribers, and wakes those that a record matches. Each
+//! subscriber's [`Route`] then tells its queue which offsets to skip. Nothing of this is stored before that, so a crash
+//! only repeats the filtering.
+#![allow(missing_docs, reason = "exported only to our other crates")]
+
+mod read;
+mod route;
+mod router;
+mod table;
+
+pub use route::Route;
+pub(crate) use route::{ReserveFiltered, SkipFiltered};
+pub use router::Router;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use pilgrimage_core::types::GroupName;
+use pilgrimage_node::node::rpc::PartitionKey;
+use pilgrimage_render::filter::Filter;
+
+/// The only consumer of a queue, with its filter.
+pub struct Subscriber {
+    pub queue: GroupName,
+    pub filter: Arc<Filter>,
+    /// The catalog key of its subscription.
+    pub entry: String,
+    /// The filter is valid while that entry contains this text.
+    pub revision: String,
+}
+
+/// For each queue, the offsets that its filter excludes and that it may not have skipped yet. They are sorted by partition and offset.
+pub type Excluded = BTreeMap<GroupName, Vec<(PartitionKey, Range<u64>)>>;

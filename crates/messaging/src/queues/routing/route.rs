@@ -1,0 +1,145 @@
+//! Carries what the router has found for one subscriber to its queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::router::{Collect, Collected};
+use super::table::Id;
+use super::{Router, Subscriber};
+use crate::GroupError;
+use crate::coordinators::{Question, question};
+use crate::queues::{Nothing, Queues, Reserve, find, keep};
+use pilgrimage_core::queue::{Demand, Reservation, Stretch};
+use pilgrimage_core::types::GroupName;
+
+/// The least time between two writes for partitions without a match. Until then, retention keeps their records.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Finishes the records that the stretches exclude. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SkipFiltered(GroupName, Vec<Stretch>);
+
+question!(SkipFiltered, "/queue/skip", Demand, |asked, desk| {
+    let now = desk.now;
+    let (demand, changes) = find(desk, &asked.0)?.skip_filtered(&asked.1, now);
+    keep(desk, asked.0, changes, false);
+    Ok(demand)
+});
+
+/// The same, and then reserves messages among the matches.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReserveFiltered(SkipFiltered, Reserve);
+
+question!(
+    ReserveFiltered,
+    "/queue/reserve-filtered",
+    (Demand, Result<Reservation, Nothing>),
+    |asked, desk| {
+        let ReserveFiltered(skip, reserve) = asked;
+        Ok((skip.answer(desk)?, reserve.answer(desk)?))
+    }
+);
+
+/// A subscriber's connection to the router. If a request fails, the queue notices the missing stretch in the next
+/// one, and filtering starts over from what it has stored.
+pub struct Route {
+    router: Router,
+    id: Id,
+    subscriber: Arc<Subscriber>,
+    wake: watch::Sender<u64>,
+    woken: watch::Receiver<u64>,
+    collected: Collected,
+    demand: Demand,
+    /// Whether the router has yet to hear of `demand`.
+    has_new_demand: bool,
+    flushed_at: Instant,
+}
+
+impl Route {
+    pub(super) fn new(router: Router, id: Id, subscriber: Subscriber) -> Self {
+        let (wake, woken) = watch::channel(0);
+        Self {
+            router,
+            id,
+            subscriber: Arc::new(subscriber),
+            wake,
+            woken,
+            collected: Collected::default(),
+            demand: Demand::default(),
+            has_new_demand: false,
+            flushed_at: Instant::now(),
+        }
+    }
+
+    /// Reserves messages among the matches in so many topics.
+    pub(in crate::queues) async fn reserve(
+        &mut self,
+        queues: &Queues,
+        topics: usize,
+        reserve: &Reserve,
+    ) -> Result<Result<Reservation, Nothing>, GroupError> {
+        let mut is_retry = false;
+        loop {
+            let is_flush = FLUSH_INTERVAL <= self.flushed_at.elapsed();
+            if is_flush || self.must_poll(topics) || self.woken.has_changed().unwrap_or(true) {
+                self.collect(is_flush).await;
+            }
+            let request = ReserveFiltered(self.take_stretches(), reserve.clone());
+            let (coordinators, queue) = (&queues.coordinators, &self.subscriber.queue);
+            let (demand, reserved) = coordinators.consult_ahead(queue, request, true).await?.0;
+            self.has_new_demand = demand != self.demand;
+            self.demand = demand;
+            if reserved.is_ok() || !self.has_new_demand || is_retry {
+                return Ok(reserved);
+            }
+            is_retry = true;
+        }
+    }
+
+    /// Changes when the router has found more since the last [`reserve`](Self::reserve).
+    pub(in crate::queues) fn progress(&self) -> watch::Receiver<u64> {
+        self.woken.clone()
+    }
+
+    /// Whether a match in one of so many topics may go unannounced.
+    pub(in crate::queues) fn must_poll(&self, topics: usize) -> bool {
+        self.has_new_demand || self.collected.watched_topics < topics
+    }
+
+    /// Stores what the filter has excluded, so that a later filter is not applied to it.
+    pub(in crate::queues) async fn flush(&mut self, queues: &Queues) -> Result<(), GroupError> {
+        self.collect(true).await;
+        let skip = self.take_stretches();
+        if skip.1.iter().any(|it| !it.offsets.is_empty()) {
+            let queue = &self.subscriber.queue;
+            queues.coordinators.consult(queue, skip).await?;
+        }
+        Ok(())
+    }
+
+    async fn collect(&mut self, is_flush: bool) {
+        self.woken.mark_unchanged();
+        let request = Collect {
+            id: self.id,
+            subscriber: self.subscriber.clone(),
+            wake: self.wake.clone(),
+            demand: self.demand.clone(),
+            is_flush,
+        };
+        self.collected = self.router.collect(request).await;
+        self.demand.restarts.clear();
+        self.has_new_demand = false;
+        if is_flush {
+            self.flushed_at = Instant::now();
+        }
+    }
+
+    fn take_stretches(&mut self) -> SkipFiltered {
+        let stretches = self.collected.stretches.iter_mut().map(Stretch::take);
+        SkipFiltered(self.subscriber.queue.clone(), stretches.collect())
+    }
+}
