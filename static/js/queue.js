@@ -7,7 +7,7 @@ import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, h, iconButton, pagedTable, setText, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
-import { amount, count, plural } from "./format.js";
+import { amount, count, plural, span } from "./format.js";
 import { placeOf } from "./groups.js";
 import { HOUR, queueRecorder } from "./history.js";
 import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js";
@@ -101,7 +101,8 @@ export function queue(root, signal, name) {
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
     health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
-    tiles["In flight"].set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : "not yet acknowledged");
+    const locks = now.oldest_lock_ms === undefined ? "not yet acknowledged" : `oldest lock: ${span(now.oldest_lock_ms)}`;
+    tiles["In flight"].set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : locks);
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
@@ -116,7 +117,7 @@ export function queue(root, signal, name) {
     const letterTopics = now.dead_letter === undefined ? now.topics : [now.dead_letter];
     byKey.update({ topics: now.topics, letterTopics, isEmpty: now.counts.delayed + now.counts.dead + box.letters.length === 0, mayAlter });
     partitions.update(now.partitions);
-    const { counts, partitions: _, exits: left, dying, ...told } = now;
+    const { counts, partitions: _, exits: left, dying, oldest_lock_ms: __, ...told } = now;
     const ways = Object.entries(EXITS).filter(([key]) => left?.[key]);
     const listed = facts(ways.map(([key, label]) => [label, count(left[key]), key]));
     if (exits.textContent !== listed.textContent) exits.replaceChildren(listed);

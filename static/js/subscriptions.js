@@ -14,8 +14,9 @@ import { createDialog, endpointOf, subscriptionHref } from "./subscription_forms
  * A subscription's state, as a colour and as text.
  * @param {Subscription} subscription
  */
-export function stateOf({ state, node }) {
+export function stateOf({ state, node, backlog }) {
   if (state === "paused") return { state: "degraded", text: "Paused" };
+  if (state === "probing" && backlog === 0) return { state: "unknown", text: "Last request failed" };
   if (state === "probing") return { state: "down", text: "Endpoint failing" };
   return node === undefined ? { state: "unknown", text: "Waiting for a node" } : { state: "ready", text: "Active" };
 }

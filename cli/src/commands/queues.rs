@@ -363,6 +363,8 @@ fn describe(details: &QueueDetails) -> String {
         ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
     ];
+    let lock = details.oldest_lock_ms;
+    fields.extend(lock.map(|ms| ("Oldest lock", output::span(ms))));
     let exits = details.exits.unwrap_or_default();
     let rare = [
         ("Dying", details.dying),

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Admin;
 use pilgrimage_api::v1::ConsumerHealthList;
-use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, Monitor};
+use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_node::node::rpc::ask;
@@ -58,6 +58,8 @@ pub(crate) async fn run(weak: Weak<Admin>) {
             let (mut samples, subscriptions) =
                 tokio::join!(admin.consumers.samples(), admin.subscriptions.samples());
             samples.extend(subscriptions);
+            let consumers = Vec::from_iter(samples.iter_mut().map(|it| &mut it.2));
+            admin.consumers.add_withheld(consumers).await;
             samples.extend(admin.schedules.samples());
             let (monitor, now) = (&admin.sampler.monitor, admin.node.clock().uptime());
             monitor.store(Arc::new(
@@ -73,6 +75,12 @@ impl Admin {
     pub fn consumer_health_here(&self) -> Vec<ConsumerHealth> {
         let now = self.node.clock().uptime().as_millis() as u64;
         self.sampler.monitor.load().report(now).collect()
+    }
+
+    /// The ages of their locks, and how long transactions have blocked them.
+    pub fn consumer_waits_here(&self) -> Vec<ConsumerWaits> {
+        let now = self.node.clock().uptime().as_millis() as u64;
+        self.sampler.monitor.load().waits(now).collect()
     }
 
     pub(crate) fn serve_health(&self, request: &ReadHealth) -> Vec<ConsumerHealth> {

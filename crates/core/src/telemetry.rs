@@ -166,6 +166,10 @@ pub const COORDINATORS_ASTRAY: &str = "pilgrimage_coordinators_astray_total";
 pub const GROUP_LAG: &str = "pilgrimage_group_lag";
 /// Seconds that a group, queue, subscription or schedule has been in a state of health.
 pub const CONSUMER_HEALTH: &str = "pilgrimage_consumer_health_seconds";
+/// Seconds that an open Kafka transaction has blocked a group, queue or subscription.
+pub const CONSUMER_BLOCKED: &str = "pilgrimage_consumer_blocked_seconds";
+/// Seconds that a consumer has had the oldest lock of a queue.
+pub const QUEUE_OLDEST_LOCK: &str = "pilgrimage_queue_oldest_lock_seconds";
 /// Messages of a queue, by state; told by the node that coordinates it.
 pub const QUEUE_MESSAGES: &str = "pilgrimage_queue_messages";
 /// Messages of a queue that were given up since it began.

@@ -143,7 +143,7 @@ pub(super) async fn put_subscription(
             .is_some_and(|tag| tag == "*"),
         patch,
     };
-    let (status, secret) = app
+    let (mut status, secret) = app
         .subscriptions
         .put_subscription(caller.user(), &request)
         .await?;
@@ -151,8 +151,11 @@ pub(super) async fn put_subscription(
         Some(_) => StatusCode::CREATED,
         None => StatusCode::OK,
     };
+    let of_change = status.change_warning.take();
     let stored = wire(status, secret);
-    let warning = Warning::of_sources(&app, &stored.topics, stored.latest_per_key);
+    let of_sources = Warning::of_sources(&app, &stored.topics, stored.latest_per_key);
+    let texts = [of_sources.0, of_change].into_iter().flatten();
+    let warning = Warning(texts.reduce(|all, next| format!("{all}; {next}")));
     Ok((code, warning, axum::Json(stored)))
 }
 
@@ -213,7 +216,7 @@ pub(super) async fn delete_subscription(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Stops deliveries. A paused subscription keeps its position, and does not hold back retention.
+/// Stops deliveries. A paused subscription keeps its position, and retention keeps its undelivered records for a week.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/pause", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription")),
     responses(

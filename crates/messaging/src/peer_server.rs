@@ -5,6 +5,7 @@ use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
 
 use crate::consumers::history::ReadConsumerHistory;
+use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::stable_offset::{self, Complete};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
@@ -111,6 +112,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
         CountScheduled::PATH => plain(bytes, |ask| queues.serve_count_scheduled(ask)).await,
+        FindWithheld::PATH => plain(bytes, |ask| consumers.serve_withheld(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
@@ -179,6 +181,7 @@ carried!(
     queues::latest::ReadState,
     queues::health::FindObstacles,
     queues::health::ReadKeptFor,
+    queues::health::ReadOldestLock,
     queues::latest::ReserveScans,
     queues::background_scans::FindScanPositions,
     crate::topics::reminders::FindPending,

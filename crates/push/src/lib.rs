@@ -12,8 +12,10 @@ mod filtering;
 mod operations;
 mod payload;
 pub mod peer_server;
+mod recovery;
 mod status;
 mod store;
+mod warnings;
 mod webhook;
 
 use std::sync::Arc;

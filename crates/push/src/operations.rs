@@ -151,13 +151,17 @@ impl Subscriptions {
             }
         }
         self.coordinators.groups_topic().await?;
+        let before = store::find(&catalog, &request.name)?;
+        let change_warning = self.change_warning(request, before.as_ref(), &draft).await;
         let stored = self.write_subscription(&request.name, |catalog, revision| {
             let (mut definition, secret) = self.patched(user, request, catalog)?;
             definition.revision = revision;
             Ok((Some(definition.clone()), (definition, secret)))
         });
         let (definition, secret) = stored.await?;
-        Ok((self.after_change(user, definition).await?, secret))
+        let mut status = self.after_change(user, definition).await?;
+        status.change_warning = change_warning;
+        Ok((status, secret))
     }
 
     /// The definition that `request` leads to, if the caller may make it, and the signing secret if it is new.
@@ -433,7 +437,11 @@ impl Subscriptions {
         check_managing(user, Operation::Alter, &definition)?;
         audit(user, &definition);
         let endpoint = Endpoint::new(self, &definition)?;
-        Ok(endpoint.test().await)
+        let attempt = endpoint.test().await;
+        if attempt.error.is_none() {
+            self.end_outage(&definition.queue).await;
+        }
+        Ok(attempt)
     }
 
     /// Deletes a subscription with its queue. Its topics and its dead letters are kept.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::Subscriptions;
 use crate::filtering::FindExcluded;
+use crate::recovery::EndOutage;
 use crate::status::DescribeActivity;
 use pilgrimage_messaging::peer_server::Served;
 use pilgrimage_node::node::rpc::{Ask, plain};
@@ -15,6 +16,13 @@ pub async fn serve(subscriptions: &Subscriptions, path: &str, bytes: Bytes) -> S
             Some(plain(bytes, |ask| subscriptions.serve_describe_activity(ask)).await)
         }
         FindExcluded::PATH => Some(plain(bytes, |ask| subscriptions.excluded_here(ask)).await),
+        EndOutage::PATH => Some(
+            plain(
+                bytes,
+                |ask| async move { subscriptions.end_outage_here(&ask) },
+            )
+            .await,
+        ),
         _ => None,
     }
 }

@@ -33,7 +33,7 @@ const AT_ONCE: usize = 32;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Activity {
     pub is_probing: bool,
-    /// Set if its queue is full.
+    /// Set if its queue is full, or an outage uses up attempts.
     #[serde(default)]
     pub warning: Option<String>,
     pub delivered: u64,
@@ -115,6 +115,8 @@ pub struct SubscriptionStatus {
     pub node: Option<String>,
     pub activity: Activity,
     pub rate: f64,
+    /// What the sender of the change that returned this may not expect.
+    pub change_warning: Option<String>,
     /// The time of this description.
     pub at: Timestamp,
 }
@@ -158,9 +160,16 @@ impl Subscriptions {
                 lane.backlog = lane.backlog.max(1);
             }
         }
+        // Without a record to send, nothing shows whether the endpoint is still down, and nothing waits for it.
+        let has_records = status.queue.is_none()
+            || partitions.iter().any(|at| {
+                let counts = &at.standing.counts;
+                at.unseen() + counts.in_flight + counts.waiting + counts.delayed != 0
+            });
         if of.paused.is_some() {
             sample.states.push(HealthState::Paused);
-        } else if status.activity.is_probing {
+        } else if status.activity.is_probing && has_records {
+            sample.failure_warning = status.activity.warning;
             sample.states.push(HealthState::Failing);
         } else if status.queue.is_none() {
             sample.states.push(HealthState::Unknown);
@@ -182,7 +191,10 @@ impl Subscriptions {
         let with_attempts = request.with_attempts;
         let found = request.queues.into_iter().filter_map(|queue| {
             let mut activity = all.get(&queue)?.activity.borrow().clone();
-            activity.warning = self.queues.warning(&queue);
+            activity.warning = self
+                .queues
+                .warning(&queue)
+                .or_else(|| activity.outage_warning());
             if !with_attempts {
                 activity.recent = VecDeque::new();
             }
@@ -210,6 +222,7 @@ impl Subscriptions {
             SubscriptionStatus {
                 url: definition.origin(),
                 filter: None,
+                change_warning: None,
                 queue: queues.remove(&definition.queue),
                 node: runner.map(|node| self.node.name_of(node)),
                 rate: activity.rate(at),

@@ -95,6 +95,7 @@ export type Queue = QueueSettings & {
   dying?: number;
   exits?: QueueExits;
   latest_per_key?: boolean;
+  oldest_lock_ms?: number | null;
   partitions: Array<QueuePartition>;
   queue: string;
   warning?: string | null;

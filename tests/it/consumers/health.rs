@@ -216,3 +216,34 @@ async fn a_message_that_keeps_failing_is_stuck_and_one_behind_a_delay_is_not() {
     }
     wait_for_health(admin, &["queue ordered healthy", "queue poison stuck"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    let mut tokens = Vec::new();
+    for (queue, lock) in [("long", "10m"), ("lost", "1s")] {
+        let path = format!("/v1/queues/{queue}");
+        let created = admin.put(&path, json!({"lock": "1s"})).await.success();
+        assert_eq!(created.json().get("oldest_lock_ms"), None);
+        admin.publish(queue, "job").await.success();
+        let acquire = json!({"wait": "30s", "lock": lock});
+        let taken = admin.post(&format!("{path}/acquire"), acquire).await;
+        tokens.extend(taken.each("messages", "token"));
+    }
+    wait_for_health(admin, &["queue long healthy", "queue lost stuck"]).await;
+    let renew = json!({"renew": [{"token": tokens[0], "lock": "10m"}]});
+    admin
+        .post("/v1/queues/long/acknowledge", renew)
+        .await
+        .success();
+    let age = admin.get("/v1/queues/long").await.json()["oldest_lock_ms"].as_u64();
+    assert!(Some(10_000) < age, "{age:?}");
+    let metrics = admin.get("/metrics").await.body;
+    let queues = metrics.lines().filter_map(|line| {
+        line.strip_prefix("pilgrimage_queue_oldest_lock_seconds{queue=\"")?
+            .split('"')
+            .next()
+    });
+    assert_eq!(Vec::from_iter(queues), ["long"]);
+}

@@ -11,6 +11,7 @@ mod pausing;
 mod policy;
 mod secrecy;
 mod uncopied_letters;
+mod warnings;
 
 use serde_json::{Value, json};
 

@@ -395,6 +395,9 @@ pub struct QueueDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub exits: Option<QueueExits>,
+    /// How long a consumer has had the oldest lock, across renewals. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_lock_ms: Option<u64>,
 }
 
 /// The messages that left a queue without being accepted, including those of its former topics.

@@ -155,7 +155,7 @@ pub struct Subscription {
     /// Why it is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_reason: Option<String>,
-    /// Why newer records are not delivered: its queue is full.
+    /// What puts its records at risk: its queue is full, or an outage uses up their attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The topics whose records are delivered.

@@ -4,6 +4,8 @@ mod monitor;
 mod report;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
-pub use monitor::{Lane, Monitor, Sample};
+pub use monitor::{ConsumerWaits, Lane, Monitor, Sample};
 pub use report::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
+pub use withheld::Withheld;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::report::RETENTION_WARNING_MS;
-use super::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
-use crate::types::{GroupName, TopicPartition};
+use super::withheld::Waits;
+use super::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, Withheld};
+use crate::types::{GroupName, Offset, Partition, TopicId, TopicPartition};
 
 /// How long records may wait without progress, beyond the consumer's usual pause.
 const STALL_MS: u64 = 15_000;
@@ -30,6 +31,8 @@ pub struct Lane {
     pub backlog: u64,
     /// Whether a consumer has taken it on.
     pub has_consumer: bool,
+    /// The end of the log, if a Kafka group has committed nothing there. Its consumer may have started at the end.
+    pub end_without_commit: Option<u64>,
 }
 
 /// One group, queue, subscription or schedule at one time.
@@ -41,6 +44,14 @@ pub struct Sample {
     pub retried: Vec<String>,
     /// How long a consumer may take for one record.
     pub processing_ms: u64,
+    /// The age of a queue's oldest lock that has not expired.
+    pub oldest_lock_ms: Option<u64>,
+    /// Where it continues in each of its partitions.
+    pub positions: Vec<(TopicId, Partition, Offset)>,
+    /// What open transactions hide from it there.
+    pub withheld: Vec<Withheld>,
+    /// A consequence of the state `failing` that its owner should know.
+    pub failure_warning: Option<String>,
     /// Dead letters that were neither redriven nor discarded.
     pub dead_letters: u64,
     /// Records that were deleted or dropped unfinished.
@@ -49,6 +60,19 @@ pub struct Sample {
     pub kept_for_ms: Option<u64>,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,
+}
+
+/// How long a consumer's records have waited for something else than their turn.
+#[derive(Debug, Clone)]
+pub struct ConsumerWaits {
+    /// Its kind.
+    pub kind: ConsumerKind,
+    /// Its name.
+    pub name: GroupName,
+    /// The age of a queue's oldest lock at the last sample.
+    pub oldest_lock_ms: Option<u64>,
+    /// How long an open transaction has blocked it, if that is too long.
+    pub blocked_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -80,6 +104,13 @@ struct History {
     window_start: Option<Totals>,
     is_falling_behind: bool,
     kept_for_ms: Option<u64>,
+    /// For each lane without a commit, the end of its log at its first sample.
+    first_ends: BTreeMap<Option<TopicPartition>, u64>,
+    waits: Waits,
+    /// Whether an open transaction is the reason for `stuck`.
+    is_blocked: bool,
+    oldest_lock_ms: Option<u64>,
+    failure_warning: Option<String>,
     conditions: BTreeMap<HealthState, Condition>,
     healthy_since: Option<u64>,
 }
@@ -95,12 +126,16 @@ impl History {
         let lanes = if is_halted { &[][..] } else { &sample.lanes };
         let before = std::mem::take(&mut self.conditions);
         self.track_stalls(lanes, is_partial, now);
-        self.report_stalls(lanes, sample.processing_ms, now);
+        // A lock gets this old only if its consumer has asked for more time.
+        if sample.oldest_lock_ms <= Some(sample.processing_ms) {
+            self.report_stalls(lanes, sample.processing_ms, now);
+        }
         self.report_retried(
             if is_halted { &[] } else { &sample.retried },
             sample.processing_ms,
             now,
         );
+        self.report_blocked(if is_halted { &[] } else { &sample.withheld }, now);
         let backlog = lanes.iter().map(|it| it.backlog).sum();
         if !is_partial {
             let finished = lanes
@@ -148,7 +183,8 @@ impl History {
                 },
             );
         }
-        self.kept_for_ms = sample.kept_for_ms;
+        (self.kept_for_ms, self.oldest_lock_ms) = (sample.kept_for_ms, sample.oldest_lock_ms);
+        self.failure_warning.clone_from(&sample.failure_warning);
         // An idle queue whose messages are all delayed has no other problem that could carry the warning.
         if !is_halted
             && sample
@@ -166,9 +202,36 @@ impl History {
         let is_proven = self
             .stalls
             .values()
-            .all(|(_, since)| self.first_at < *since);
+            .all(|(_, since)| self.first_at < *since)
+            && !self.waits.has_lasted_since(self.first_at);
         self.healthy_since =
             (is_proven && self.conditions.is_empty()).then_some(self.healthy_since.unwrap_or(now));
+    }
+
+    /// Leaves the records that were there before a Kafka group came out of its backlog, until it commits.
+    fn ignore_history(&mut self, lanes: &mut [Lane]) {
+        for lane in lanes {
+            if let Some(end) = lane.end_without_commit {
+                let first = self.first_ends.entry(lane.partition.clone()).or_insert(end);
+                lane.backlog = lane.backlog.min(end.saturating_sub(*first));
+            } else {
+                self.first_ends.remove(&lane.partition);
+            }
+        }
+    }
+
+    fn report_blocked(&mut self, withheld: &[Withheld], now: u64) {
+        self.waits.observe(withheld, now);
+        let overdue = self.waits.overdue(now);
+        self.is_blocked = overdue.is_some() && !self.conditions.contains_key(&HealthState::Stuck);
+        if let Some((since, partition, wait)) = overdue.filter(|_| self.is_blocked) {
+            let condition = Condition {
+                since,
+                count: wait.offsets.end.0 - wait.offsets.start.0,
+                partition: Some(partition.clone()),
+            };
+            self.conditions.insert(HealthState::Stuck, condition);
+        }
     }
 
     fn track_stalls(&mut self, lanes: &[Lane], is_partial: bool, now: u64) {
@@ -268,12 +331,13 @@ pub struct Monitor {
 impl Monitor {
     /// The monitor after these samples. It forgets whatever has none.
     pub fn observe(&self, samples: Vec<(ConsumerKind, GroupName, Sample)>, now: u64) -> Self {
-        let all = samples.into_iter().map(|(kind, name, sample)| {
+        let all = samples.into_iter().map(|(kind, name, mut sample)| {
             let key = (kind, name);
             let mut history = self.all.get(&key).cloned().unwrap_or(History {
                 first_at: now,
                 ..History::default()
             });
+            history.ignore_history(&mut sample.lanes);
             history.observe(&sample, now);
             (key, history)
         });
@@ -283,20 +347,41 @@ impl Monitor {
         }
     }
 
+    /// The waits of those that have any.
+    pub fn waits(&self, now: u64) -> impl Iterator<Item = ConsumerWaits> {
+        self.all.iter().filter_map(move |((kind, name), history)| {
+            let overdue = history.waits.overdue(self.sampled_at);
+            let blocked_ms = overdue.map(|(since, ..)| now.saturating_sub(since));
+            history.oldest_lock_ms.or(blocked_ms)?;
+            Some(ConsumerWaits {
+                kind: *kind,
+                name: name.clone(),
+                oldest_lock_ms: history.oldest_lock_ms,
+                blocked_ms,
+            })
+        })
+    }
+
     /// The health of each, by kind and name.
     pub fn report(&self, now: u64) -> impl Iterator<Item = ConsumerHealth> {
         let stale_at = self.sampled_at + SAMPLE_AGE_MAX_MS;
         self.all.iter().map(move |((kind, name), history)| {
             let problems = history.conditions.iter().map(|(state, it)| {
                 let partition = it.partition.as_ref().map(ToString::to_string);
-                ConsumerProblem::new(
+                let problem = ConsumerProblem::new(
                     (*kind, name.as_str()),
                     *state,
                     now.saturating_sub(it.since),
                     it.count,
                     partition,
-                )
-                .kept_for(history.kept_for_ms)
+                );
+                match (state, &history.failure_warning) {
+                    (HealthState::Stuck, _) if history.is_blocked => {
+                        problem.blocked((*kind, name.as_str()), it.count)
+                    }
+                    (HealthState::Failing, Some(warning)) => problem.with_warning(warning),
+                    _ => problem.kept_for(history.kept_for_ms),
+                }
             });
             let (state, since) = match (history.conditions.first_key_value(), history.healthy_since)
             {

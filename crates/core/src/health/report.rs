@@ -142,6 +142,22 @@ impl ConsumerProblem {
         self
     }
 
+    /// Names an open transaction as the cause, which hides `count` records.
+    pub(super) fn blocked(mut self, (kind, name): (ConsumerKind, &str), count: u64) -> Self {
+        let (noun, plural) = (kind.as_str(), if count == 1 { "" } else { "s" });
+        let partition = self.partition.as_deref().unwrap_or_default();
+        self.detail = format!(
+            "{noun} {name} is blocked by an open Kafka transaction, which hides {count} record{plural} in {partition}"
+        );
+        self.hint = "find it with `pilgrimage transaction list`, and abort it unless its producer will commit".into();
+        self
+    }
+
+    pub(super) fn with_warning(mut self, warning: &str) -> Self {
+        self.detail = format!("{}: {warning}", self.detail);
+        self
+    }
+
     /// `count` is the number of records that it is about.
     pub(super) fn new(
         (kind, name): (ConsumerKind, &str),

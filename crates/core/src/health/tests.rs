@@ -2,7 +2,7 @@
 
 use super::HealthState::*;
 use super::*;
-use crate::types::{Partition, TopicPartition};
+use crate::types::{Offset, Partition, TopicPartition};
 
 fn working(finished: u64, backlog: u64) -> Sample {
     let lane = Lane {
@@ -10,6 +10,7 @@ fn working(finished: u64, backlog: u64) -> Sample {
         finished,
         backlog,
         has_consumer: true,
+        end_without_commit: None,
     };
     Sample {
         lanes: vec![lane],
@@ -142,4 +143,34 @@ fn the_end_of_protection_from_retention_is_announced_three_days_ahead() {
         assert_eq!(warnings(states, 72), [format!("{text} in 72 h")]);
         assert_eq!(warnings(states, 0), [format!("{text} at any time")]);
     }
+}
+
+#[test]
+fn a_lock_that_is_held_beyond_its_length_is_no_stall_until_it_expires() {
+    let seen = changes(700, |at| Sample {
+        processing_ms: 30_000,
+        oldest_lock_ms: (10..600).contains(&at).then(|| (at - 10) * 1000),
+        ..working(0, u64::from(10 <= at))
+    });
+    assert_eq!(seen, [(0, Healthy, 0), (600, Stuck, 590)]);
+}
+
+#[test]
+fn an_open_transaction_blocks_soon_if_others_wait_and_late_if_it_is_alone() {
+    let history = |has_other_records, start: fn(u64) -> u64| {
+        changes(1000, |at| Sample {
+            withheld: vec![Withheld {
+                partition: TopicPartition {
+                    topic: "t".parse().unwrap(),
+                    partition: Partition(0),
+                },
+                offsets: Offset(start(at))..Offset(at + 1),
+                has_other_records,
+            }],
+            ..working(0, 0)
+        })
+    };
+    assert_eq!(history(true, |_| 0), [(0, Unknown, 0), (20, Stuck, 20)]);
+    assert_eq!(history(false, |_| 0), [(0, Healthy, 0), (900, Stuck, 900)]);
+    assert_eq!(history(false, |at| at / 60), [(0, Healthy, 0)]);
 }

@@ -182,10 +182,13 @@ impl Bench<'_> {
                 }
                 Step::Leased(lock_ms) => self.put(offset, 0, |entry| {
                     entry.attempt += 1;
-                    entry.stage = leased(*lock_ms, now);
+                    entry.stage = leased(*lock_ms, now, now);
                 }),
                 Step::Renewed(lock_ms) => {
-                    self.change(offset, |entry| entry.stage = leased(*lock_ms, now));
+                    self.change(offset, |entry| {
+                        let since = entry.stage.leased_since().unwrap_or(now);
+                        entry.stage = leased(*lock_ms, since, now);
+                    });
                 }
                 Step::Held => {
                     self.change(offset, |entry| entry.stage = Stage::Held);
@@ -502,7 +505,11 @@ fn lease_end(entry: &Entry) -> u64 {
     }
 }
 
-fn leased(lock_ms: u32, now: u64) -> Stage {
+fn leased(lock_ms: u32, since: u64, now: u64) -> Stage {
     let until = now.saturating_add(lock_ms.into());
-    Stage::Leased { lock_ms, until }
+    Stage::Leased {
+        lock_ms,
+        until,
+        since,
+    }
 }

@@ -14,7 +14,26 @@ const LISTED: usize = 16;
 /// The most keys of a partition whose parked messages are examined.
 const PARKED_KEYS: usize = 10_000;
 
+impl Stage {
+    pub(super) fn leased_since(self) -> Option<u64> {
+        match self {
+            Self::Leased { since, .. } => Some(since),
+            _ => None,
+        }
+    }
+}
+
 impl Queue {
+    /// For how many milliseconds a consumer has had the oldest lock that has not expired.
+    #[doc(hidden)]
+    pub fn oldest_lock(&self, now: u64) -> Option<u64> {
+        let running = self.agenda.leases.iter().filter(|(until, ..)| now < *until);
+        let starts = running.filter_map(|(_, slot, offset)| {
+            self.share(*slot)?.open.get(offset)?.stage.leased_since()
+        });
+        Some(now.saturating_sub(starts.min()?))
+    }
+
     /// The messages that have failed most often, each under a name that lasts across deliveries.
     #[doc(hidden)]
     pub fn retried(&self) -> Vec<String> {

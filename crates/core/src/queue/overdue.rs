@@ -25,6 +25,7 @@ impl Queue {
         let Stage::Leased {
             lock_ms: 2..,
             until,
+            ..
         } = entry.stage
         else {
             return None;

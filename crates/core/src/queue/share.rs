@@ -119,6 +119,9 @@ pub(super) enum Stage {
         lock_ms: u32,
         #[serde(skip)]
         until: u64,
+        /// When this delivery began, or this coordinator took over.
+        #[serde(skip)]
+        since: u64,
     },
     /// A transaction decides what becomes of it.
     #[serde(rename = "h")]

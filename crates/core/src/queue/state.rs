@@ -323,8 +323,12 @@ impl Queue {
             share.live.end = None;
             for entry in share.open.values_mut() {
                 match &mut entry.stage {
-                    Stage::Leased { lock_ms, until } => {
-                        *until = now.saturating_add((*lock_ms).into());
+                    Stage::Leased {
+                        lock_ms,
+                        until,
+                        since,
+                    } => {
+                        (*since, *until) = (now, now.saturating_add((*lock_ms).into()));
                     }
                     Stage::Released { since } => *since = now,
                     Stage::Paused {

@@ -42,6 +42,7 @@ capabilities! {
 
     5 AnyUnderscores    "Ordinary topics with any name that starts with `__`, beyond Debezium's heartbeats."
     5 FinalCancellations "Stored cancellations, the marks of reminder topics, and the requests that guard reminders."
+    5 ConsumerWaits     "The requests for a queue's oldest lock, for what transactions hide, and to end an outage."
     5 FilteredQueues    "The requests that skip and report the records that a subscription's filter excludes."
     5 KafkaPayloads     "Batches whose records are stored as a Kafka producer has compressed them."
     5 KafkaTools        "ACLs for single Kafka calls, the byte rates of Kafka's quotas, and the `range` assignor."

@@ -12,7 +12,7 @@ use crate::error::ApiError;
 use crate::extract::Params;
 use pilgrimage_api::v1::{ConsumerHealth, ConsumerHealthList, ConsumerKind};
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::telemetry::CONSUMER_HEALTH;
+use pilgrimage_core::telemetry::{CONSUMER_BLOCKED, CONSUMER_HEALTH, QUEUE_OLDEST_LOCK};
 use pilgrimage_core::types::GroupName;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -66,6 +66,31 @@ pub(super) fn put_metrics(text: &mut String, app: &AdmittedApp, caller: &Caller,
             let labels = format!("kind=\"{kind}\",name=\"{name}\",state=\"{state}\"");
             let _ = writeln!(text, "{CONSUMER_HEALTH}{{{labels}}} {}", ms / 1000);
         }
+    }
+    text.push('\n');
+    put_waits(text, app, caller, limit);
+}
+
+fn put_waits(text: &mut String, app: &AdmittedApp, caller: &Caller, limit: usize) {
+    let mut all = app.admin.consumer_waits_here();
+    all.retain(|it| caller.sees(Resource::Group(it.name.clone())));
+    let _ = writeln!(text, "# TYPE {CONSUMER_BLOCKED} gauge");
+    let blocked = all.iter().filter_map(|it| Some((it, it.blocked_ms?)));
+    for (consumer, ms) in blocked.take(limit) {
+        let (kind, name) = (consumer.kind.as_str(), &consumer.name);
+        let labels = format!("kind=\"{kind}\",name=\"{name}\"");
+        let _ = writeln!(text, "{CONSUMER_BLOCKED}{{{labels}}} {}", ms / 1000);
+    }
+    let _ = writeln!(text, "\n# TYPE {QUEUE_OLDEST_LOCK} gauge");
+    let locks = all
+        .iter()
+        .filter_map(|it| Some((&it.name, it.oldest_lock_ms?)));
+    for (name, ms) in locks.take(limit) {
+        let _ = writeln!(
+            text,
+            "{QUEUE_OLDEST_LOCK}{{queue=\"{name}\"}} {}",
+            ms / 1000
+        );
     }
     text.push('\n');
 }

@@ -44,6 +44,10 @@ const HELP: &[(&str, &str)] = &[
     ),
     (CONNECTIONS, "Open HTTP connections."),
     (
+        CONSUMER_BLOCKED,
+        "How long an open Kafka transaction has blocked a group, queue or subscription.",
+    ),
+    (
         CONSUMER_HEALTH,
         "How long a group, queue, subscription or schedule has been in a state of health.",
     ),
@@ -105,6 +109,7 @@ const HELP: &[(&str, &str)] = &[
     (QUEUE_DIED, "Messages that became dead letters."),
     (QUEUE_DISCARDED, "Dead letters discarded through this node."),
     (QUEUE_MESSAGES, "Messages of a queue, by state."),
+    (QUEUE_OLDEST_LOCK, "Age of the oldest lock of a queue."),
     (QUEUE_REDRIVEN, "Dead letters redriven through this node."),
     (RECORDS_IN, "Records appended."),
     (RECORDS_OUT, "Records returned to readers."),

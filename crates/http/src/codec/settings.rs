@@ -85,6 +85,7 @@ impl Patch for QueuePatch {
         "dying",
         "dead_letter_error",
         "exits",
+        "oldest_lock_ms",
     ];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {

@@ -206,6 +206,7 @@ async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, Ap
             .sum(),
         dead_letter_error: uncopied.and_then(|it| it.error),
         exits: exits.map(Into::into),
+        oldest_lock_ms: app.queues.oldest_lock(name, &described.partitions).await?,
     }
     .into())
 }

@@ -2,6 +2,7 @@
 
 pub mod history;
 mod reset;
+pub(crate) mod withheld;
 
 pub use reset::{OffsetReset, ResetOffsets};
 
@@ -223,6 +224,37 @@ impl Consumers {
         (groups, names, bounds)
     }
 
+    /// The groups here whose members use one of Kafka's protocols.
+    async fn kafka_groups_here(&self) -> BTreeSet<GroupName> {
+        let (hosted, mut all) = (self.coordinators.hosted(), BTreeSet::new());
+        for (handle, coordinator) in hosted.values() {
+            if handle.role().leads {
+                let names = coordinator.begin(|desk| {
+                    let groups = desk.groups().filter(
+                        |(_, held)| matches!(held, Held::Group(group) if group.has_kafka_members()),
+                    );
+                    groups.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+                });
+                all.extend(names.await.map(|it| it.0).unwrap_or_default());
+            }
+        }
+        all
+    }
+
+    /// How many offsets these topics hold, as far as their leaders respond.
+    pub async fn stored_offsets(&self, topics: &BTreeSet<TopicName>) -> u64 {
+        let mut partitions = BTreeSet::new();
+        for topic in topics.iter().filter_map(|name| self.node.find_topic(name)) {
+            let numbers = 0..topic.entry.settings.partitions;
+            partitions.extend(numbers.map(|number| (topic.entry.id, Partition(number))));
+        }
+        let (_, bounds) = self.bounds_of(partitions, None).await;
+        bounds
+            .values()
+            .map(|(start, end)| end.0.saturating_sub(start.0))
+            .sum()
+    }
+
     /// Health samples of the groups and queues that are coordinated here.
     pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let mut queues = Vec::new();
@@ -242,7 +274,7 @@ impl Consumers {
         let (mut groups, names, bounds) = self.groups_here().await;
         groups
             .retain(|(name, group)| !name.as_str().ends_with(REDRIVE) || !group.members.is_empty());
-        let view = self.node.view();
+        let (kafka_groups, view) = (self.kafka_groups_here().await, self.node.view());
         for (name, group) in groups {
             let mut sample = Sample::default();
             for (key, (offset, member)) in places(&group, &view) {
@@ -254,6 +286,11 @@ impl Consumers {
                     continue;
                 };
                 sample.lost += offset.map_or(0, |at| start.0.saturating_sub(at.0));
+                sample
+                    .positions
+                    .push((key.0, key.1, offset.unwrap_or(start)));
+                let may_start_at_end =
+                    offset.is_none() && !group.members.is_empty() && kafka_groups.contains(&name);
                 sample.lanes.push(Lane {
                     partition: Some(TopicPartition {
                         topic,
@@ -262,6 +299,7 @@ impl Consumers {
                     finished: offset.map_or(0, |at| at.0),
                     backlog: lag(offset, Some((start, end))).unwrap_or(0),
                     has_consumer: member.is_some() || group.phase == Phase::Reconciling,
+                    end_without_commit: may_start_at_end.then_some(end.0),
                 });
             }
             samples.push((ConsumerKind::Group, name, sample));

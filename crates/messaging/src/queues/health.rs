@@ -45,7 +45,37 @@ question!(
     }
 );
 
+/// Returns the age of the oldest lock in milliseconds. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadOldestLock(GroupName);
+
+question!(
+    ReadOldestLock,
+    "/queue/oldest-lock",
+    Option<u64>,
+    |asked, desk| {
+        let now = desk.now;
+        Ok(super::find(desk, &asked.0)?.oldest_lock(now))
+    }
+);
+
 impl Queues {
+    /// The age in milliseconds of the oldest lock in a queue with these partitions.
+    pub async fn oldest_lock(
+        &self,
+        queue: &GroupName,
+        partitions: &[QueuePartition],
+    ) -> Result<Option<u64>, GroupError> {
+        let has_locks = partitions
+            .iter()
+            .any(|at| at.standing.counts.in_flight != 0);
+        if !has_locks || !self.node.allows(Capability::ConsumerWaits) {
+            return Ok(None);
+        }
+        let request = ReadOldestLock(queue.clone());
+        self.coordinators.consult(queue, request).await
+    }
+
     /// None if retention threatens none of the queue's messages, or the queue does not protect them.
     async fn kept_for(
         &self,
@@ -81,6 +111,10 @@ impl Queues {
             counts += at.standing.counts;
             lane.finished += at.standing.done.0;
             lane.backlog += at.unseen();
+            let standing = &at.standing;
+            sample
+                .positions
+                .push((standing.topic, standing.partition, standing.done));
         }
         // Retention also advances `done`, but is no progress.
         lane.finished = (lane.finished + counts.finished_ahead).saturating_sub(counts.expired);
@@ -98,6 +132,10 @@ impl Queues {
                     .consult(queue, FindObstacles(queue.clone()))
                     .await?;
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
+            }
+            // A subscription also renews the locks of records that it cannot send.
+            if queue.subscription().is_none() {
+                sample.oldest_lock_ms = self.oldest_lock(queue, partitions).await?;
             }
             sample.kept_for_ms = self.kept_for(queue, partitions).await?;
             let settings = match settings {

@@ -156,6 +156,10 @@ impl Runner {
     pub(super) async fn run(mut self, stop: &CancellationToken) -> Option<&'static str> {
         while self.pause_reason.is_none() && !stop.is_cancelled() {
             let now = Instant::now();
+            // A successful test has ended the outage.
+            if self.pacing.is_probing() && !self.activity.borrow().is_probing {
+                self.pacing.mark_up(now - self.started);
+            }
             self.give_up(now);
             // A probe is chosen after the acquire before it; otherwise sending makes room for one.
             self.acquire(now);

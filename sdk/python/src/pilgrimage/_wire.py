@@ -224,6 +224,7 @@ class Queue(QueueSettings):
     dying: NotRequired[int]
     dead_letter_error: NotRequired[str | None]
     exits: NotRequired[QueueExits]
+    oldest_lock_ms: NotRequired[int | None]
 
 
 class SubscriptionFilter(TypedDict, total=False):

@@ -10,6 +10,7 @@ pub(crate) mod consumer_groups;
 mod epochs;
 mod fetch;
 mod fetch_state;
+mod health;
 mod input;
 mod produce;
 mod quotas;

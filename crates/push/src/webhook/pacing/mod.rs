@@ -39,6 +39,23 @@ enum Failure {
     Refused,
 }
 
+impl Failure {
+    fn of_status(status: u16) -> Self {
+        match status {
+            400 | 409 | 413 | 415 | 422 => Self::Content,
+            429 => Self::Throttled,
+            // Content delivery networks use the statuses from 520.
+            502..=504 | 520..=530 => Self::Gateway,
+            _ => Self::Refused,
+        }
+    }
+}
+
+/// Whether probes that keep getting this status use up the attempts of their records.
+pub(crate) fn uses_attempt_while_probing(status: u16) -> bool {
+    !matches!(status, 200..300 | 410) && Failure::of_status(status) == Failure::Refused
+}
+
 /// What is known about a delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct History {
@@ -277,11 +294,8 @@ impl Pacing {
                 return Verdict::Accept;
             }
             Outcome::Status(410, _) => return Verdict::Pause,
-            Outcome::Status(400 | 409 | 413 | 415 | 422, _) => Failure::Content,
-            Outcome::Status(429, _) => Failure::Throttled,
-            // Content delivery networks use the statuses from 520.
-            Outcome::Status(502..=504 | 520..=530, _) | Outcome::NoResponse(_) => Failure::Gateway,
-            Outcome::Status(..) => Failure::Refused,
+            Outcome::Status(status, _) => Failure::of_status(*status),
+            Outcome::NoResponse(_) => Failure::Gateway,
             Outcome::Unreachable(_) => Failure::Unreachable,
         };
         let retry_after = retry_after.unwrap_or_default();
@@ -315,7 +329,7 @@ impl Pacing {
         }
     }
 
-    fn mark_up(&mut self, now: Duration) {
+    pub(crate) fn mark_up(&mut self, now: Duration) {
         (self.failures, self.blamed_failures) = (0, 0);
         if self.probing.take().is_some() {
             self.recovered_at = now;
