@@ -48,6 +48,12 @@ impl Default for RecentReceives {
     }
 }
 
+/// Puts the messages of each group next to each other, as SQS does, and keeps their order.
+fn gather_groups(messages: &mut [Message]) {
+    let groups = Vec::from_iter(messages.iter().map(|it| it.record.record.key.clone()));
+    messages.sort_by_key(|it| groups.iter().position(|key| *key == it.record.record.key));
+}
+
 impl Call<'_> {
     pub(super) async fn receive(&self, queue: &Queue, request: &Receive) -> Result<Reply> {
         check_id("ReceiveRequestAttemptId", request.attempt_id.as_deref())?;
@@ -79,7 +85,7 @@ impl Call<'_> {
                 None => self.acquire(queue, acquire).await,
             }
         };
-        let (messages, memory) = tokio::select! {
+        let (mut messages, memory) = tokio::select! {
             acquired = acquired => acquired?,
             error = self.revoked() => return Err(error.into()),
             () = self.sqs.stop.cancelled() => Default::default(),
@@ -94,6 +100,9 @@ impl Call<'_> {
         if let Some(user) = self.user {
             user.recheck()?;
             user.authorize_messages(&messages).await?;
+        }
+        if queue.profile.is_fifo {
+            gather_groups(&mut messages);
         }
         let received = Vec::from_iter(
             messages
