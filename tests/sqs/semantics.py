@@ -221,6 +221,25 @@ def the_latest_handle_deletes_even_late_or_twice(sqs: Any) -> None:
 
 
 @case
+def an_older_handle_does_not_change_the_timeout(sqs: Any) -> None:
+    queue = create(sqs)
+    queue.send()
+    older, _ = queue.one(VisibilityTimeout=0), queue.one()
+    with refused("MessageNotInflight"):
+        queue.hide(older, 0)
+    queue.has(0, 1)
+
+
+@case
+def a_fifo_receive_lists_its_messages_by_group(sqs: Any) -> None:
+    queue = fifo(sqs)
+    for body in ("b1", "a1", "b2", "a2"):
+        queue.send(body, MessageGroupId=body[0])
+    queue.has(4)
+    equal([it["Body"] for it in queue.receive(WaitTimeSeconds=20)], ["b1", "b2", "a1", "a2"])
+
+
+@case
 def a_fifo_queue_refuses_a_late_delete(sqs: Any) -> None:
     queue = fifo(sqs)
     for group in "ab":

@@ -187,6 +187,7 @@ carried!(
     crate::topics::reminders::FindPending,
     queues::foreign_copies::FindRedundant,
     queues::late_deletes::AcknowledgeInTime,
+    queues::late_deletes::FindAccepted,
     queues::late_deletes::SpareOverdue,
     queues::letter_queue::FindFinished,
     queues::letter_queue::FindSources,

@@ -1,8 +1,8 @@
 //! Tells what has become of single messages, without changing them.
 
 use super::share::Stage;
-use super::{Queue, Ranges, Token};
-use crate::types::{Partition, TopicId};
+use super::{Action, Queue, Ranges, Token};
+use crate::types::{Partition, Timestamp, TopicId};
 
 impl Queue {
     /// Whether this is a message's latest delivery, and its lock has expired.
@@ -14,6 +14,12 @@ impl Queue {
             it.attempt == token.attempt
                 && matches!(it.stage, Stage::Leased { until, .. } if until <= now)
         })
+    }
+
+    /// Whether this delivery was accepted, or its message finished so long ago that the queue has forgotten how.
+    #[doc(hidden)]
+    pub fn was_accepted(&self, token: &Token, wall: Timestamp) -> bool {
+        matches!(self.judge(token, &Action::Accept, wall), Ok(None))
     }
 
     /// Which of these offsets the queue will not deliver again, and whether a consumer has one of the others.

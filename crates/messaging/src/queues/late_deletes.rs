@@ -50,7 +50,25 @@ question!(SpareOverdue, "/queue/spare-overdue", (), |asked, desk| {
     Ok(())
 });
 
+/// Asks whether a delivery was accepted.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindAccepted(GroupName, Token);
+
+question!(FindAccepted, "/queue/accepted", bool, |asked, desk| {
+    let wall = desk.wall;
+    Ok(find(desk, &asked.0)?.was_accepted(&asked.1, wall))
+});
+
 impl Queues {
+    /// Whether a delivery is known to have been accepted. It is not below cluster level 5, or without a coordinator.
+    pub async fn was_accepted(&self, queue: &GroupName, token: Token) -> bool {
+        if !self.node.allows(Capability::SqsRedrive) {
+            return false;
+        }
+        let request = FindAccepted(queue.clone(), token);
+        matches!(self.coordinators.consult(queue, request).await, Ok(true))
+    }
+
     /// From now on, a message whose last lock has expired can be accepted until the next acquire.
     pub async fn spare_overdue(&self, queue: &GroupName) -> Result<(), GroupError> {
         if !self.node.allows(Capability::SqsRedrive) {

@@ -1,7 +1,7 @@
 //! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
 
 use super::{Call, Done, reply_for_each};
-use crate::protocol::error::{Result, invalid};
+use crate::protocol::error::{Kind, Result, invalid};
 use crate::protocol::queue_attributes::Queue;
 use crate::protocol::requests::{Entries, VISIBILITY, within};
 use crate::service::Reply;
@@ -37,17 +37,22 @@ impl Call<'_> {
             Ok((queue.name.token(&receipt)?, Action::Renew { lock_ms }))
         };
         let outdated = || {
-            Err(invalid(
-                "the message of this ReceiptHandle was deleted, moved or received again",
-            ))
+            Err(Kind::MessageNotInflight
+                .because("the message was deleted, moved or received again"))
         };
-        let results = self.acknowledge(
-            queue,
-            items.into_iter().map(renew).collect(),
-            false,
-            outdated,
-        );
-        reply_for_each(ids, results.await?, Some(Vec::new()))
+        let actions: Vec<Result<(Token, Action)>> = items.into_iter().map(renew).collect();
+        let tokens = Vec::from_iter(actions.iter().map(|it| it.as_ref().ok().map(|it| it.0)));
+        let mut results = self.acknowledge(queue, actions, false, outdated).await?;
+        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        for (index, token) in tokens.into_iter().enumerate() {
+            if results[index].is_err()
+                && let Some(token) = token
+                && Box::pin(queues.was_accepted(name, token)).await
+            {
+                results[index] = Err(invalid("the message of this ReceiptHandle was deleted"));
+            }
+        }
+        reply_for_each(ids, results, Some(Vec::new()))
     }
 
     async fn acknowledge(

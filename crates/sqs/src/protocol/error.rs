@@ -19,6 +19,7 @@ pub(crate) enum Kind {
     InvalidClientTokenId,
     InvalidMessageContents,
     InvalidParameterValue,
+    MessageNotInflight,
     MissingAuthenticationToken,
     MissingParameter,
     OverLimit,
@@ -63,6 +64,7 @@ impl Kind {
             | Self::BatchRequestTooLong
             | Self::EmptyBatchRequest
             | Self::InvalidBatchEntryId
+            | Self::MessageNotInflight
             | Self::TooManyEntriesInBatchRequest
             | Self::UnsupportedOperation => format!("AWS.SimpleQueueService.{self:?}"),
             _ => format!("{self:?}"),
