@@ -11,7 +11,7 @@ use super::router::{Collect, Collected};
 use super::table::Id;
 use super::{Router, Subscriber};
 use crate::GroupError;
-use crate::coordinators::{Question, question};
+use crate::coordinators::question;
 use crate::queues::{Nothing, Queues, Reserve, find, keep};
 use pilgrimage_core::queue::{Demand, Reservation, Stretch};
 use pilgrimage_core::types::GroupName;
