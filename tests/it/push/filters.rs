@@ -120,7 +120,10 @@ async fn a_filter_misses_no_match_in_history_pauses_new_partitions_and_crashes()
         caller.subscribe(name, &receiver, settings).await.success();
     }
     caller.act_on("header", "pause").await.success();
-    caller.put(topic, json!({"partitions": 4})).await.success();
+    let grow = caller.request(Method::PATCH, topic);
+    Reply::to(grow.json(&json!({"partitions": 4})))
+        .await
+        .success();
     produce(&caller, 8_000..8_100).await;
     assert_got(&caller, &receiver, "json", of_key(3, 8_000..8_100)).await;
     caller.act_on("header", "resume").await.success();
