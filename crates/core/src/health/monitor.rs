@@ -127,7 +127,8 @@ impl History {
         let before = std::mem::take(&mut self.conditions);
         self.track_stalls(lanes, is_partial, now);
         // A lock gets this old only if its consumer has asked for more time.
-        if sample.oldest_lock_ms <= Some(sample.processing_ms) {
+        let has_long_job = Some(sample.processing_ms) < sample.oldest_lock_ms;
+        if !has_long_job {
             self.report_stalls(lanes, sample.processing_ms, now);
         }
         self.report_retried(
@@ -199,11 +200,11 @@ impl History {
             });
         }
         // What has not moved since the first sample may have been stuck for days, on another node or before a restart.
-        let is_proven = self
+        let has_moved = self
             .stalls
             .values()
-            .all(|(_, since)| self.first_at < *since)
-            && !self.waits.has_lasted_since(self.first_at);
+            .all(|(_, since)| self.first_at < *since);
+        let is_proven = (has_moved || has_long_job) && !self.waits.has_lasted_since(self.first_at);
         self.healthy_since =
             (is_proven && self.conditions.is_empty()).then_some(self.healthy_since.unwrap_or(now));
     }
