@@ -75,7 +75,7 @@ impl World {
             transactions: 0,
             history,
             parking: (mutant.is_none() && seed.is_multiple_of(2))
-                .then(|| super::super::parking::budget(40, 2)),
+                .then(|| crate::queue::tests::parking::budget(40, 2)),
         }
     }
 
