@@ -22,11 +22,11 @@ ask!(FindExcluded, "/subscription/excluded", Bulk, Excluded);
 
 impl Subscriptions {
     /// None if the subscription needs every record. With `latest_per_key`, an excluded one still replaces its key's message.
-    pub(crate) fn route(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
+    pub(crate) fn route_of(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
         if of.settings.latest_per_key || endpoint.filter.is_open() {
             return None;
         }
-        Some(self.router.load_full()?.route(Subscriber {
+        Some(self.router.load_full()?.subscribe(Subscriber {
             queue: of.queue.clone(),
             filter: endpoint.filter.clone(),
             entry: of.entry(),

@@ -229,7 +229,8 @@ fn a_newer_api_versions_request_gets_the_ranges_in_version_0() {
     };
     assert_eq!(decode_request(hex("0012 0063 00000007")), Err(error));
     let frame = body(unsupported_api_versions(7));
-    assert!(frame.starts_with(&hex("00000007 0023 0000002a 00000000000c")));
+    let head = format!("00000007 0023 {:08x} 00000000000c", ApiKey::ALL.len());
+    assert!(frame.starts_with(&hex(&head)));
     assert_eq!(frame.len(), 10 + 6 * ApiKey::ALL.len());
 }
 

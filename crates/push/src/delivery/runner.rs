@@ -121,7 +121,7 @@ impl Runner {
             topics,
             settings.key_ordered,
         )
-        .with_route(subscriptions.route(definition, &endpoint));
+        .with_route(subscriptions.route_of(definition, &endpoint));
         Self {
             subscriptions: subscriptions.clone(),
             definition: definition.clone(),

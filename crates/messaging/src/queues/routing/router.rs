@@ -79,7 +79,7 @@ impl Router {
     }
 
     /// A route for the feed of this subscriber.
-    pub fn route(&self, subscriber: Subscriber) -> Route {
+    pub fn subscribe(&self, subscriber: Subscriber) -> Route {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         Route::new(self.clone(), id, subscriber)
     }
@@ -362,7 +362,9 @@ impl Task {
             source.may_have_grown |= chunk.is_none_or(|it| !it.is_last);
             source.is_reading_head = false;
         }
-        let matched = chunk.map(|it| source.table.route(it)).unwrap_or_default();
+        let matched = chunk
+            .map(|it| source.table.distribute(it))
+            .unwrap_or_default();
         let members = matched.iter().filter_map(|id| self.members.get(id));
         members.for_each(Member::wake);
         self.start_reads(read.key);

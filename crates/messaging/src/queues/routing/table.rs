@@ -180,7 +180,7 @@ impl Table {
     }
 
     /// Advances the subscribers whose position is in the chunk, and returns those that it matches.
-    pub(super) fn route(&mut self, chunk: &Chunk) -> BTreeSet<Id> {
+    pub(super) fn distribute(&mut self, chunk: &Chunk) -> BTreeSet<Id> {
         let Range { start, end } = chunk.offsets;
         if self.head.is_some_and(|head| head < start) {
             return BTreeSet::new();
@@ -325,13 +325,13 @@ mod tests {
                     1 if !is_draining => log_end += random(100),
                     2 | 3 => {
                         if let Some(head) = table.head() {
-                            table.route(&chunk(head..head + 1 + random(400), log_end));
+                            table.distribute(&chunk(head..head + 1 + random(400), log_end));
                         }
                     }
                     _ => {
                         if let Some(from) = table.next_sweep() {
                             let read = chunk(from..from + 1 + random(900), log_end);
-                            table.route(&read);
+                            table.distribute(&read);
                             table.swept(read.offsets.end, false);
                         }
                     }
@@ -359,9 +359,9 @@ mod tests {
     fn a_frozen_subscriber_excludes_no_later_record() {
         let mut table = Table::default();
         table.join(1, &by_key("other"), 0);
-        table.route(&chunk(0..10, 10));
+        table.distribute(&chunk(0..10, 10));
         table.freeze(1);
-        table.route(&chunk(10..20, 20));
+        table.distribute(&chunk(10..20, 20));
         assert_eq!(table.take(1), Some((0..10, Vec::new())));
         assert_eq!(table.take(1), Some((10..10, Vec::new())));
     }
@@ -374,7 +374,7 @@ mod tests {
             records: None,
             ..chunk(2..10, 20)
         };
-        assert_eq!(table.route(&deleted), [1].into());
+        assert_eq!(table.distribute(&deleted), [1].into());
         let (offsets, matches) = table.take(1).unwrap();
         assert_eq!((&offsets, matches.first()), (&(4..10), Some(&(4..10))));
     }
