@@ -25,7 +25,8 @@ DIFFERENCES = {
     ],
     "ElasticMQ leaves out documented fields, which also shifts the numbering": [
         *("*/send/MD5OfMessageSystemAttributes", "fifo/send batch/*/SequenceNumber", "fifo/purge/2/SequenceNumber"),
-        *("*/settings/MaximumMessageSize", "*/settings/MessageRetentionPeriod", "fifo/settings/DeduplicationScope", "fifo/settings/FifoThroughputLimit"),
+        *("*/settings/MaximumMessageSize", "*/settings/MessageRetentionPeriod", "*/settings/SqsManagedSseEnabled"),
+        *("fifo/settings/DeduplicationScope", "fifo/settings/FifoThroughputLimit"),
     ],
     "AWS documents that `shop.*` selects attributes by prefix": ["*/second/MessageAttributes/shop.*", "*/second/MD5OfMessageAttributes"],
     "AWS documents that a delete with an old handle succeeds": ["*/delete again"],
