@@ -144,7 +144,7 @@ async fn send_job(http: &Caller, number: u32) {
 /// Receives and deletes the next message, which must be this job.
 async fn finish_job(http: &Caller, number: u32) {
     let request = json!({
-        "MaxNumberOfMessages": 10,
+        "MaxNumberOfMessages": 1,
         "MessageAttributeNames": ["All"],
         "MessageSystemAttributeNames": ["All"],
         "WaitTimeSeconds": 10,
