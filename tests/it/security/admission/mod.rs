@@ -206,13 +206,15 @@ async fn check(
 }
 
 async fn check_quota(mut flow: Flow<'_>) {
+    // A schedule can use the quota up as soon as it is set.
+    let unlimited = flow.passed().await;
     set_limits(flow.admin, &flow.name, json!({"bytes_per_second": 10})).await;
     let before = flow.passed().await;
     for _ in 0..4 {
         flow.offer().await;
     }
     // One record uses the quota up. A schedule may have been writing another.
-    flow.passes(before + 1).await;
+    flow.passes(unlimited + 1).await;
     flow.stays_at(before + 2).await;
     assert!(500 < debt(&flow.user).await, "{}", flow.name);
 
