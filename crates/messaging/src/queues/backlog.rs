@@ -75,7 +75,7 @@ question!(
     }
 );
 
-/// Counts the records among `offsets` that are not due yet. It reads the first `max_bytes` anew.
+/// Counts the records among `offsets` that are not due yet. It reads the first `max_bytes` again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountScheduled {
     key: PartitionKey,
