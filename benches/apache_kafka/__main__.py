@@ -2,7 +2,7 @@
 
 usage: PILGRIMAGE_BIN=PILGRIMAGE python3 -B benches/apache_kafka --output DIR [OPTIONS]
 
-It needs Linux, a JDK, Maven and 10 GB of disk space, and starts all servers on loopback.
+It needs Linux, a JDK, Maven, kcat and 10 GB of disk space, and starts all servers on loopback.
 """
 
 import argparse
@@ -21,7 +21,7 @@ if "PILGRIMAGE_BIN" not in os.environ:
     sys.exit(__doc__)
 
 from chart import chart
-from client import PAYLOADS, Client
+from client import CODECS, Client
 from harness import BINARY, build, cleanup, run
 from report import rows, table
 from wire import schemas
@@ -35,17 +35,18 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Compares the binary in PILGRIMAGE_BIN with Apache Kafka.")
     parser.add_argument("--output", type=path, required=True, metavar="DIR", help="for results.json, table.md, chart.svg and the logs")
     parser.add_argument("--nodes", type=int, nargs="+", choices=[1, 3], default=[1, 3])
-    parser.add_argument("--partitions", type=int, nargs="+", default=[1, 100])
-    filters = {"workloads": ["start", "produce", "consume", "latency", "kill"], "payloads": list(PAYLOADS), "sides": ["pilgrimage", "kafka", "kafka-flush"]}
+    parser.add_argument("--partitions", type=int, nargs="+", default=[12])
+    parser.add_argument("--codecs", nargs="+", choices=CODECS, default=["none", "lz4"])
+    filters = {"workloads": ["start", "produce", "consume", "steady", "replay", "latency", "memory", "kill"], "sides": ["pilgrimage", "kafka", "kafka-flush"]}
     for name, choices in filters.items():
         parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
     parser.add_argument("--baseline", type=path, metavar="BINARY", help="another build of Pilgrimage, as a further side")
-    parser.add_argument("--rounds", type=int, default=3, help="of produce, consume and latency")
+    parser.add_argument("--rounds", type=int, default=3, help="of the workloads whose turns last --seconds")
     parser.add_argument("--restarts", type=int, default=2, help="the rounds of start and kill")
-    parser.add_argument("--seconds", type=float, default=1, help="the approximate length of a turn")
+    parser.add_argument("--seconds", type=float, default=20, help="the length of a turn")
     parser.add_argument("--warmup", type=float, default=30, help="seconds for one Kafka broker; three get twice as long, and Pilgrimage a quarter")
     parser.add_argument("--storage", type=path, metavar="DIR", help="a directory on the disk to measure")
-    parser.add_argument("--profile", type=path, metavar="DIR", help="run perf record on Pilgrimage during an extra turn of produce, consume and latency")
+    parser.add_argument("--profile", type=path, metavar="DIR", help="run perf record on Pilgrimage during its turns, which slows them down")
     parser.add_argument("--perf-options", default="-e cpu-clock -F 2000", help="for perf record (default: %(default)s)")
     parser.add_argument("--redraw", action="store_true", help="measure nothing, and make the table and the chart from results.json")
     args = parser.parse_args()
@@ -55,6 +56,8 @@ def arguments() -> argparse.Namespace:
         parser.error("--sides must include pilgrimage")
     if args.profile and not shutil.which("perf"):
         parser.error("--profile needs perf")
+    if "replay" in args.workloads and not args.redraw and not shutil.which("kcat"):
+        parser.error("the workload replay needs kcat")
     return args
 
 

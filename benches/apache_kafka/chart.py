@@ -5,7 +5,7 @@ from statistics import median
 
 from report import Row, rounded
 
-LEFT, TOP, PANEL, BAR = 190, 112, 176, 13
+LEFT, TOP, PANEL, BAR = 190, 112, 352, 13
 # Longer bars are cut, and keep their label.
 MAX_FACTOR = 16
 SIDES = {"kafka": "", "kafka-flush": "hollow"}
@@ -45,7 +45,7 @@ def bar(row: Row, side: str, centre: float, y: float) -> list[str]:
 def chart(summary: list[Row], title: str) -> str:
     setups = sorted({(row.nodes, row.partitions) for row in summary})
     centres = {setup: LEFT + PANEL * (index + 0.5) for index, setup in enumerate(setups)}
-    width, y = LEFT + PANEL * max(4, len(setups)) + 6, TOP
+    width, y = LEFT + PANEL * max(2, len(setups)) + 6, TOP
     parts = [text(10, 24, title, style="title")]
     keys = [(10, "loss", "Pilgrimage is worse"), (165, "win", "Pilgrimage is better"), (320, "key", "than Kafka's defaults")]
     for x, style, label in [*keys, (485, "key hollow", "than Kafka with flush.messages=1")]:

@@ -8,38 +8,46 @@ import subprocess
 import threading
 import uuid
 from pathlib import Path
-from typing import NamedTuple
 
 from harness import ENVIRONMENT, TIMEOUT, cleanup, equal, properties
 from servers import CLIENT_HEAP, Servers, shipped_java
 
 Figures = dict[str, float]
 
-
-class Payload(NamedTuple):
-    size: int
-    codec: str
-
-
-PAYLOADS = {"100B": Payload(100, "none"), "100B-lz4": Payload(100, "lz4"), "1KiB": Payload(1024, "none"), "1KiB-lz4": Payload(1024, "lz4")}
+CODECS = ["none", "lz4", "zstd"]
+# What an operator sets for throughput. The turns at a fixed rate keep the client's defaults.
+BATCHING = "batch.size=131072 linger.ms=10"
 
 
-def events(size: int) -> str:
-    """Lines of JSON events, cut to `size`. Names repeat and ids do not. There are enough lines that few repeat within a batch."""
-    rng = random.Random(size)
+def events() -> str:
+    """Lines of a shop's JSON events, of about 500 B. Names and pages repeat, and ids do not."""
+    rng = random.Random(1)
+    pages = [f"/shop/{rng.choice(['garden', 'kitchen', 'tools'])}/item-{number}" for number in range(200)]
+    agents = [f"Mozilla/5.0 (X11; Linux x86_64) Browser/{version}.0" for version in range(120, 130)]
 
-    def event() -> str:
-        fields = {"id": rng.randbytes(8).hex(), "time": 1_700_000_000_000 + rng.randrange(10**6), "user": rng.randrange(10**6)}
-        fields |= {"action": rng.choice(["view", "search", "add_to_cart", "checkout"]), "path": f"/products/{rng.randrange(10**4)}"}
-        return json.dumps(fields, separators=(",", ":"))
+    def item() -> dict[str, object]:
+        return {"sku": f"SKU-{rng.randrange(500)}", "quantity": rng.randrange(1, 4), "price_cents": rng.randrange(100) * 100 + 99, "currency": "EUR"}
 
-    return "\n".join(",".join(event() for _ in range(size // 80 + 1))[:size] for _ in range(2**20 // size))
+    def event(number: int) -> dict[str, object]:
+        return {
+            "event_id": rng.randbytes(16).hex(),
+            "type": rng.choice(["page_viewed", "item_added", "checkout_started"]),
+            "timestamp": 1_798_000_000_000 + number * 7,
+            "user": {"id": rng.randrange(10**6), "country": rng.choice(["DE", "US", "JP", "BR"]), "logged_in": rng.random() < 0.6},
+            "context": {"page": rng.choice(pages), "referrer": rng.choice(pages), "user_agent": rng.choice(agents), "locale": "en-US", "app_version": "4.12.0"},
+            "items": [item(), item()],
+        }
+
+    return "\n".join(json.dumps(event(number)) for number in range(50_000))
+
+
+def loopback_bytes() -> int:
+    return int(Path("/sys/class/net/lo/statistics/tx_bytes").read_text())
 
 
 class Client:
     def __init__(self) -> None:
-        for size in {it.size for it in PAYLOADS.values()}:
-            Path(f"payload-{size}").write_text(events(size))
+        Path("events").write_text(events())
         command = shipped_java(CLIENT_HEAP, "warn", "Benchmark")
         with open("client.log", "a") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, env=ENVIRONMENT)
@@ -60,19 +68,22 @@ class Client:
         raise SystemExit(f"the client failed or timed out: {command}\n{output[-2000:]}{Path('client.log').read_text()[-4000:]}")
 
     def tool(self, name: str, servers: Servers, topic: str, records: int, options: str) -> tuple[str, Figures]:
-        before = servers.cpu_seconds()
+        cpu, sent = servers.cpu_seconds(), loopback_bytes()
         output = self.call(f"{name} --bootstrap-server {servers.bootstrap} --topic {topic} --num-records {records} {options}")
-        return output, {"records": records, "cpu_us": 1e6 * (servers.cpu_seconds() - before) / records, "memory_mib": servers.mebibytes_per_node()}
+        return output, {"records": records, "cpu_us": 1e6 * (servers.cpu_seconds() - cpu) / records, "wire_bytes": (loopback_bytes() - sent) / records}
 
-    def produce(self, servers: Servers, topic: str, records: int, payload: Payload) -> Figures:
-        options = f"--payload-file payload-{payload.size} --throughput -1 --print-metrics --command-property acks=all compression.type={payload.codec}"
-        output, figures = self.tool("produce", servers, topic, records, options)
+    def produce(self, servers: Servers, topic: str, records: int, codec: str, rate: int | None = None) -> Figures:
+        """Sends as fast as possible, or `rate` records a second. The latencies leave out the first tenth, which waits for connections."""
+        options = f"--payload-file events --throughput {rate or -1} --warmup-records {records // 10} --print-metrics"
+        options += f" --command-property acks=all compression.type={codec} {'' if rate else BATCHING}"
+        output, figures = self.tool("produce", servers, topic, records, options.strip())
         metrics = dict(re.findall(r"(?m)^producer-metrics:([\w-]+):.*: (\S+)$", output))
         total = re.search(rf"(?m)^{records} records sent, ([\d.]+) records/sec.* 99th", output)
         if not total or float(metrics["record-error-total"]):
             raise SystemExit(f"{servers.name} did not acknowledge all records:\n{Path('client.log').read_text()[-4000:]}")
+        p50, p99 = map(float, re.findall(r"(\d+) ms 50th, \d+ ms 95th, (\d+) ms 99th", output)[-1])
         details = ("compression-rate-avg", "batch-size-avg", "request-size-avg", "request-latency-avg", "record-retry-total")
-        return figures | {"rate": float(total[1])} | {name: float(metrics[name]) for name in details}
+        return figures | {"rate": float(total[1]), "p50_ms": p50, "p99_ms": p99} | {name: float(metrics[name]) for name in details}
 
     def consume(self, servers: Servers, topic: str, records: int) -> Figures:
         output, figures = self.tool("consume", servers, topic, records, f"--group {uuid.uuid4()} --timeout {TIMEOUT * 500}")

@@ -4,18 +4,23 @@ import math
 from statistics import median
 from typing import Any, NamedTuple
 
-OTHERS = {"kafka": "Kafka", "kafka-flush": "Kafka flushing", "baseline": "Baseline"}
+OTHERS = {"kafka": "Kafka with its defaults", "kafka-flush": "Kafka flushing every write", "baseline": "Baseline"}
 # The workload, its figure, the row's title and the unit, in the order of the table.
 METRICS = [
     ("produce", "rate", "Produce {}", "records/s"),
     ("consume", "rate", "Consume {}", "records/s"),
+    ("steady", "p50_ms", "p50 at 10,000/s", "ms"),
+    ("steady", "p99_ms", "p99 at 10,000/s", "ms"),
+    ("replay", "p99_ms", "p99 beside a replay", "ms"),
     ("latency", "p50_ms", "End-to-end p50", "ms"),
     ("latency", "p99_ms", "End-to-end p99", "ms"),
     ("produce", "cpu_us", "CPU to produce {}", "µs/record"),
     ("consume", "cpu_us", "CPU to consume {}", "µs/record"),
+    ("produce", "disk_bytes", "Bytes on disk, {}", "B/record"),
+    ("produce", "wire_bytes", "Traffic to produce {}", "B/record"),
+    ("consume", "wire_bytes", "Traffic to consume {}", "B/record"),
     ("start", "memory_mib", "Memory at the start", "MiB/node"),
-    ("produce", "memory_mib", "Memory under load", "MiB/node"),
-    ("consume", "memory_mib", "Memory under load", "MiB/node"),
+    ("memory", "memory_mib", "Peak memory", "MiB/node"),
     ("start", "seconds", "Time to start", "s"),
     ("kill", "seconds", "Stall after kill -9", "s"),
 ]
@@ -43,12 +48,10 @@ def rows(turns: list[dict[str, Any]]) -> list[Row]:
     found: dict[tuple[str, str, int, int], dict[str, dict[int, float]]] = {}
     for workload, figure, title, unit in METRICS:
         for turn in turns:
-            kind, _, payload = turn["workload"].partition(" ")
+            kind, _, codec = turn["workload"].partition(" ")
             if kind == workload:
-                label = payload.replace("0B", "0 B").replace("KiB", " KiB").replace("-", ", ")
-                rounds = found.setdefault((title.format(label), unit, turn["nodes"], turn["partitions"]), {}).setdefault(turn["side"], {})
-                # Only memory has several turns in a round.
-                rounds[turn["round"]] = max(turn[figure], rounds.get(turn["round"], 0))
+                key = (title.format(codec.replace("none", "plain")), unit, turn["nodes"], turn["partitions"])
+                found.setdefault(key, {}).setdefault(turn["side"], {})[turn["round"]] = turn[figure]
     return [Row(*key, figures) for key, figures in found.items()]
 
 

@@ -109,9 +109,15 @@ class Servers(ABC):
         # The id that clock_getcpuclockid returns on Linux. /proc counts in steps of 10 ms.
         return sum(time.clock_gettime(~it.process.pid << 3 | 2) for it in self.processes)
 
-    def mebibytes_per_node(self) -> float:
+    def mebibytes(self, field: str) -> float:
+        """A figure of /proc/PID/status, for the node where it is highest."""
         statuses = "".join(Path(f"/proc/{it.process.pid}/status").read_text() for it in self.processes)
-        return sum(map(int, re.findall(r"VmRSS:\s+(\d+)", statuses))) / 1024 / self.size
+        return max(map(int, re.findall(rf"{field}:\s+(\d+)", statuses))) / 1024
+
+    def disk_bytes(self) -> int:
+        """The blocks of all nodes' files, with those that are only reserved."""
+        # du fails if a file goes away meanwhile, and still prints the total.
+        return int(subprocess.run(["du", "-sB1", self.name], capture_output=True, check=False).stdout.split()[0])
 
 
 class Kafka(Servers):

@@ -3,23 +3,28 @@
 import argparse
 import os
 import statistics
+import subprocess
 import sys
+import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
-from client import PAYLOADS, Client, Figures
-from harness import BINARY
+from client import Client, Figures
+from harness import BINARY, TIMEOUT
 from servers import Kafka, Pilgrimage, Servers
 
-# For all replicas of all sides. A workload deletes its topics before the next one starts.
-DISK_BYTES = 8 * 10**9
-RECORD_OVERHEAD_BYTES = 20
-# For each second of a turn: the size of the turn that estimates a side's rate, and the records of a latency turn.
-TRIAL_BYTES = 16 * 2**20
+# The records of a turn that warms up, or that estimates a side's rate.
+TRIAL_RECORDS = 100_000
+# The records for each second of an end-to-end turn, and of a turn at a fixed rate.
 LATENCY_RECORDS = 600
+STEADY_RATE = 10_000
+# The backlog that is replayed again and again.
+REPLAY_RECORDS = 500_000
 
 
 class Side(NamedTuple):
@@ -32,6 +37,17 @@ def rotated(sides: list[Side], rounds: int) -> Iterator[tuple[int, Side]]:
     return ((number, sides[(number + index) % len(sides)]) for number in range(rounds) for index in range(len(sides)))
 
 
+def seconds(runs: list[Figures]) -> float:
+    return sum(it["records"] / it["rate"] for it in runs)
+
+
+def combined(runs: list[Figures]) -> Figures:
+    """The figures of a turn that consists of several runs of a tool."""
+    counts = [it["records"] for it in runs]
+    means = {name: statistics.fmean([it[name] for it in runs], counts) for name in runs[0]}
+    return means | {"records": sum(counts), "rate": sum(counts) / seconds(runs), "seconds": seconds(runs)}
+
+
 @contextmanager
 def topics(sides: list[Side], partitions: int) -> Iterator[dict[str, str]]:
     names = {side.name: uuid.uuid4().hex[:8] for side in sides}
@@ -40,6 +56,24 @@ def topics(sides: list[Side], partitions: int) -> Iterator[dict[str, str]]:
     yield names
     for side in sides:
         side.servers.delete(names[side.name])
+
+
+@contextmanager
+def replaying(servers: Servers, topic: str) -> Iterator[None]:
+    """Meanwhile, a consumer reads the topic from its start, as fast as it can."""
+    done = threading.Event()
+
+    def replay() -> None:
+        while not done.is_set():
+            subprocess.run(["kcat", "-b", servers.bootstrap, "-C", "-t", topic, "-e", "-q", "-f", ""], check=True, timeout=TIMEOUT)
+
+    with ThreadPoolExecutor(1) as pool:
+        consumer = pool.submit(replay)
+        try:
+            yield
+        finally:
+            done.set()
+        consumer.result()
 
 
 class Comparison:
@@ -62,10 +96,17 @@ class Comparison:
                 self.warm_up(side.servers)
         for partitions in self.args.partitions:
             if chosen & {"produce", "consume"}:
-                for payload in self.args.payloads:
-                    self.throughput(partitions, payload)
+                for codec in self.args.codecs:
+                    self.throughput(partitions, codec)
+            if "steady" in chosen:
+                self.steady(partitions)
+            if "replay" in chosen:
+                self.replay(partitions)
             if "latency" in chosen:
                 self.latency(partitions)
+        if "memory" in chosen:
+            for side in self.clusters:
+                self.record("memory", self.args.partitions[-1], 0, side, {"memory_mib": side.servers.mebibytes("VmHWM")})
         # Last, because a restarted JVM is cold.
         if "kill" in chosen:
             for partitions in self.args.partitions:
@@ -74,7 +115,7 @@ class Comparison:
     def record(self, workload: str, partitions: int, number: int, side: Side, figures: Figures) -> None:
         if workload.split()[0] in self.args.workloads:
             self.turns.append({"workload": workload, "nodes": self.nodes, "partitions": partitions, "round": number, "side": side.name} | figures)
-            shown = " ".join(f"{name}={figures[name]:,.2f}" for name in ("rate", "cpu_us", "p50_ms", "p99_ms", "seconds") if name in figures)
+            shown = " ".join(f"{name}={figures[name]:,.2f}" for name in ("rate", "cpu_us", "p50_ms", "p99_ms", "seconds", "memory_mib") if name in figures)
             print(f"{time.strftime('%X')} {workload}, {self.nodes}x{partitions}, {side.name}: {shown}", file=sys.stderr)
 
     def settle(self) -> None:
@@ -86,17 +127,13 @@ class Comparison:
             if sum(side.servers.cpu_seconds() for side in self.clusters) - before < 0.015:
                 return
 
-    def measure(self, workload: str, partitions: int, sides: list[Side], turn: Callable[[Side], Figures]) -> None:
-        for number, side in rotated(sides, self.args.rounds):
-            self.settle()
-            self.record(workload, partitions, number, side, turn(side))
-        if self.args.profile and workload.split()[0] in self.args.workloads:
-            for side in sides:
-                if isinstance(side.servers, Pilgrimage):
-                    name = f"{side.name}-{workload.replace(' ', '-')}-{self.nodes}x{partitions}.data"
-                    self.settle()
-                    with side.servers.profiled(self.args.profile / name, self.args.perf_options):
-                        turn(side)
+    def measure(self, workload: str, partitions: int, number: int, side: Side, turn: Callable[[], Figures]) -> None:
+        self.settle()
+        with ExitStack() as stack:
+            if self.args.profile and isinstance(side.servers, Pilgrimage):
+                name = f"{side.name}-{workload.replace(' ', '-')}-{self.nodes}x{partitions}.data"
+                stack.enter_context(side.servers.profiled(self.args.profile / name, self.args.perf_options))
+            self.record(workload, partitions, number, side, turn())
 
     def start(self) -> None:
         for number, side in rotated(self.clusters, self.args.restarts if "start" in self.args.workloads else 1):
@@ -105,10 +142,8 @@ class Comparison:
             began = time.monotonic()
             side.servers.launch()
             with topics([side], 1):
-                self.record("start", 1, number, side, {"seconds": time.monotonic() - began, "memory_mib": side.servers.mebibytes_per_node()})
-
-    def trial_records(self, size: int) -> int:
-        return max(1, min(int(TRIAL_BYTES * self.args.seconds), DISK_BYTES // 100) // size)
+                figures = {"seconds": time.monotonic() - began, "memory_mib": side.servers.mebibytes("VmRSS")}
+                self.record("start", self.args.partitions[0], number, side, figures)
 
     def warm_up(self, servers: Servers) -> None:
         """Repeats every kind of request, with leaders on all nodes. Without Kafka, this still has to warm up the client."""
@@ -118,50 +153,65 @@ class Comparison:
         while time.monotonic() < deadline:
             with topics(sides, 2 * self.nodes) as names:
                 for topic in names.values():
-                    counts = {PAYLOADS[name]: self.trial_records(PAYLOADS[name].size) for name in self.args.payloads}
-                    for payload, records in counts.items():
-                        self.client.produce(servers, topic, records, payload)
-                    self.client.consume(servers, topic, sum(counts.values()))
-                    self.client.latency(servers, topic, self.latency_records)
+                    for codec in self.args.codecs:
+                        self.client.produce(servers, topic, TRIAL_RECORDS, codec)
+                    self.client.consume(servers, topic, TRIAL_RECORDS * len(self.args.codecs))
+                    self.client.produce(servers, topic, STEADY_RATE, "none", STEADY_RATE)
+                    if "latency" in self.args.workloads:
+                        self.client.latency(servers, topic, LATENCY_RECORDS)
 
-    def throughput(self, partitions: int, name: str) -> None:
-        payload = PAYLOADS[name]
-        sides = self.sides if "produce" in self.args.workloads else self.clusters
-        with topics(sides, partitions) as topic:
-            stored = dict.fromkeys(topic, 0)
+    def throughput(self, partitions: int, codec: str) -> None:
+        """Each turn has a topic of its own, so that the disk and the page cache hold the records of only one."""
+        for number, side in rotated(self.sides if "produce" in self.args.workloads else self.clusters, self.args.rounds):
+            empty = side.servers.disk_bytes()
+            with topics([side], partitions) as names:
+                topic = names[side.name]
+                trial = self.client.produce(side.servers, topic, TRIAL_RECORDS, codec)
+                stored = [trial]
+                self.measure(f"produce {codec}", partitions, number, side, partial(self.produce, side, topic, codec, stored, empty))
+                if "consume" in self.args.workloads and side in self.clusters:
+                    records = int(sum(it["records"] for it in stored))
+                    self.measure(f"consume {codec}", partitions, number, side, partial(self.consume, side, topic, records))
 
-            def produce(side: Side, records: int) -> Figures:
-                stored[side.name] += records
-                return self.client.produce(side.servers, topic[side.name], records, payload)
+    def produce(self, side: Side, topic: str, codec: str, stored: list[Figures], empty_bytes: int) -> Figures:
+        """The tool takes a count, not a time, so it runs until the turn is long enough. Its runs are added to `stored`."""
+        runs: list[Figures] = []
+        while (left := self.args.seconds - seconds(runs)) > 0:
+            runs.append(self.client.produce(side.servers, topic, int(stored[-1]["rate"] * max(left, 1)), codec))
+            stored.append(runs[-1])
+        disk = (side.servers.disk_bytes() - empty_bytes) / sum(it["records"] for it in stored)
+        return combined(runs) | {"disk_bytes": disk}
 
-            def consume(side: Side) -> Figures:
-                return self.client.consume(side.servers, topic[side.name], stored[side.name])
+    def consume(self, side: Side, topic: str, records: int) -> Figures:
+        runs: list[Figures] = []
+        while seconds(runs) < self.args.seconds:
+            runs.append(self.client.consume(side.servers, topic, records))
+        return combined(runs)
 
-            trial = self.trial_records(payload.size)
-            # The first write to a partition is slow, so only the second trial counts.
-            rates = {side.name: produce(side, trial if number else trial // 4 + 1)["rate"] for number, side in rotated(sides, 2)}
-            # The sides that are consumed must hold equally many records.
-            common = statistics.harmonic_mean([rates[side.name] for side in self.clusters])
-            rates |= {side.name: common for side in self.clusters}
-            capacity = DISK_BYTES // (len(sides) * self.nodes * (payload.size + RECORD_OVERHEAD_BYTES))
-            limit = (capacity - max(stored.values())) // (self.args.rounds + bool(self.args.profile))
-            counts = {side: min(limit, max(trial, int(rate * self.args.seconds))) for side, rate in rates.items()}
-            self.measure(f"produce {name}", partitions, sides, lambda side: produce(side, counts[side.name]))
-            if "consume" in self.args.workloads:
-                for side in self.clusters:
-                    # Makes up for a profiled turn.
-                    if missing := max(stored[it.name] for it in self.clusters) - stored[side.name]:
-                        produce(side, missing)
-                    # Unmeasured, or the side that goes first would pay for the client's change of workload.
-                    consume(side)
-                self.measure(f"consume {name}", partitions, self.clusters, consume)
+    def at_fixed_rate(self, side: Side, topic: str) -> Callable[[], Figures]:
+        return partial(self.client.produce, side.servers, topic, int(STEADY_RATE * self.args.seconds), "none", STEADY_RATE)
+
+    def steady(self, partitions: int) -> None:
+        with topics(self.sides, partitions) as topic:
+            for number, side in rotated(self.sides, self.args.rounds):
+                self.measure("steady", partitions, number, side, self.at_fixed_rate(side, topic[side.name]))
+
+    def replay(self, partitions: int) -> None:
+        with topics(self.sides, partitions) as topic, topics(self.sides, partitions) as backlog:
+            for side in self.sides:
+                self.client.produce(side.servers, backlog[side.name], REPLAY_RECORDS, "lz4")
+            for number, side in rotated(self.sides, self.args.rounds):
+                self.settle()
+                with replaying(side.servers, backlog[side.name]):
+                    self.measure("replay", partitions, number, side, self.at_fixed_rate(side, topic[side.name]))
 
     def latency(self, partitions: int) -> None:
         with topics(self.sides, partitions) as topic:
             for side in self.sides:
                 with self.writer(side.servers, topic[side.name], partitions):
-                    self.client.latency(side.servers, topic[side.name], max(10, self.latency_records // 3))
-            self.measure("latency", partitions, self.sides, lambda side: self.client.latency(side.servers, topic[side.name], self.latency_records))
+                    self.client.latency(side.servers, topic[side.name], LATENCY_RECORDS)
+            for number, side in rotated(self.sides, self.args.rounds):
+                self.measure("latency", partitions, number, side, partial(self.client.latency, side.servers, topic[side.name], self.latency_records))
 
     @contextmanager
     def writer(self, servers: Servers, topic: str, partitions: int) -> Iterator[Callable[[], str]]:
