@@ -13,8 +13,10 @@ mod replay;
 mod tests;
 
 use std::io::IoSlice;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
 
 use rustix::process::{Resource, getrlimit};
 use uuid::Uuid;
@@ -35,6 +37,9 @@ const EXTENSION: &str = ".journal";
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// Most segments that a file covers. Each stays open until it is flushed.
 const FILE_SEGMENTS: u64 = 2048;
+/// Most threads that flush the segments of a retired file, and the fewest segments that are worth a thread.
+const FLUSH_THREADS: usize = 8;
+const SEGMENTS_PER_THREAD: usize = 4;
 /// Zeros written ahead of small groups. Overwriting them changes no file system metadata, so the flush is cheaper.
 static PADDING: [u8; 128 * 1024] = [0; 128 * 1024];
 /// A larger group would use the padding up before it has paid off.
@@ -204,11 +209,25 @@ impl JournalFile {
         Ok(Some(self))
     }
 
+    /// Flushes several segments at once, so that the file system can serve them with one commit.
     fn flush_segments(&mut self) -> Result<(), StorageError> {
-        let mut flushed = Ok(());
-        for segment in self.segments.drain(..) {
-            flushed = flushed.and(segment.flush());
-        }
-        flushed
+        let threads = (self.segments.len() / SEGMENTS_PER_THREAD).min(FLUSH_THREADS);
+        let queue = Mutex::new(self.segments.drain(..));
+        let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let flush_all = || {
+            let mut flushed = Ok(());
+            while let Some(segment) = next() {
+                flushed = flushed.and(segment.flush());
+            }
+            flushed
+        };
+        thread::scope(|scope| {
+            // If a thread cannot start, the others take its share.
+            let start = |_| thread::Builder::new().spawn_scoped(scope, flush_all).ok();
+            let others: Vec<_> = (1..threads).filter_map(start).collect();
+            others.into_iter().fold(flush_all(), |flushed, other| {
+                flushed.and(other.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            })
+        })
     }
 }
