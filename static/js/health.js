@@ -16,6 +16,8 @@ const LABELS = {
   failing: "Failing", paused: "Paused", full: "Full", stuck: "Stuck", dead_letters: "Dead letters",
   records_lost: "Records lost", falling_behind: "Falling behind", no_consumers: "No consumers",
 };
+/** @type {Record<string, string>} */
+const SEVERITIES = { failing: "critical", unknown: "notice" };
 
 /** Whether nodes report the health of this kind of thing. */
 export const hasHealth = (/** @type {string} */ kind) => KINDS.includes(kind);
@@ -54,7 +56,7 @@ export function healthFindings(health) {
     return [{ severity: "notice", text: "its health is unknown: its node has not observed it for long enough, or does not respond" }];
   }
   return health.problems.map(({ state, duration_ms: ms, detail, hint, partition }) => (
-    { severity: state === "failing" ? "critical" : "warning", text: `${detail} (for at least ${span(ms)})`, hint, state, partition }));
+    { severity: SEVERITIES[state] ?? "warning", text: `${detail} (for at least ${span(ms)})`, hint, state, partition }));
 }
 
 /**

@@ -11,7 +11,7 @@ pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Finding> {
     let mut found = Vec::new();
     for problem in all.into_iter().flat_map(|it| it.problems) {
         let severity = match problem.state {
-            // The findings about nodes and partitions cover these.
+            // Other findings cover these, and a Kafka group without a commit is usually just idle.
             HealthState::Full | HealthState::Unknown => continue,
             // These are often intended.
             HealthState::Paused | HealthState::NoConsumers if !problem.risks_records() => {

@@ -116,7 +116,8 @@ struct History {
 }
 
 impl History {
-    fn observe(&mut self, sample: &Sample, now: u64) {
+    fn observe(&mut self, mut sample: Sample, now: u64) {
+        let ignored = self.ignore_history(&mut sample.lanes);
         let is_partial = sample.states.contains(&HealthState::Unknown);
         // These explain the lack of progress, so it is not reported as well.
         let is_halted = sample
@@ -199,6 +200,16 @@ impl History {
                 partition: None,
             });
         }
+        // A consumer that started after these records looks exactly like one that fails on the first of them.
+        if let Some((partition, count)) = ignored.filter(|_| self.conditions.is_empty()) {
+            let state = HealthState::Unknown;
+            let condition = Condition {
+                since: before.get(&state).map_or(now, |it| it.since),
+                count,
+                partition: Some(partition),
+            };
+            self.conditions.insert(state, condition);
+        }
         // What has not moved since the first sample may have been stuck for days, on another node or before a restart.
         let has_moved = self
             .stalls
@@ -209,16 +220,23 @@ impl History {
             (is_proven && self.conditions.is_empty()).then_some(self.healthy_since.unwrap_or(now));
     }
 
-    /// Leaves the records that were there before a Kafka group came out of its backlog, until it commits.
-    fn ignore_history(&mut self, lanes: &mut [Lane]) {
+    /// Until a Kafka group commits, its backlog omits the records that were written before it joined. Returns the
+    /// first partition that has any, and their number.
+    fn ignore_history(&mut self, lanes: &mut [Lane]) -> Option<(TopicPartition, u64)> {
+        let mut ignored = None;
         for lane in lanes {
             if let Some(end) = lane.end_without_commit {
                 let first = self.first_ends.entry(lane.partition.clone()).or_insert(end);
-                lane.backlog = lane.backlog.min(end.saturating_sub(*first));
+                let older = lane.backlog.saturating_sub(end.saturating_sub(*first));
+                lane.backlog -= older;
+                if ignored.is_none() && older != 0 {
+                    ignored = lane.partition.clone().map(|partition| (partition, older));
+                }
             } else {
                 self.first_ends.remove(&lane.partition);
             }
         }
+        ignored
     }
 
     fn report_blocked(&mut self, withheld: &[Withheld], now: u64) {
@@ -332,14 +350,13 @@ pub struct Monitor {
 impl Monitor {
     /// The monitor after these samples. It forgets whatever has none.
     pub fn observe(&self, samples: Vec<(ConsumerKind, GroupName, Sample)>, now: u64) -> Self {
-        let all = samples.into_iter().map(|(kind, name, mut sample)| {
+        let all = samples.into_iter().map(|(kind, name, sample)| {
             let key = (kind, name);
             let mut history = self.all.get(&key).cloned().unwrap_or(History {
                 first_at: now,
                 ..History::default()
             });
-            history.ignore_history(&mut sample.lanes);
-            history.observe(&sample, now);
+            history.observe(sample, now);
             (key, history)
         });
         Self {

@@ -220,6 +220,10 @@ impl ConsumerProblem {
                 },
                 "start a consumer, or delete what is no longer used",
             ),
+            (HealthState::Unknown, Group) if partition.is_some() => (
+                format!("has a lag of {records}, where it has never committed"),
+                "that is normal if its consumer starts at the end; otherwise it has not finished its first record",
+            ),
             (HealthState::Unknown | HealthState::Healthy, _) => (
                 "cannot be checked".into(),
                 "the leader of one of its partitions does not respond",
