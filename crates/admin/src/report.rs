@@ -134,6 +134,7 @@ impl Admin {
         }
         let mut problems = status.problems_for_all();
         problems.extend(self.queues.problems());
+        problems.extend(self.queues.unreadable_delays.problem());
         problems.extend(self.time().problem());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -290,6 +290,8 @@ impl Queues {
             messages.retain(|it| !redundant.contains(&it.offset));
             records.retain(|it| !redundant.contains(&it.offset));
         }
+        self.unreadable_delays
+            .note(queue, (topic, read.partition), &messages, &records);
         let found = Found {
             to: at,
             end,

@@ -26,11 +26,13 @@ mod redrive;
 mod reminder_topics;
 pub(super) mod retention_floor;
 pub mod routing;
+mod unreadable_delays;
 pub(super) mod waiters;
 
 pub use acquire::{Acquire, Message};
 pub use dead_letter_list::PendingLetter;
 pub use dead_letters::DEAD_LETTER_HEADERS;
+pub use unreadable_delays::UnreadableDelays;
 
 use std::sync::Arc;
 
@@ -383,6 +385,8 @@ pub struct Queues {
     full: full::FullQueues,
     reminder_topics: ReminderTopics,
     due_summaries: DueSummaries,
+    /// For health.
+    pub unreadable_delays: UnreadableDelays,
 }
 
 impl Queues {
@@ -411,6 +415,7 @@ impl Queues {
             full: Default::default(),
             reminder_topics: ReminderTopics::new(node),
             due_summaries: DueSummaries::new(node.memory()),
+            unreadable_delays: UnreadableDelays::default(),
         })
     }
 

@@ -5,8 +5,10 @@ use serde_json::json;
 use super::Server;
 use super::consumer_groups::{join, joined};
 use crate::consumers::health::wait_for_health;
+use crate::support::kafka::{Message, batch, text};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
+use crate::support::wait_until;
 
 #[tokio::test]
 async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_others() {
@@ -54,11 +56,43 @@ async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_other
 }
 
 #[tokio::test]
-async fn a_kafka_group_without_a_commit_is_stuck_only_on_records_that_came_after_it_joined() {
+async fn a_kafka_group_without_a_commit_is_unknown_behind_older_records_and_stuck_behind_newer() {
     let server = Server::start().await;
     server.http.topic("t", &["old"]).await;
     joined(&server.address, &join("g", "a")).await;
-    wait_for_health(&server.http, &["group g healthy"]).await;
+    let detail = "group g has a lag of 1 record in t/0, where it has never committed";
+    wait_until(detail, || async {
+        let list = server.http.get("/v1/consumer-health").await.json();
+        list["consumers"][0]["problems"][0]["detail"] == detail
+    })
+    .await;
+    wait_for_health(&server.http, &["group g unknown"]).await;
+    let cluster = server.http.get("/v1/cluster").await.json();
+    assert_eq!(cluster["findings"], json!([]));
     server.http.publish("t", "new").await.success();
     wait_for_health(&server.http, &["group g stuck"]).await;
+}
+
+#[tokio::test]
+async fn health_names_the_record_whose_delay_a_queue_has_ignored() {
+    let server = Server::start().await;
+    let http = &server.http;
+    http.topic("t", &[]).await;
+    let mistyped = Message {
+        headers: vec![("deliver-after".to_owned(), Some(b"tomorow".to_vec()))],
+        ..text("v")
+    };
+    let mut kafka = server.connect().await;
+    kafka.produce("t", batch(None, &[mistyped])).await;
+    // Without a queue, the header may mean something else.
+    assert_eq!(http.get("/v1/cluster").await.json()["findings"], json!([]));
+
+    let acquired = http.post("/v1/queues/t/acquire", json!({"wait": "30s"}));
+    assert_eq!(acquired.await.each("messages", "value"), ["v"]);
+    let findings = http.get("/v1/cluster").await.each("findings", "text");
+    let ignored = "queue t has ignored the delay of t/0:0, whose deliver-after";
+    assert!(
+        findings.iter().any(|it| it.contains(ignored)),
+        "{findings:?}"
+    );
 }
