@@ -2,7 +2,7 @@
 
 import { request } from "./api.js";
 import { formDialog } from "./dialog.js";
-import { button, failure, field, h, setText, table } from "./dom.js";
+import { button, failure, field, h, sentence, setText, table } from "./dom.js";
 import { count, plural, shortTime } from "./format.js";
 import { elements, members } from "./json.js";
 import { letterOf } from "./letters.js";
@@ -27,12 +27,13 @@ const SHOWN = 100;
  * @param {string} path
  * @param {string} key
  * @param {AbortSignal} signal
- * @returns {Promise<Letter[]>} Newest first.
+ * @returns {Promise<{ letters: Letter[], warning: string | null }>} Newest first. The node warns if it left older letters out.
  */
 async function lettersOf(path, key, signal) {
   const response = await request("GET", `${path}/dead-letters`, { query: { key, limit: SHOWN }, signal });
   const records = elements(members(await response.text()).get("records") ?? "[]");
-  return records.map((/** @type {string} */ raw) => letterOf(decode(raw), new Map())).reverse();
+  const letters = records.map((/** @type {string} */ raw) => letterOf(decode(raw), new Map())).reverse();
+  return { letters, warning: response.headers.get("Pilgrimage-Warning") };
 }
 
 /**
@@ -128,16 +129,16 @@ export function keySearch(kind, name, signal, reload) {
     results.hidden = true;
     setText(status, "Searching…");
     try {
-      const [letters, delayed] = await Promise.all([
-        mayRead(known.letterTopics) ? lettersOf(path, key, own) : [],
+      const [{ letters, warning }, delayed] = await Promise.all([
+        mayRead(known.letterTopics) ? lettersOf(path, key, own) : { letters: [], warning: null },
         mayRead(known.topics) ? delayedOf(path, key, own) : [],
       ]);
       const rows = [...letters.map(letterRow), ...delayed.map(delayedRow)];
       list.update(rows);
       results.hidden = rows.length === 0;
-      const found = rows.length === 0
+      const found = rows.length === 0 && warning === null
         ? `No pending dead letter or delayed message has the key “${key}”.`
-        : `Found ${plural(letters.length, "dead letter")} and ${plural(delayed.length, "delayed message")}.`;
+        : `Found ${plural(letters.length, "dead letter")} and ${plural(delayed.length, "delayed message")}.${warning === null ? "" : ` ${sentence(warning)}`}`;
       const isCut = SHOWN <= Math.max(letters.length, delayed.length);
       const isPartial = !mayRead([...known.letterTopics, ...known.topics]);
       setText(status, `${found}${isCut ? ` Only ${count(SHOWN)} of each kind are shown.` : ""}${isPartial ? " Topics that you may not read were not searched." : ""}`);

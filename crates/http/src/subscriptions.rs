@@ -332,7 +332,7 @@ pub(super) async fn subscription_dead_letters(
     let letters = subscriptions.subscription_dead_letters(user, &name, key.as_deref(), limit);
     let (topic, letters) = letters.await?;
     let warning = match subscriptions.subscription_queue(user, &name).await {
-        Ok(queue) => Warning::of_expiring_letters(&app, &queue).await,
+        Ok(queue) => Warning::of_letters(&app, &queue, key.is_some()).await,
         Err(_) => Warning::default(),
     };
     let mut out = b"{\"topic\":".to_vec();

@@ -79,17 +79,25 @@ impl Warning {
         }))
     }
 
-    /// For a list of dead letters. A failed check must not hide the list.
-    pub(crate) async fn of_expiring_letters(app: &AdmittedApp, queue: &GroupName) -> Self {
-        let oldest = app.queues.oldest_pending_letter(queue).await.ok().flatten();
-        Self(oldest.and_then(|letter| {
-            let left = letter.kept_for_ms.filter(|ms| *ms <= LETTER_NOTICE_MS)?;
-            Some(format!(
-                "retention may delete pending dead letters within {} h: redrive them, or raise the retention of topic {}",
-                left / HOUR_MS + 1,
-                letter.topic
-            ))
-        }))
+    /// For a list of dead letters, or a search by key. A failed check must not hide the list.
+    pub(crate) async fn of_letters(app: &AdmittedApp, queue: &GroupName, is_search: bool) -> Self {
+        let Ok(Some(letter)) = app.queues.oldest_pending_letter(queue).await else {
+            return Self(None);
+        };
+        let (topic, mut texts) = (&letter.topic, Vec::new());
+        if is_search && letter.is_beyond_search {
+            texts.push(format!(
+                "only the newest 100,000 dead letters of each partition were searched: to find older ones, filter \
+                 topic {topic} by the key"
+            ));
+        }
+        if let Some(left) = letter.kept_for_ms.filter(|ms| *ms <= LETTER_NOTICE_MS) {
+            texts.push(format!(
+                "retention may delete pending dead letters within {} h: redrive them, or raise the retention of topic {topic}",
+                left / HOUR_MS + 1
+            ));
+        }
+        Self((!texts.is_empty()).then(|| texts.join("; ")))
     }
 
     /// After a redrive. A failed check must neither hide its result nor claim that it is complete.

@@ -94,6 +94,16 @@ async fn the_console_finds_a_letter_and_a_reminder_among_thousands() {
     browser.click("dialog button[type=submit]", None).await;
     let remain = "Dead letters remain: redrive again, and discard those that cannot be sent.";
     browser.find(".toast", Some(remain)).await;
+
+    let others = json!(vec![json!({"value": 0}); 10_000]);
+    for _ in 0..10 {
+        let path = "/v1/topics/jobs.dead-letters/records";
+        api.post(path, others.clone()).await.success();
+    }
+    search("dead-9").await;
+    let cut = "Found 0 dead letters and 0 delayed messages. Only the newest 100,000 dead letters of each partition \
+        were searched: to find older ones, filter topic jobs.dead-letters by the key.";
+    browser.find(".by-key [role=status]", Some(cut)).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

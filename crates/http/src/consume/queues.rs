@@ -489,7 +489,7 @@ pub(crate) async fn dead_letters(
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
     let letters = app.queues.dead_letters_of(&queue, key.as_deref(), limit);
     let letters = letters.await?;
-    let warning = Warning::of_expiring_letters(&app, &queue).await;
+    let warning = Warning::of_letters(&app, &queue, key.is_some()).await;
     let mut out = b"{\"topic\":".to_vec();
     let topic = settings.dead_letter.filter(|_| letters.is_some());
     put(&mut out, &topic);

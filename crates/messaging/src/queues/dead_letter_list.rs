@@ -35,6 +35,8 @@ pub struct PendingLetter {
     pub topic: TopicName,
     /// For how many more milliseconds that topic's retention time keeps the letter; none if it has no such limit.
     pub kept_for_ms: Option<u64>,
+    /// Whether a partition has a pending letter that is too far back for lists and searches to reach.
+    pub is_beyond_search: bool,
 }
 
 impl Queues {
@@ -110,6 +112,7 @@ impl Queues {
         let removed = self.queue_messages(queue.clone()).removed(topic).await?;
         let redriven = self.redriven_below(queue, topic).await?;
         let mut oldest: Option<Timestamp> = None;
+        let mut is_beyond_search = false;
         for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
             let (start, end) = self.reader.bounds(topic, partition).await?;
             let first = redriven.get(&partition).map_or(start, |at| start.max(*at));
@@ -128,6 +131,7 @@ impl Queues {
                 };
                 if let Some(letter) = letters.iter().find(is_pending) {
                     oldest = oldest.into_iter().chain([letter.timestamp]).min();
+                    is_beyond_search |= letter.offset.0 + LOOKED_AT < end.0;
                     break;
                 }
                 if next <= at {
@@ -142,6 +146,7 @@ impl Queues {
             PendingLetter {
                 topic: topic.clone(),
                 kept_for_ms: retention.map(|ms| ms.saturating_sub(age.unsigned_abs())),
+                is_beyond_search,
             }
         }))
     }
