@@ -482,8 +482,8 @@ fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
     let password_file = running.admin_password_file();
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
-    let incomplete = running.broker().object_storage().restore_warning();
-    fields.extend(incomplete.map(|text| ("  Warning", text)));
+    let warnings = running.broker().object_storage().restore_warnings();
+    fields.extend(warnings.into_iter().map(|text| ("  Warning", text)));
     let catching_up = running.broker().is_refilling();
     format!(
         "{}\n{}",

@@ -17,6 +17,9 @@ use pilgrimage_node::tier::{
 };
 use pilgrimage_tier::{ObjectStoreError, StoreError};
 
+/// A shorter downtime is taken for an ordinary restart.
+const RESTART_MS: i64 = 5 * 60_000;
+
 /// A broker's object store, and its backups. Made by `Broker::object_storage`.
 #[derive(Clone)]
 pub struct ObjectStorage {
@@ -96,9 +99,22 @@ impl ObjectStorage {
         }
     }
 
-    /// Says which topics lack records, if the cluster was restored from corrupt or missing objects within the last week.
-    pub fn restore_warning(&self) -> Option<String> {
-        Some(self.restore_finding()?.text)
+    /// What to tell the person who has just started this node: which topics lack records after a restore within the
+    /// last week, and what to do if its storage is a volume snapshot, which a node cannot recognise.
+    pub fn restore_warnings(&self) -> Vec<String> {
+        let clock = self.node.clock();
+        let started = self.node.now().0 - clock.uptime().as_millis() as i64;
+        let last_run = clock.last_run();
+        let last_run = last_run.filter(|at| RESTART_MS < started.saturating_sub(at.0));
+        let snapshot = last_run.map(|at| {
+            format!(
+                "this data was last used at {}. If it is a restored volume snapshot, stop all nodes and create an \
+                 empty file `restored` in each storage directory, or ids are issued twice",
+                at.rfc3339()
+            )
+        });
+        let incomplete = self.restore_finding().map(|it| it.text);
+        incomplete.into_iter().chain(snapshot).collect()
     }
 
     pub(crate) fn restore_finding(&self) -> Option<Finding> {

@@ -1,8 +1,11 @@
 //! A single node whose wall clock is wrong, and starts long after its last run.
 
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -38,6 +41,24 @@ impl Machine {
         let node = Node::start_as(start, &self.dir.path().join(storage), "127.0.0.1:0").await;
         let caller = Caller::anonymous(&node);
         (node, caller)
+    }
+
+    /// Starts and stops so many nodes, and returns the warnings of their greeting.
+    fn warnings_at_start(&self, offset: &str, nodes: &str) -> Vec<String> {
+        self.clock.set(offset);
+        let mut start = command(self.dir.path());
+        start.envs(self.clock.environment(false));
+        start.args(["start", "--listen", "127.0.0.1:0", "--nodes", nodes]);
+        start.arg("--storage").arg(self.dir.path().join("data"));
+        let mut process = start.stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        let headline = lines.next();
+        kill_process(Pid::from_child(&process), Signal::TERM).unwrap();
+        let lines = lines.map(Result::unwrap);
+        let warnings = lines.filter(|line| line.starts_with("  Warning")).collect();
+        process.wait().unwrap();
+        assert!(headline.unwrap().unwrap().ends_with(" ready."));
+        warnings
     }
 
     /// Runs the CLI under this clock, and returns what it prints.
@@ -153,6 +174,25 @@ async fn a_late_start_holds_deletion_until_an_operator_resumes_it() {
     assert_eq!(browser.troubles().await, [""; 0]);
     assert_eq!(caller.read("kept").await.values(), ["old"]);
     assert_eq!(clock_findings(&caller).await, [""; 0]);
+}
+
+#[test]
+fn a_start_on_data_that_was_unused_for_a_while_says_how_to_declare_a_snapshot() {
+    for nodes in ["1", "3"] {
+        let machine = Machine::new();
+        for _ in 0..2 {
+            assert_eq!(machine.warnings_at_start("-2h", nodes), [""; 0]);
+        }
+        let warnings = machine.warnings_at_start("-1h", nodes);
+        assert!(
+            matches!(&warnings[..], [only] if only.contains("volume snapshot")),
+            "{warnings:?}"
+        );
+        if nodes == "1" {
+            std::fs::write(machine.dir.path().join("data/restored"), "").unwrap();
+            assert_eq!(machine.warnings_at_start("+0", nodes), [""; 0]);
+        }
+    }
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -249,6 +249,8 @@ fn greeting(config: &Config, nodes: &[Arc<Node>]) -> String {
     let password_file = nodes.iter().find_map(|node| node.report().password_file);
     fields.extend(password_file.map(login_field));
     fields.push(("  Peers", peers.join(", ")));
+    let warnings = nodes.iter().take(1).flat_map(|node| node.report().warnings);
+    fields.extend(warnings.map(|text| ("  Warning", text)));
     let lines = output::fields(&fields);
     format!("Brokers {} are ready.\n{lines}", listed(&ids))
 }

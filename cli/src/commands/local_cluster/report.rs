@@ -23,6 +23,9 @@ pub(super) struct Report {
     pub(super) missing: Option<String>,
     /// The file with the admin password, if this node generated it.
     pub(super) password_file: Option<String>,
+    /// What the greeting says about a restore.
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
 }
 
 impl Default for Report {
@@ -30,6 +33,7 @@ impl Default for Report {
         Self {
             missing: Some("it is starting".into()),
             password_file: None,
+            warnings: Vec::new(),
         }
     }
 }
@@ -43,6 +47,7 @@ pub(crate) async fn write_reports(running: &Running, ids: &[String]) -> Infallib
         let report = Report {
             missing: missing_in(&running.broker().cluster().await, ids),
             password_file: password_file.clone(),
+            warnings: running.broker().object_storage().restore_warnings(),
         };
         if report != last
             && let Ok(line) = serde_json::to_string(&report)

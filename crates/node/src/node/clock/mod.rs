@@ -13,7 +13,7 @@ pub use keeper::SharedTime;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
@@ -56,6 +56,7 @@ pub struct ClusterClock {
     changed: Notify,
     /// What the log and the file were last told.
     reported: Mutex<Reported>,
+    last_run: OnceLock<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -85,6 +86,7 @@ impl ClusterClock {
             offset: AtomicI64::new(NO_TIME),
             changed: Notify::new(),
             reported: Mutex::default(),
+            last_run: OnceLock::new(),
         }
     }
 
@@ -115,6 +117,11 @@ impl ClusterClock {
         self.opened.elapsed()
     }
 
+    /// When a node last ran on this storage. None if it is new, or known to be restored.
+    pub fn last_run(&self) -> Option<Timestamp> {
+        self.last_run.get().copied()
+    }
+
     /// Reads the saved time. Data of older versions has none, and uses the time of its `last_append`.
     pub(crate) async fn load(&self, last_append: Option<Timestamp>) {
         let storage = self.storage.clone();
@@ -128,6 +135,9 @@ impl ClusterClock {
         }));
         if let Some(saved) = &mut saved {
             saved.is_restored |= is_copy;
+            if !saved.is_restored {
+                let _ = self.last_run.set(saved.time);
+            }
         }
         self.change(|keeper, _| keeper.load(saved));
     }
@@ -221,13 +231,6 @@ impl ClusterClock {
                 "deletion by age is held: `pilgrimage cluster status` shows what retention deletes afterwards"
             ),
             None => tracing::info!("deletion by age is no longer held"),
-        }
-        let is_late_start = |hold: Hold| matches!(hold.cause, HoldCause::Start) && 0 < hold.lag_ms;
-        if old.hold_lag_ms != new.hold_lag_ms && time.hold.is_some_and(is_late_start) {
-            tracing::warn!(
-                "if this storage is a volume snapshot, stop the nodes before clients connect, and create an empty file \
-                 `restored` in each: otherwise ids are issued twice"
-            );
         }
     }
 
