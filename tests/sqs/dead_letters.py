@@ -150,6 +150,35 @@ def our_redrive_and_the_dead_letter_queue_agree(node: Node, sqs: Any) -> None:
     equal(bodies(queue.take(2) + queue.receive()), ["held", "waiting"])
 
 
+def a_redrive_is_refused_during_a_task(node: Node, sqs: Any) -> None:
+    (queue, dead), texts = pair(sqs), numbered(0, 200)
+    give_up(queue, texts)
+    handle = start(dead, MaxNumberOfMessagesPerSecond=1)
+    wait_for("progress", lambda: latest(dead)[MOVED])
+    for chosen in ([], ["--letter", "0:199"]):
+        assert "active move task" in run([BINARY, "--url", node.url, "queue", "redrive", queue.name, *chosen], fails=True)
+    sqs.cancel_message_move_task(TaskHandle=handle)
+    ends(dead, "CANCELLED")
+    node.cli("queue", "redrive", queue.name)
+    dead.has(0)
+    equal(sorted(node.values(queue.name)[len(texts) :]), texts)
+
+
+def a_task_skips_the_letter_of_an_interrupted_redrive(node: Node, sqs: Any) -> None:
+    for make in (create, fifo):
+        queue, dead = pair(sqs, make)
+        give_up(queue, ["a1"])
+        node.cli("queue", "redrive", queue.name)
+        # Only the copy remains, as after a crash right behind its append.
+        http("DELETE", f"{node.url}/v1/groups/{queue.name}.redrive")
+        node.cli("queue", "reset", dead.name, "--to", "earliest")
+        dead.has(1)
+        start(dead)
+        equal(ends(dead, "COMPLETED")[MOVED], 0)
+        dead.has(0)
+        queue.has(1)
+
+
 def a_limit_of_deliveries_alone_drops_nothing(node: Node, sqs: Any) -> None:
     queue = create(sqs)
     node.cli("queue", "set", queue.name, "--max-deliveries", 1)
@@ -199,6 +228,8 @@ def one_node() -> None:
         a_slow_task_is_cancelled_and_another_moves_the_rest,
         wrong_tasks_are_refused_or_fail_and_keep_their_messages,
         our_redrive_and_the_dead_letter_queue_agree,
+        a_redrive_is_refused_during_a_task,
+        a_task_skips_the_letter_of_an_interrupted_redrive,
         a_limit_of_deliveries_alone_drops_nothing,
         health_counts_only_the_letters_that_remain,
         a_message_dies_only_at_the_receive_after_its_last_timeout,

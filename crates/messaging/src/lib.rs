@@ -41,12 +41,12 @@ pub use groups::{
 pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
 pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
 pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
-pub use move_tasks::{MoveStatus, MoveTask, MoveTasks};
+pub use move_tasks::{MoveTask, MoveTasks};
 pub use queues::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
 pub use queues::{Acquire, DEAD_LETTER_HEADERS, Message, QueueDescription, QueuePartition};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use schemas::Schemas;
-pub use topics::{PartitionStatus, SqsEntry, SqsStore, TopicDescription};
+pub use topics::{MoveStatus, PartitionStatus, SqsEntry, SqsStore, TopicDescription};
 pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
 pub use write::{
     Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,

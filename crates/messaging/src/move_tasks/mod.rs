@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::mover::Mover;
-pub use self::task::{MoveStatus, MoveTask};
+pub use self::task::MoveTask;
 use crate::auth::Access;
 use crate::coordinators::runner_of;
 use crate::queues::Queues;
-use crate::topics::{SqsEntry, Topics};
+use crate::topics::{MoveStatus, SqsEntry, Topics};
 use crate::transactions::Transactions;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::TopicId;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-use super::{MoveStatus, MoveTask, MoveTasks};
+use super::{MoveTask, MoveTasks};
 use crate::budget::Share;
 use crate::gate::{Gate, Metering};
 use crate::queues::letter_queue::{HandledLetters, message_in};
+use crate::topics::MoveStatus;
 use crate::{
     Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, TransactionRequest,
 };
@@ -326,6 +327,13 @@ impl<'a> Mover<'a> {
                 message.partition, message.record.offset
             ))
         })?;
+        // Last, because it also keeps a redrive from sending the letter if the task fails.
+        if let Some(origin) = &origin {
+            let queues = &self.tasks.queues;
+            if Box::pin(queues.fence_redrive(origin, self.task.topic, message)).await? {
+                return Ok(None);
+            }
+        }
         Ok(Some((to, copy)))
     }
 

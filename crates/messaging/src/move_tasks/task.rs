@@ -4,26 +4,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::auth::Owner;
+use crate::topics::MoveStatus;
 use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
-
-/// Where a task is in its life, with the names that SQS has for that.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-#[expect(missing_docs, reason = "their names describe them")]
-pub enum MoveStatus {
-    Running,
-    Cancelling,
-    Cancelled,
-    Completed,
-    Failed,
-}
-
-impl MoveStatus {
-    /// Whether the task may still move messages.
-    pub fn is_active(self) -> bool {
-        matches!(self, Self::Running | Self::Cancelling)
-    }
-}
 
 /// The order to move the messages of a dead-letter queue, and how far that has come.
 #[derive(Debug, Clone, Serialize, Deserialize)]

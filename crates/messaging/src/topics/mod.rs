@@ -6,7 +6,7 @@ pub(crate) mod letters;
 pub(crate) mod reminders;
 mod sqs;
 
-pub use sqs::{SqsEntry, SqsStore};
+pub use sqs::{MoveStatus, SqsEntry, SqsStore};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

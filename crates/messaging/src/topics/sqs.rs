@@ -3,6 +3,8 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::Topics;
 use pilgrimage_core::types::{Capability, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
@@ -38,6 +40,25 @@ impl SqsEntry {
     }
 }
 
+/// Where a move task is in its life, with the names that SQS has for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+#[expect(missing_docs, reason = "their names describe them")]
+pub enum MoveStatus {
+    Running,
+    Cancelling,
+    Cancelled,
+    Completed,
+    Failed,
+}
+
+impl MoveStatus {
+    /// Whether the task may still move messages.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Running | Self::Cancelling)
+    }
+}
+
 /// The metadata of SQS queues.
 #[derive(Clone, Copy)]
 pub struct SqsStore<'a>(&'a Node);
@@ -69,6 +90,18 @@ impl SqsStore<'_> {
     pub fn has_profile(self, topic: &TopicName) -> bool {
         self.topic(topic)
             .is_some_and(|it| self.get(it.id, SqsEntry::Profile).is_some())
+    }
+
+    /// Whether a task is moving messages out of the queue with this topic, as far as this node knows.
+    pub(crate) fn has_active_move(self, topic: TopicId) -> bool {
+        #[derive(Deserialize)]
+        struct Task {
+            status: MoveStatus,
+        }
+
+        self.get(topic, SqsEntry::MoveTasks)
+            .and_then(|it| serde_json::from_str::<Vec<Task>>(&it).ok())
+            .is_some_and(|tasks| tasks.iter().any(|it| it.status.is_active()))
     }
 
     /// Cluster time.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Redrive;
+use super::{Redrive, unavailable};
 use crate::enforcement::{Checked, refusal};
 use crate::queues::dead_letters::{CUT, FIRST, is_letter_of, is_ours_or_due};
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
@@ -63,13 +63,14 @@ impl Redrive<'_> {
         };
         let is_new = sent.map_err(|error| match error.code() {
             Code::IdempotencyKeyReuse => letter.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
+            Code::OutOfOrder => unavailable(partition, stored.offset, "was claimed by a move task; if that has failed, retry in two minutes"),
             _ => error,
         })?;
         self.withdraw(partition, stored.offset).await?;
         Ok(is_new)
     }
 
-    async fn open(
+    pub(super) async fn open(
         &self,
         partition: Partition,
         stored: &StoredRecord,

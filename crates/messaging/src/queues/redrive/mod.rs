@@ -1,5 +1,6 @@
 //! Redrives the dead letters of a queue in order, and stores how far that has come.
 
+mod fence;
 mod letter;
 mod replaced;
 
@@ -43,6 +44,12 @@ struct Progress {
     sent: usize,
     /// Why the last letter that was passed over stays pending.
     refusal: Option<GroupError>,
+}
+
+/// The error that stops a redrive at a letter that somebody else may take.
+fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
+    let why = format!("{partition}:{offset} {why}");
+    GroupError::Denied(super::refuse("dead letter", &why))
 }
 
 impl Queues {
@@ -174,6 +181,9 @@ impl<'a> Redrive<'a> {
     ) -> Result<(), GroupError> {
         let mut letters = RecordCursor::new(&self.queues.reader, self.from, partition);
         for at in pending {
+            if self.has_left(partition, at).await? {
+                continue;
+            }
             let Some(mut letter) = letters.get(at).await?.0.map(|it| it.record) else {
                 continue;
             };
@@ -199,21 +209,23 @@ impl<'a> Redrive<'a> {
             .await
     }
 
-    /// Whether a letter has left the dead-letter queue. It fails while a consumer or a move task has the letter.
+    /// Whether a letter has left the dead-letter queue. It fails while a consumer has the letter, or a move task runs.
     async fn has_left(&self, partition: Partition, offset: Offset) -> Result<bool, GroupError> {
         let Some(queue) = &self.letter_queue else {
             return Ok(false);
         };
-        match queue.finished(partition, offset.0..offset.0 + 1).await? {
-            (finished, false) => Ok(finished.contains(offset.0)),
-            (_, true) => {
-                let why = format!(
-                    "{partition}:{offset} is in flight in queue {}; retry after its visibility timeout",
-                    queue.name
-                );
-                Err(GroupError::Denied(super::refuse("dead letter", &why)))
+        let name = &queue.name;
+        let why = if self.queues.topics.sqs().has_active_move(self.from_id) {
+            format!("is in queue {name}, which has an active move task; wait for it, or cancel it")
+        } else {
+            match queue.finished(partition, offset.0..offset.0 + 1).await? {
+                (finished, false) => return Ok(finished.contains(offset.0)),
+                (_, true) => {
+                    format!("is in flight in queue {name}; retry after its visibility timeout")
+                }
             }
-        }
+        };
+        Err(unavailable(partition, offset, &why))
     }
 
     /// Takes a letter out of the dead-letter queue, once its copy is stored.

@@ -1,0 +1,57 @@
+//! Keeps a move task and a redrive from both sending a letter.
+//!
+//! A redrive appends its copy before it takes the letter out of the dead-letter queue. If it is slow or interrupted in
+//! between, only the log of the letter's source knows of the copy.
+
+use std::sync::Arc;
+
+use super::Redrive;
+use crate::queues::Queues;
+use crate::{GroupError, Message, Once, Produce};
+use pilgrimage_core::types::{GroupName, TopicId};
+use pilgrimage_node::partition::FORBIDS;
+
+impl Queues {
+    /// Whether a redrive of `queue` has stored a copy of this letter, whose topic has the id `from_id`. If not, the log
+    /// refuses a copy that is still on its way (PROTOCOL P6).
+    pub(crate) async fn fence_redrive(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        from_id: TopicId,
+        letter: &Message,
+    ) -> Result<bool, GroupError> {
+        let redrive = Redrive {
+            queues: self,
+            queue,
+            from: &letter.topic,
+            from_id,
+            letter_queue: None,
+            latest_per_key: false,
+            // Nothing is appended.
+            may_write: &|_, _| true,
+        };
+        match redrive.find_copy(letter).await {
+            // The log has no such copy, or would not have taken it.
+            Err(error) if !error.code().retryable() => Ok(false),
+            found => found,
+        }
+    }
+}
+
+impl Redrive<'_> {
+    /// Sends the request that a redrive would send, with a condition that only its retry meets.
+    async fn find_copy(&self, message: &Message) -> Result<bool, GroupError> {
+        let Some(letter) = self.open(message.partition, &message.record).await? else {
+            return Ok(false);
+        };
+        let copy = self.copy_of(&letter, None, Vec::new()).await?;
+        let how = Produce {
+            expected: Some(FORBIDS),
+            once: Once::Key(letter.idempotency_key.clone()),
+            ..Produce::default()
+        };
+        let (writer, to) = (&self.queues.writer, &letter.source.entry.name);
+        let produced = writer.produce_checked(to, copy, &how, Some(u32::MAX));
+        Ok(produced.await?.replayed)
+    }
+}
