@@ -240,6 +240,18 @@ def a_fifo_receive_lists_its_messages_by_group(sqs: Any) -> None:
 
 
 @case
+def a_group_is_offered_again_as_soon_as_its_first_message_is_visible(sqs: Any) -> None:
+    queue = fifo(sqs)
+    for body in ("a1", "a2", "a3", "b1"):
+        queue.send(body, MessageGroupId=body[0])
+    first, _, third = queue.receive(3, WaitTimeSeconds=20)
+    for message in (third, first):
+        queue.hide(message, 0)
+    queue.has(3, 1)
+    equal([it["Body"] for it in queue.receive(WaitTimeSeconds=20)], ["b1", "a1"])
+
+
+@case
 def a_fifo_queue_refuses_a_late_delete(sqs: Any) -> None:
     queue = fifo(sqs)
     for group in "ab":

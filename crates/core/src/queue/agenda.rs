@@ -407,11 +407,7 @@ impl Bench<'_> {
         {
             let place = (entry.key, self.slot);
             self.agenda.behind.insert(place, (at, offset));
-        } else if !self.share.is_first_of_key(offset, entry.key) {
-            if 0 < entry.attempt {
-                self.reconsider_run(entry.key);
-            }
-        } else if !self.is_run_busy(entry.key, offset) {
+        } else if self.share.is_first_of_key(offset, entry.key) {
             self.share.live.ready.insert(offset);
             if matches!(entry.stage, Stage::Kept { at } if at.0 <= 0) {
                 self.share.live.undelayed.insert(offset);

@@ -1,7 +1,7 @@
 //! *Runs*: consecutive messages of one key that a consumer gets together, as from a FIFO queue of SQS (PROTOCOL Q18).
 
-use super::agenda::{Bench, Look};
-use super::share::{Share, Stage};
+use super::agenda::Look;
+use super::share::Share;
 use super::{Queue, Reservation};
 use crate::types::Timestamp;
 
@@ -50,29 +50,5 @@ impl Share {
     pub(super) fn predecessor(&self, key: u64, offset: u64) -> Option<u64> {
         let mut earlier = self.live.keys.range((key, 0)..(key, offset));
         earlier.next_back().map(|(_, offset)| *offset)
-    }
-}
-
-impl Bench<'_> {
-    /// Whether a later message of its run is still in flight or paused, which holds back the whole key.
-    pub(super) fn is_run_busy(&self, key: u64, first: u64) -> bool {
-        let followers = self.share.followers(key, first);
-        let mut entries = followers.filter_map(|offset| self.share.open.get(&offset));
-        entries.any(|it| !matches!(it.stage, Stage::Kept { .. }) && self.agenda.now < self.due(it))
-    }
-
-    /// Offers the first message of a key again, because a later one of its run has come back.
-    pub(super) fn reconsider_run(&mut self, key: u64) {
-        let first = self
-            .share
-            .live
-            .keys
-            .range((key, 0)..=(key, u64::MAX))
-            .next();
-        if let Some(&(_, offset)) = first
-            && let Some(entry) = self.share.open.get(&offset).copied()
-        {
-            self.attach(offset, &entry);
-        }
     }
 }

@@ -48,10 +48,16 @@ impl Default for RecentReceives {
     }
 }
 
-/// Puts the messages of each group next to each other, as SQS does, and keeps their order.
+/// Puts the messages of each group next to each other, and keeps their order. As in SQS, redelivered groups come last.
 fn gather_groups(messages: &mut [Message]) {
-    let groups = Vec::from_iter(messages.iter().map(|it| it.record.record.key.clone()));
-    messages.sort_by_key(|it| groups.iter().position(|key| *key == it.record.record.key));
+    let group = |it: &Message| (it.record.record.key.clone(), 1 < it.attempt);
+    let groups = Vec::from_iter(messages.iter().map(group));
+    messages.sort_by_key(|it| {
+        let first = groups
+            .iter()
+            .position(|(key, _)| *key == it.record.record.key);
+        first.map(|at| (groups[at].1, at))
+    });
 }
 
 impl Call<'_> {

@@ -23,7 +23,7 @@ fn offsets(leases: &[Lease]) -> Vec<u64> {
 }
 
 #[test]
-fn a_key_waits_until_its_whole_run_is_back_and_then_starts_over_in_order() {
+fn a_run_starts_at_the_first_message_and_ends_before_one_in_flight() {
     let settings = Settings {
         key_ordered: true,
         ..settings()
@@ -36,13 +36,17 @@ fn a_key_waits_until_its_whole_run_is_back_and_then_starts_over_in_order() {
     bed.logs[0].append(Some(1), None);
     let run = take_runs(&mut bed, 3);
     assert_eq!(offsets(&run), [0, 1, 2]);
-    bed.say(run[0].token, release(Some(0))).unwrap();
-    bed.say(run[1].token, Action::Accept).unwrap();
+    bed.say(run[1].token, release(Some(0))).unwrap();
     assert_eq!(take_runs(&mut bed, 10), []);
+    bed.say(run[0].token, release(Some(0))).unwrap();
+    let again = take_runs(&mut bed, 10);
+    assert_eq!(offsets(&again), [0, 1]);
+    bed.say(again[0].token, Action::Accept).unwrap();
+    bed.say(again[1].token, Action::Accept).unwrap();
     bed.say(run[2].token, release(Some(0))).unwrap();
-    assert_eq!(offsets(&take_runs(&mut bed, 10)), [0, 2, 3, 4]);
+    assert_eq!(offsets(&take_runs(&mut bed, 10)), [2, 3, 4]);
 
     // A consumer that asks for no runs gets one message.
     bed.pass(60_000);
-    assert_eq!(bed.taken(10), [(0, 3)]);
+    assert_eq!(bed.taken(10), [(2, 3)]);
 }
