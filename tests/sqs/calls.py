@@ -42,6 +42,7 @@ def the_rest_is_refused_by_name(sqs: Any) -> None:
         sqs.get_queue_url(QueueName="refused")
     with refused("InvalidAttributeName", "FifoQueue"):
         queue.set(FifoQueue="true")
+    queue.set(Policy="", KmsMasterKeyId="", KmsDataKeyReusePeriodSeconds=300)
     equal(queue.attributes()["SqsManagedSseEnabled"], "false")
 
 

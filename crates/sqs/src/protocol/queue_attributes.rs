@@ -205,6 +205,8 @@ impl Configuration {
             "FifoThroughputLimit" => {
                 profile.is_limited_per_group = choice("perQueue", "perMessageGroupId")?
             }
+            // SQS's default, which has no effect without a key.
+            "KmsDataKeyReusePeriodSeconds" if value == "300" => {}
             _ if UNSUPPORTED.contains(&name) && is_off => {}
             _ => {
                 let remedy = match name {
