@@ -39,8 +39,9 @@ def queues_are_applied_changed_and_destroyed_without_drift() -> None:
         orders.send(DelaySeconds=0)
         orders.has(count)
     equal(json.loads(orders.attributes()["RedrivePolicy"])["maxReceiveCount"], 5)
-    run([*tofu, "destroy", "-auto-approve"])
-    equal(sqs.list_queues().get("QueueUrls", []), [])
+    # The provider polls a deleted queue for two and a half minutes. `failed` would wait for `orders`, and double that.
+    run([*tofu, "destroy", "-auto-approve", "-target=aws_sqs_queue.orders", "-target=aws_sqs_queue.fifo"])
+    equal(sqs.list_queues()["QueueUrls"], [f"{node.url}/000000000000/failed"])
 
 
 def encryption_that_the_node_lacks_is_refused_with_the_remedy() -> None:
