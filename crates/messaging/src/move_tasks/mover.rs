@@ -192,7 +192,9 @@ impl<'a> Mover<'a> {
                 wait: Duration::ZERO,
                 make: None,
             };
-            (self.held, self.memory) = queues.acquire(source, &acquire).await?;
+            // Without runs, each message of a group would need a transaction of its own.
+            let runs = self.task.is_fifo;
+            (self.held, self.memory) = queues.acquire_with(source, &acquire, runs).await?;
         }
         let is_drained = match self.held.is_empty() {
             true => left == 0 || self.is_drained().await?,
