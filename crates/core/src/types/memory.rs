@@ -41,7 +41,7 @@ impl MemoryPlan {
         self.part(divisor).map_or(most, |part| part.min(most))
     }
 
-    /// A part of the three quarters that parked messages leave.
+    /// A part of the three quarters that parked messages and waiting matches leave.
     fn budget(self, divisor: usize) -> Option<usize> {
         Some(self.part(divisor)? / 4 * 3)
     }
@@ -52,7 +52,13 @@ impl MemoryPlan {
 
     /// For the index of the messages that queues have parked.
     pub fn parked_messages(self) -> usize {
-        self.part(4).unwrap_or(1024 * MIB)
+        self.part(4)
+            .map_or(1024 * MIB, |part| part - self.waiting_matches())
+    }
+
+    /// For the offsets that match the filters of subscriptions, until their queues take them.
+    pub fn waiting_matches(self) -> usize {
+        self.part_up_to(128, 64 * MIB)
     }
 
     /// For request bodies, each of which is copied into batches once. Writes that other nodes forward have as much.
@@ -114,6 +120,7 @@ mod tests {
                 3 * plan.requests(),
                 plan.decoded(),
                 plan.parked_messages(),
+                plan.waiting_matches(),
                 plan.responses(),
                 plan.reads().unwrap(),
                 plan.deliveries().unwrap(),

@@ -350,10 +350,12 @@ impl Task {
         let view = self.queues.node.view();
         self.freeze_outdated(&view.catalog);
         self.discard_if_truncated(read.key, &view);
+        let bytes = self.queues.node.memory().waiting_matches() / self.sources.len().max(1);
         let source = self.sources.get_mut(&read.key);
         let Some(source) = source.filter(|it| it.serial == read.serial) else {
             return;
         };
+        source.table.limit(bytes);
         if read.is_sweep {
             let end = chunk.map_or(read.from, |it| it.offsets.end);
             source.table.swept(end, chunk.is_none());

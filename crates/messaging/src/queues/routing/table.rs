@@ -15,6 +15,10 @@ pub(super) type Id = u64;
 
 /// The most ranges of matches that wait for one subscriber.
 const MATCHES: usize = 256;
+/// The same while the table's memory for them is spent.
+const FEW_MATCHES: usize = 4;
+/// The memory of a range, with the unused capacity of its vector.
+const RANGE_BYTES: usize = 2 * size_of::<Range<u64>>();
 /// Reads in a row for one sweep, before subscribers further ahead get their turn.
 const SWEEP_READS: u32 = 16;
 const READ_BYTES: usize = 256 * 1024;
@@ -39,6 +43,13 @@ enum State {
     Full,
     /// Its filter is outdated.
     Frozen,
+}
+
+/// The ranges of matches that wait in all lanes.
+#[derive(Default)]
+struct Waiting {
+    ranges: usize,
+    max_ranges: usize,
 }
 
 /// One subscriber in this partition. `matches` has every match from `start` to its position.
@@ -71,15 +82,27 @@ impl Lane {
     }
 
     /// Adds matches, or stops before them if it has too many.
-    fn add(&mut self, id: Id, offsets: Range<u64>, behind: &mut BTreeSet<(u64, Id)>) {
-        let is_full = MATCHES <= self.matches.len();
+    fn add(
+        &mut self,
+        id: Id,
+        offsets: Range<u64>,
+        behind: &mut BTreeSet<(u64, Id)>,
+        waiting: &mut Waiting,
+    ) {
+        let is_full = match waiting.ranges < waiting.max_ranges {
+            true => MATCHES <= self.matches.len(),
+            false => FEW_MATCHES <= self.matches.len(),
+        };
         match self.matches.last_mut() {
             Some(last) if offsets.start <= last.end => last.end = last.end.max(offsets.end),
             _ if is_full => {
                 behind.remove(&(self.next, id));
                 (self.state, self.next) = (State::Full, offsets.start);
             }
-            _ => self.matches.push(offsets),
+            _ => {
+                self.matches.push(offsets);
+                waiting.ranges += 1;
+            }
         }
     }
 }
@@ -100,6 +123,7 @@ pub(super) struct Table {
     behind: BTreeSet<(u64, Id)>,
     /// Where the sweep continues, and how many reads it has had.
     sweep: (u64, u32),
+    waiting: Waiting,
 }
 
 impl Table {
@@ -134,6 +158,7 @@ impl Table {
             let anchor = anchor_of(&lane.filter);
             self.anchors.remove(&(anchor, id));
             self.unanchored -= usize::from(anchor.is_none());
+            self.waiting.ranges -= lane.matches.len();
             self.behind.remove(&(lane.next, id));
         }
     }
@@ -179,6 +204,11 @@ impl Table {
         (COMPARED_BYTES / self.unanchored.max(1)).min(READ_BYTES)
     }
 
+    /// Sets the memory for waiting matches. Beyond it, subscribers fall behind, and a sweep finds their matches later.
+    pub(super) fn limit(&mut self, bytes: usize) {
+        self.waiting.max_ranges = bytes / RANGE_BYTES;
+    }
+
     /// Advances the subscribers whose position is in the chunk, and returns those that it matches.
     pub(super) fn distribute(&mut self, chunk: &Chunk) -> BTreeSet<Id> {
         let Range { start, end } = chunk.offsets;
@@ -213,7 +243,12 @@ impl Table {
                         && (start..=offset.0).contains(&lane.position(self.head))
                         && lane.filter.lets_through(record, &decoded)
                     {
-                        lane.add(*id, offset.0..offset.0 + 1, &mut self.behind);
+                        lane.add(
+                            *id,
+                            offset.0..offset.0 + 1,
+                            &mut self.behind,
+                            &mut self.waiting,
+                        );
                         matched.insert(*id);
                     }
                 }
@@ -227,7 +262,12 @@ impl Table {
         for (id, lane) in &mut self.lanes {
             let position = lane.position(self.head);
             if lane.is_reading() && offsets.contains(&position) {
-                lane.add(*id, position..offsets.end, &mut self.behind);
+                lane.add(
+                    *id,
+                    position..offsets.end,
+                    &mut self.behind,
+                    &mut self.waiting,
+                );
                 matched.insert(*id);
             }
         }
@@ -249,6 +289,7 @@ impl Table {
         let offsets = lane.start..lane.position(self.head);
         (lane.taken, lane.start) = (lane.first_excluded(self.head), offsets.end);
         let matches = std::mem::take(&mut lane.matches);
+        self.waiting.ranges -= matches.len();
         if lane.state == State::Full {
             self.resume(id, offsets.end);
         }
@@ -312,6 +353,8 @@ mod tests {
                 (state >> 33) % below
             };
             let (mut table, mut log_end) = (Table::default(), 1_500);
+            let max_ranges = if seed.is_multiple_of(2) { 400 } else { 10_000 };
+            table.limit(max_ranges * RANGE_BYTES);
             // Where each has joined, where it is, and what it has got.
             let mut all: BTreeMap<Id, (u64, u64, Vec<u64>)> = BTreeMap::new();
             for step in 0..600 {
@@ -336,6 +379,9 @@ mod tests {
                         }
                     }
                 }
+                let ranges: usize = table.lanes.values().map(|it| it.matches.len()).sum();
+                assert_eq!(ranges, table.waiting.ranges);
+                assert!(ranges <= max_ranges + 8 * FEW_MATCHES);
                 for (id, (_, position, got)) in &mut all {
                     if is_draining || random(40) == 0 {
                         let (offsets, matches) = table.take(*id).unwrap();
