@@ -126,6 +126,25 @@ async fn a_topic_grows_only_without_pending_reminders_and_its_older_ones_stay_fi
 }
 
 #[tokio::test]
+async fn a_reminder_in_the_partition_that_its_key_has_just_left_is_still_cancelled() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    reminders(&api).await;
+    grow(&api).await.success();
+    // These are written as by a producer that has not noticed the new partitions.
+    let records = (0..40).map(|n| json!({"key": format!("k{n}"), "value": format!("v{n}")}));
+    api.post("/v1/topics/t/records?partition=0", records.collect())
+        .await
+        .success();
+    let tombstones = (0..40).filter(|n| n % 4 != 0);
+    let tombstones = tombstones.map(|n| json!({"key": format!("k{n}"), "value": null}));
+    api.post(RECORDS, tombstones.collect()).await.success();
+    let kept = Vec::from_iter((0..40).step_by(4).map(|n| format!("v{n}")));
+    assert_eq!(drain(&api).await, kept);
+    assert_eq!(drain(&api).await, [""; 0]);
+}
+
+#[tokio::test]
 async fn a_tombstone_meets_its_key_in_another_encoding() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);

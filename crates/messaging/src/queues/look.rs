@@ -99,6 +99,9 @@ impl Queues {
                 found[scan] = None;
             }
         }
+        if reads.iter().any(|it| it.is_scan() && !it.is_for_index()) {
+            Box::pin(self.drop_replaced_elsewhere(reads, &records, &mut found)).await;
+        }
         (found, retained_from, key_tails, records)
     }
 
@@ -301,7 +304,7 @@ impl Queues {
     }
 }
 
-type Records = BTreeMap<(TopicId, Partition, Offset), StoredRecord>;
+pub(super) type Records = BTreeMap<(TopicId, Partition, Offset), StoredRecord>;
 
 /// When a message is due, if its headers say so.
 pub(super) fn deliver_at(record: &RecordRef<'_>) -> Option<Timestamp> {

@@ -20,6 +20,7 @@ mod letter_copy;
 pub(super) mod letter_queue;
 mod look;
 pub(super) mod messages;
+mod moved_keys;
 pub(super) mod read_cache;
 mod record_cursor;
 mod redrive;

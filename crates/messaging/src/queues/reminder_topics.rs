@@ -87,7 +87,7 @@ impl ReminderTopics {
 }
 
 /// When the topic last got more partitions.
-fn grown_at(topic: &Topic) -> Option<Timestamp> {
+pub(super) fn grown_at(topic: &Topic) -> Option<Timestamp> {
     topic.partitions.last()?.record.added_at
 }
 

@@ -221,9 +221,9 @@ impl Topics {
         };
         match self.node.change_with(alter, (cleanup, tier)).await {
             Ok(_) => {
-                if cleanup.cleanup.is_some() {
-                    // Writes check keys by the local topic table. A node that lags accepts records without
-                    // a key for a moment longer, which compaction keeps.
+                if cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {
+                    // Writes check and place keys by the local topic table. A node that lags accepts records
+                    // without a key for a moment longer, which compaction keeps.
                     let _ = self.node.catch_up_all().await;
                 }
                 self.topic(name).await
