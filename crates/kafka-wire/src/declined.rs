@@ -1,10 +1,8 @@
-//! Error responses to the admin calls that are not announced. Some clients, such as sarama, send them all the same.
-
-use std::collections::BTreeSet;
+//! Error responses to the calls that are not announced. Some clients, such as sarama, send them all the same.
 
 use bytes::Bytes;
 
-use self::Part::{Code, Empty, Message, Zeros};
+use self::Part::*;
 use crate::field::Field;
 use crate::reader::Reader;
 use crate::writer::Writer;
@@ -12,53 +10,92 @@ use crate::{DecodeError, ErrorCode, Frame};
 
 /// Most array elements of a request that is read.
 const ELEMENTS: usize = 1024;
-const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
-const NO_SCRAM: &str =
-    "users have no SCRAM passwords here: create an API key, and log in with its id and the key";
-const NOT_OFFERED: &str = "this call is not offered: use the `pilgrimage` command";
+const THROTTLE: Part = Zeros(4);
+const MESSAGE: Part = Text("this call is not offered: use the `pilgrimage` command");
+const NO_SCRAM: Part =
+    Text("users have no SCRAM passwords here: log in with an API key and its id");
+/// The outcome for a user's password.
+const USER: Part = Entry(&[Name, Code, NO_SCRAM]);
+/// A request's topic with its partitions becomes an entry with an error for each of them.
+const TOPIC: Part = Entry(&[Name, Array(&[Each(&[Entry(&[Same(4), Code])])]), SkipTags]);
 
-/// A field of an error response.
+/// A step in writing an error response. Where errors belong to entries, it reads them from the request.
 #[derive(Clone, Copy)]
 enum Part {
     Code,
-    Message,
+    Text(&'static str),
     /// An empty array or byte string. In a flexible version, also an empty string.
     Empty,
+    /// A null struct.
+    Absent,
     /// Numbers with this many bytes in all.
     Zeros(usize),
+    /// An array of the entries that these parts write.
+    Array(&'static [Part]),
+    Entry(&'static [Part]),
+    /// Repeats these parts for each element of the request's next array.
+    Each(&'static [Part]),
+    /// The request's next string.
+    Name,
+    /// The request's next bytes.
+    Same(usize),
+    Skip(usize),
+    SkipBytes,
+    SkipString,
+    /// Ends a struct of the request.
+    SkipTags,
 }
 
-/// Whether a version is flexible, and the fields of its response.
+/// Whether a version is flexible, and the parts of its response.
+#[rustfmt::skip]
 fn layout(key: i16, version: i16) -> Option<(bool, &'static [Part])> {
-    const THROTTLE: Part = Zeros(4);
-    let (first_flexible, parts): (_, &[_]) = match (key, version) {
+    let (first_flexible, parts): (i16, &'static [Part]) = match (key, version) {
+        // WriteTxnMarkers.
+        (27, 0..=1) => (1, &[Array(&[Each(&[Entry(&[Same(8), Skip(3), Array(&[Each(&[TOPIC])]), Skip(4), SkipTags])])])]),
+        (27, 2) => (1, &[Array(&[Each(&[Entry(&[Same(8), Skip(3), Array(&[Each(&[TOPIC])]), Skip(5), SkipTags])])])]),
+        // AlterReplicaLogDirs.
+        (34, 0..=2) => (2, &[THROTTLE, Array(&[Each(&[SkipString, Each(&[TOPIC]), SkipTags])])]),
         // CreateDelegationToken.
         (38, 0..=1) => (2, &[Code, Zeros(30), Empty, THROTTLE]),
         (38, 2) => (2, &[Code, Empty, Empty, Zeros(24), Empty, Empty, THROTTLE]),
-        (38, 3) => (
-            2,
-            &[
-                Code,
-                Empty,
-                Empty,
-                Empty,
-                Empty,
-                Zeros(24),
-                Empty,
-                Empty,
-                THROTTLE,
-            ],
-        ),
+        (38, 3) => (2, &[Code, Empty, Empty, Empty, Empty, Zeros(24), Empty, Empty, THROTTLE]),
         // RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken.
         (39 | 40, 0..=2) => (2, &[Code, Zeros(8), THROTTLE]),
         (41, 0..=3) => (2, &[Code, Empty, THROTTLE]),
-        // Its outcomes follow.
-        (ALTER_USER_SCRAM_CREDENTIALS, 0) => (0, &[THROTTLE]),
-        // UpdateFeatures, UnregisterBroker, AddRaftVoter and RemoveRaftVoter.
-        (57, 0..=1) => (0, &[THROTTLE, Code, Message, Empty]),
-        (57, 2) | (64 | 81, 0) | (80, 0..=1) => (0, &[THROTTLE, Code, Message]),
+        // AlterUserScramCredentials: deletions, and then new passwords.
+        (51, 0) => (0, &[THROTTLE, Array(&[
+            Each(&[USER, Skip(1), SkipTags]),
+            Each(&[USER, Skip(5), SkipBytes, SkipBytes, SkipTags]),
+        ])]),
+        // UpdateFeatures, AlterShareGroupOffsets and DeleteShareGroupOffsets.
+        (57, 0..=1) | (91 | 92, 0) => (0, &[THROTTLE, Code, MESSAGE, Empty]),
+        // UpdateFeatures, UnregisterBroker, RemoveRaftVoter, StreamsGroupTopologyDescriptionUpdate, UnregisterController and AddRaftVoter.
+        (57, 2) | (64 | 81 | 93 | 94, 0) | (80, 0..=1) => (0, &[THROTTLE, Code, MESSAGE]),
+        // GetTelemetrySubscriptions and PushTelemetry.
+        (71, 0) => (0, &[THROTTLE, Code, Zeros(20), Empty, Zeros(9), Empty]),
+        (72, 0) => (0, &[THROTTLE, Code]),
         // ListConfigResources.
         (74, 0..=1) => (0, &[THROTTLE, Code, Empty]),
+        // DescribeTopicPartitions.
+        (75, 0) => (0, &[THROTTLE, Array(&[Each(&[Entry(&[Code, Name, Zeros(17), Empty, Zeros(4), SkipTags])])]), Absent]),
+        // ShareGroupHeartbeat, ShareGroupDescribe, ShareFetch and ShareAcknowledge.
+        (76, 1) => (0, &[THROTTLE, Code, MESSAGE, Empty, Zeros(8), Absent]),
+        (77, 1) => (0, &[THROTTLE, Array(&[Each(&[Entry(&[Code, MESSAGE, Name, Empty, Zeros(8), Empty, Empty, Zeros(4)])])])]),
+        (78, 1..=2) | (79, 2) => (0, &[THROTTLE, Code, MESSAGE, Zeros(4), Empty, Empty]),
+        (79, 1) => (0, &[THROTTLE, Code, MESSAGE, Empty, Empty]),
+        // StreamsGroupHeartbeat and StreamsGroupDescribe.
+        (88, 0) => (0, &[THROTTLE, Code, MESSAGE, Empty, Zeros(16), Empty, Empty, Empty, Empty, Zeros(4), Empty]),
+        (88, 1) => (0, &[THROTTLE, Code, MESSAGE, Empty, Zeros(20), Empty, Empty, Empty, Empty, Zeros(5), Empty]),
+        (89, 0) => (0, &[THROTTLE, Array(&[Each(&[Entry(&[Code, MESSAGE, Name, Empty, Zeros(8), Absent, Empty, Zeros(4)])])])]),
+        (89, 1) => (0, &[THROTTLE, Array(&[Each(&[
+            Entry(&[Code, MESSAGE, Name, Empty, Zeros(8), Absent, Empty, Zeros(4), Absent, Zeros(1), Empty]),
+        ])])]),
+        // DescribeShareGroupOffsets.
+        (90, 0..=1) => (0, &[THROTTLE, Array(&[Each(&[
+            Entry(&[Name, Empty, Code, MESSAGE]),
+            Each(&[SkipString, Each(&[Skip(4)]), SkipTags]),
+            SkipTags,
+        ])])]),
         _ => return None,
     };
     Some((first_flexible <= version, parts))
@@ -71,45 +108,43 @@ pub fn decline(frame: Bytes) -> Option<Frame> {
     let (flexible, parts) = layout(key, version)?;
     let mut writer = Writer::new(version);
     i32::read(&mut reader).ok()?.write(&mut writer);
-    writer.flexible = flexible;
+    let _client_id = reader.string().ok()?;
+    (reader.flexible, writer.flexible) = (flexible, flexible);
+    reader.skip_tags().ok()?;
     writer.no_tags();
-    for part in parts {
-        match *part {
-            Code => ErrorCode::UNSUPPORTED_VERSION.write(&mut writer),
-            Message => writer.string(Some(NOT_OFFERED)),
-            Empty => writer.length(Some(0)),
-            Zeros(len) => writer.fixed(&vec![0; len]),
-        }
-    }
-    if key == ALTER_USER_SCRAM_CREDENTIALS {
-        let users = scram_users(&mut reader).ok()?;
-        writer.length(Some(users.len()));
-        for user in users {
-            user.write(&mut writer);
-            ErrorCode::UNSUPPORTED_VERSION.write(&mut writer);
-            writer.string(Some(NO_SCRAM));
-            writer.no_tags();
-        }
-    }
+    write(parts, &mut reader, &mut writer).ok()?;
     writer.no_tags();
     writer.finish().ok()
 }
 
-/// The users that an AlterUserScramCredentials request names, read from its client id on.
-fn scram_users(reader: &mut Reader) -> Result<BTreeSet<String>, DecodeError> {
-    reader.string()?;
-    reader.flexible = true;
-    reader.skip_tags()?;
-    let mut users = BTreeSet::new();
-    for has_password in [false, true] {
-        for _ in 0..reader.count()?.unwrap_or(0) {
-            users.insert(String::read(reader)?);
-            let _mechanism = i8::read(reader)?;
-            if has_password {
-                let _hash = (i32::read(reader)?, reader.bytes()?, reader.bytes()?);
+/// Returns the number of entries that were written for the enclosing array.
+fn write(parts: &[Part], reader: &mut Reader, writer: &mut Writer) -> Result<usize, DecodeError> {
+    let mut entries = 0;
+    for part in parts {
+        match *part {
+            Code => ErrorCode::UNSUPPORTED_VERSION.write(writer),
+            Text(text) => writer.string(Some(text)),
+            Empty => writer.length(Some(0)),
+            Absent => writer.fixed(&[0xff]),
+            Zeros(len) => writer.fixed(&vec![0; len]),
+            Array(inner) => writer.array(|writer| write(inner, reader, writer))?,
+            Entry(inner) => {
+                write(inner, reader, writer)?;
+                writer.no_tags();
+                entries += 1;
             }
-            reader.skip_tags()?;
+            Each(inner) => {
+                for _ in 0..reader.count()?.unwrap_or(0) {
+                    entries += write(inner, reader, writer)?;
+                }
+            }
+            Name => String::read(reader)?.write(writer),
+            Same(len) => (0..len).try_for_each(|_| i8::read(reader).map(|it| it.write(writer)))?,
+            Skip(len) => (0..len).try_for_each(|_| i8::read(reader).map(drop))?,
+            SkipBytes => reader.bytes().map(drop)?,
+            SkipString => reader.string().map(drop)?,
+            SkipTags => reader.skip_tags()?,
         }
     }
-    Ok(users)
+    Ok(entries)
 }

@@ -107,6 +107,19 @@ impl Writer {
         }
     }
 
+    /// An array whose length `write` returns once it has written the elements. They must share no bytes.
+    pub(crate) fn array<E>(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<usize, E>,
+    ) -> Result<(), E> {
+        let start = self.tail.len();
+        let count = write(self)?;
+        let elements = self.tail.split_off(start);
+        self.length(Some(count));
+        self.fixed(&elements);
+        Ok(())
+    }
+
     /// Ends a struct, without tagged fields.
     pub(crate) fn no_tags(&mut self) {
         if self.flexible {

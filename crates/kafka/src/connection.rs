@@ -156,7 +156,7 @@ async fn read_requests<'a>(
         }
         let reply = match decoded {
             Decoded::Negotiation(frame) | Decoded::Declined(frame) => {
-                std::future::ready(Ok(frame.into())).boxed()
+                std::future::ready(Ok(budgeted(session.shared, frame.into()).await?)).boxed()
             }
             // Also with expired credentials: an idle client renews them only when it has something to send.
             Decoded::Request(header, request) if login.takes(&request) => {

@@ -143,12 +143,36 @@ def responses_equal_those_of_kafka() -> None:
 
 def calls_that_are_not_announced_get_an_error() -> None:
     connection = Connection(Node().address)
-    apis = [f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")]
-    for api in [*apis, "UpdateFeatures", "UnregisterBroker", "AddRaftVoter", "RemoveRaftVoter", "ListConfigResources"]:
-        for version in filter(partial(covers, schemas()[api + "Request"]["validVersions"]), range(10)):
-            equal((api, version, connection.call(api, version)["ErrorCode"]), (api, version, 35))
-    response = connection.call("AlterUserScramCredentials", 0, Deletions=[{"Name": "ada"}], Upsertions=[{"Name": "bob", "Salt": b"salt"}])
-    equal([(it["User"], it["ErrorCode"]) for it in response["Results"]], [("ada", 35), ("bob", 35)])
+    announced = {it["ApiKey"] for it in connection.call("ApiVersions", 0)["ApiKeys"]}
+    topics = [{"Name": name, "Partitions": [3, 5]} for name in "ab"]
+    markers = [{"ProducerId": it, "Topics": [{"Name": name, "PartitionIndexes": [3, 5]} for name in "ab"]} for it in (7, 8)]
+    offsets = [{"GroupId": "a", "Topics": [{"TopicName": "t", "Partitions": [3]}]}, {"GroupId": "b"}]
+    # The calls whose errors belong to entries, and the entries that a client looks for.
+    with_entries: dict[str, tuple[dict[str, Any], list[str]]] = {
+        "AlterReplicaLogDirs": ({"Dirs": [{"Path": "/data", "Topics": [it]} for it in topics]}, ["a/3/", "a/5/", "b/3/", "b/5/"]),
+        "AlterUserScramCredentials": ({"Deletions": [{"Name": "a"}], "Upsertions": [{"Name": it, "Salt": b"salt"} for it in "bc"]}, ["a/", "b/", "c/"]),
+        "DescribeShareGroupOffsets": ({"Groups": offsets}, ["a/", "b/"]),
+        "DescribeTopicPartitions": ({"Topics": [{"Name": it} for it in "ab"]}, ["a/", "b/"]),
+        "ShareGroupDescribe": ({"GroupIds": ["a", "b"]}, ["a/", "b/"]),
+        "StreamsGroupDescribe": ({"GroupIds": ["a", "b"]}, ["a/", "b/"]),
+        "WriteTxnMarkers": ({"Markers": markers}, [f"{it}/{name}/{index}/" for it in (7, 8) for name in "ab" for index in (3, 5)]),
+    }
+
+    def errors(value: Any, path: str = "") -> Iterator[tuple[str, int]]:
+        path += "".join(f"{value[it]}/" for it in ("ProducerId", "Name", "TopicName", "PartitionIndex", "GroupId", "User") if it in value)
+        if "ErrorCode" in value:
+            yield path, value["ErrorCode"]
+        for entries in (it for it in value.values() if isinstance(it, list)):
+            for entry in entries:
+                yield from errors(entry, path)
+
+    for key, api in api_names().items():
+        schema, (fields, paths) = schemas()[api + "Request"], with_entries.get(api, ({}, [""]))
+        # Only Kafka's brokers send the calls for the state of share groups.
+        if key not in announced and "broker" in schema.get("listeners", []) and "ShareGroupState" not in api:
+            for version in filter(partial(covers, schema["validVersions"]), range(10)):
+                response = connection.call(api, version, **fields)
+                equal((api, version, response and list(errors(response))), (api, version, [(it, 35) for it in paths]))
 
 
 def the_manual_lists_the_same_differences() -> None:
