@@ -52,7 +52,6 @@ run_tests() {
   while read -r name reason; do
     case $reason in
       'needs root') ((EUID == 0)) && continue ;;
-      "soak: needs the mirror of Terraform's Kafka provider") [[ -v PILGRIMAGE_SOAK && -v PILGRIMAGE_KAFKA_PROVIDER_MIRROR ]] && continue ;;
       soak:*) [[ -v PILGRIMAGE_SOAK ]] && continue ;;
     esac
     echo "SKIP $name ($reason)"

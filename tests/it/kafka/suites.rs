@@ -113,7 +113,7 @@ fn no_open_record_is_committed_after_an_unclean_election() {
 }
 
 #[test]
-#[ignore = "soak: needs the mirror of Terraform's Kafka provider"]
+#[ignore = "soak: installs OpenTofu and the Kafka provider"]
 fn terraforms_provider_replaces_nothing_and_shows_no_drift() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/terraform/kafka/run");
     let status = Command::new(script).env("PILGRIMAGE_BIN", BINARY).status();
