@@ -95,8 +95,18 @@ async fn alter_topic(
         .records()
         .map(|it| it.replicas.len() - it.removing.len());
     let factor = topic.entry().settings.replication_factor as usize;
+    let new_factor = match assignments::new_factor(factor, current, &counts) {
+        Ok(new_factor) => new_factor,
+        // An invalid list keeps its own error, which may be the cause.
+        Err(failure) => {
+            return Ok(moves
+                .into_iter()
+                .map(|it| it.and(Err(failure.clone())))
+                .collect());
+        }
+    };
     // First, or the controller would undo the moves.
-    if let Some(factor) = assignments::new_factor(factor, current, &counts)? {
+    if let Some(factor) = new_factor {
         if !may_change_factor {
             let why = "the request forbids a change of the replication factor";
             return Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));

@@ -99,6 +99,7 @@ async fn a_reassignment_changes_the_replication_factor_and_keeps_records_and_con
     for (request, expected) in [
         (moves(&[&[1, 2]]), &[38][..]),
         (moves(&[&[1, 2], &[1, 2, 3]]), &[38, 38]),
+        (moves(&[&[1, 2], &[1, 9]]), &[38, 39]),
         (fixed, &[38, 38]),
         (moves(&[&[9], &[1, 1], &[1]]), &[39, 39, 3]),
         (moves(&[&[]]), &[85]),
