@@ -28,6 +28,7 @@ from harness import (
     scram,
     wait_for,
 )
+from wire import TRANSACTIONAL, Connection, batch
 
 MINUTE = 60_000
 START = (int(time.time()) // 60 - 10) * MINUTE
@@ -133,6 +134,36 @@ def connect() -> None:
     arrived(1000)
 
 
+def leave_open(node: Node, topic: str, key: bytes, value: bytes) -> None:
+    """Writes a record in a transaction that does not end."""
+    connection, name = Connection(node.address), {"TransactionalId": topic}
+    connection.call("FindCoordinator", 1, Key=topic, KeyType=1)
+    it = wait_for("a producer id", lambda: not (it := connection.call("InitProducerId", 0, TransactionTimeoutMs=900_000, **name))["ErrorCode"] and it)
+    number, epoch = it["ProducerId"], it["ProducerEpoch"]
+    connection.call("AddPartitionsToTxn", 0, V3AndBelowTransactionalId=topic, V3AndBelowProducerId=number, V3AndBelowProducerEpoch=epoch,
+                    V3AndBelowTopics=[{"Name": topic, "Partitions": [0]}])
+    records = batch((START, key, value, []), attributes=TRANSACTIONAL, producer=(number, epoch, 0))
+    data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": records}]}]
+    response = connection.call("Produce", 7, Acks=-1, TimeoutMs=MINUTE, TopicData=data, **name)
+    equal(response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0)
+
+
+def a_global_table_and_connect_start_behind_an_open_transaction() -> None:
+    node = Node("one", "--kafka-read-uncommitted")
+    for topic in ("prices", "connect-offset"):
+        node.create(topic, cleanup="compact")
+    leave_open(node, "prices", b"milk", b"open")
+    node.append("prices", [{"key": "tea", "value": "behind"}])
+    equal(run(java("Prices", *words(node.address, {"state.dir": "state"}))).split(), ["open", "behind"])
+
+    leave_open(node, "connect-offset", b'["other",{"filename":"other.txt"}]', b'{"position":1}')
+    url, _ = connect_workers(node.address, {f"{it}.storage.replication.factor": -1 for it in ("config", "offset", "status")})
+    Path("source.txt").write_text("tea\n")
+    config = {"connector.class": "FileStreamSource", "file": "source.txt", "topic": "lines"}
+    wait_for("the connector", lambda: http("PUT", f"{url}/connectors/source/config", config))
+    wait_for("its record", lambda: node.values("lines") == ["tea"])
+
+
 def spring() -> None:
     cluster = Cluster()
     shop = Process("shop", java("Shop", *words(cluster.address), log="info"))
@@ -149,4 +180,11 @@ def spring() -> None:
     assert "sold out" in dict(cluster.node.records("orders-dlt")[0]["headers"])["kafka_dlt-exception-stacktrace"]
 
 
-main(streams, streams_with_the_acls_of_kafka, streams_names_the_missing_group_protocol, connect, spring)
+main(
+    streams,
+    streams_with_the_acls_of_kafka,
+    streams_names_the_missing_group_protocol,
+    connect,
+    a_global_table_and_connect_start_behind_an_open_transaction,
+    spring,
+)
