@@ -118,6 +118,9 @@ def test_the_other_durations_take_a_timedelta(node, name):
         assert (queue["lock_ms"], queue["backoff_ms"], queue["max_backoff_ms"]) == (3_600_000, 60_000, 3_600_000)
         hook = client.subscription(name).configure(topics=[name], url=f"{node.url}/healthz", timeout=minute, give_up_after=HOUR)
         assert (hook["timeout_ms"], hook["give_up_after_ms"]) == (60_000, 3_600_000)
+        described = client.subscription(name).describe() | {"backoff_ms": minute}
+        hook = client.subscription(name).configure(**described, timeout=2 * minute)
+        assert (hook["timeout_ms"], hook["backoff_ms"], hook["give_up_after_ms"]) == (120_000, 60_000, 3_600_000)
         assert client.schedules.set(name, f"{name}-ticks", "tick", every=HOUR)["every_ms"] == 3_600_000
         client.schedules.delete(name)
         position = client.producer(name, linger=timedelta(milliseconds=1)).send("a", delay=HOUR).result(timedelta(seconds=TIMEOUT))

@@ -1,5 +1,6 @@
 """Push subscriptions."""
 
+from datetime import timedelta
 from typing import Any, Unpack
 
 from . import _wire
@@ -13,7 +14,13 @@ class AsyncSubscription(AsyncMessages):
     async def configure(self, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
         """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`."""
         body: dict[str, Any] = dict(settings)
-        for name in body.keys() & {"timeout", "backoff", "max_backoff", "give_up_after"}:
+        for name in ("timeout", "backoff", "max_backoff", "give_up_after"):
+            # The settings may be a description with changes, which has these durations in milliseconds.
+            if name not in body and isinstance(body.get(f"{name}_ms"), timedelta):
+                body[name] = body[f"{name}_ms"]
+            if name not in body:
+                continue
+            body.pop(f"{name}_ms", None)
             if body[name] != "never":
                 body[name] = duration_text(body[name])
         if "start" in settings:
