@@ -84,6 +84,9 @@ pub struct Group {
     /// What the members that use KIP-848 may be reading.
     #[serde(skip)]
     pub(super) claims: BTreeMap<MemberId, Claims>,
+    /// Whether the last member to join used KIP-848. Only health needs it.
+    #[serde(skip)]
+    pub(super) had_consumers: bool,
     /// When to look at the time again; not later than anything falls due.
     #[serde(skip)]
     pub(super) wake: u64,
@@ -340,6 +343,7 @@ impl Group {
                     self.claims.remove(id);
                 }
                 if let Some((id, member)) = member {
+                    self.had_consumers = member.consumer.is_some();
                     let mut member = member.clone();
                     if let Some(before) = self.members.remove(id) {
                         member.owns = before.owns;

@@ -198,6 +198,13 @@ impl Group {
         self.has_consumers() || 0 < classic::member_count(self)
     }
 
+    /// The same, or whether it had such members and now has none.
+    #[doc(hidden)]
+    pub fn is_kafka_group(&self) -> bool {
+        let had_any = self.had_consumers || !classic::is_unstored(&self.classic);
+        self.has_kafka_members() || (self.members.is_empty() && had_any)
+    }
+
     /// Whether its members use KIP-848.
     pub(super) fn has_consumers(&self) -> bool {
         let mut members = self.members.values();

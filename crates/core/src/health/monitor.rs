@@ -58,6 +58,8 @@ pub struct Sample {
     pub lost: u64,
     /// How much longer retention spares its unfinished records without a consumer, if it has any that could expire.
     pub kept_for_ms: Option<u64>,
+    /// Whether a Kafka group has neither offsets nor assigned partitions, as when its consumer exits at its first record.
+    pub has_unknown_topics: bool,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,
 }
@@ -109,6 +111,7 @@ struct History {
     waits: Waits,
     /// Whether an open transaction is the reason for `stuck`.
     is_blocked: bool,
+    has_unknown_topics: bool,
     oldest_lock_ms: Option<u64>,
     failure_warning: Option<String>,
     conditions: BTreeMap<HealthState, Condition>,
@@ -201,12 +204,14 @@ impl History {
             });
         }
         // A consumer that started after these records looks exactly like one that fails on the first of them.
-        if let Some((partition, count)) = ignored.filter(|_| self.conditions.is_empty()) {
+        self.has_unknown_topics = sample.has_unknown_topics;
+        if self.conditions.is_empty() && (ignored.is_some() || self.has_unknown_topics) {
+            let (partition, count) = ignored.unzip();
             let state = HealthState::Unknown;
             let condition = Condition {
                 since: before.get(&state).map_or(now, |it| it.since),
-                count,
-                partition: Some(partition),
+                count: count.unwrap_or(0),
+                partition,
             };
             self.conditions.insert(state, condition);
         }
@@ -396,6 +401,9 @@ impl Monitor {
                 match (state, &history.failure_warning) {
                     (HealthState::Stuck, _) if history.is_blocked => {
                         problem.blocked((*kind, name.as_str()), it.count)
+                    }
+                    (HealthState::Unknown, _) if history.has_unknown_topics => {
+                        problem.without_topics(name.as_str())
                     }
                     (HealthState::Failing, Some(warning)) => problem.with_warning(warning),
                     _ => problem.kept_for(history.kept_for_ms),

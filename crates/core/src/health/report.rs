@@ -153,6 +153,12 @@ impl ConsumerProblem {
         self
     }
 
+    pub(super) fn without_topics(mut self, group: &str) -> Self {
+        self.detail = format!("group {group} has no offsets and no assigned partitions");
+        self.hint = "check that its consumer does not exit before it commits".into();
+        self
+    }
+
     pub(super) fn with_warning(mut self, warning: &str) -> Self {
         self.detail = format!("{}: {warning}", self.detail);
         self

@@ -224,14 +224,14 @@ impl Consumers {
         (groups, names, bounds)
     }
 
-    /// The groups here whose members use one of Kafka's protocols.
+    /// The groups here whose present or last members use one of Kafka's protocols.
     async fn kafka_groups_here(&self) -> BTreeSet<GroupName> {
         let (hosted, mut all) = (self.coordinators.hosted(), BTreeSet::new());
         for (handle, coordinator) in hosted.values() {
             if handle.role().leads {
                 let names = coordinator.begin(|desk| {
                     let groups = desk.groups().filter(
-                        |(_, held)| matches!(held, Held::Group(group) if group.has_kafka_members()),
+                        |(_, held)| matches!(held, Held::Group(group) if group.is_kafka_group()),
                     );
                     groups.map(|(name, _)| name.clone()).collect::<Vec<_>>()
                 });
@@ -302,6 +302,11 @@ impl Consumers {
                     end_without_commit: may_start_at_end.then_some(end.0),
                 });
             }
+            // The workers of Kafka Connect have no partitions either, but stay.
+            sample.has_unknown_topics = sample.lanes.is_empty()
+                && sample.states.is_empty()
+                && group.phase != Phase::Stable
+                && kafka_groups.contains(&name);
             samples.push((ConsumerKind::Group, name, sample));
         }
         samples

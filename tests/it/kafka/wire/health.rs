@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Server;
-use super::consumer_groups::{join, joined};
+use super::consumer_groups::{join, joined, leave};
 use crate::consumers::health::wait_for_health;
 use crate::support::kafka::{Message, batch, text};
 use crate::support::kafka_transactional::Transactional;
@@ -71,6 +71,9 @@ async fn a_kafka_group_without_a_commit_is_unknown_behind_older_records_and_stuc
     assert_eq!(cluster["findings"], json!([]));
     server.http.publish("t", "new").await.success();
     wait_for_health(&server.http, &["group g stuck"]).await;
+
+    joined(&server.address, &leave("g", "a")).await;
+    wait_for_health(&server.http, &["group g unknown"]).await;
 }
 
 #[tokio::test]
