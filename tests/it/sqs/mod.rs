@@ -1,6 +1,7 @@
 //! SQS beside encryption, the passing of time and our own API. `clients` has the real SDKs.
 
 mod clients;
+mod growth;
 
 use std::time::SystemTime;
 

@@ -40,7 +40,7 @@ question!(
 );
 
 impl Topics {
-    /// Refuses more partitions while the topic has pending reminders, whose tombstones would then miss them.
+    /// Refuses more partitions while the topic has pending reminders or is a FIFO queue. Tombstones would miss their keys.
     pub(super) async fn check_growth(
         &self,
         name: &TopicName,
@@ -50,6 +50,12 @@ impl Topics {
         let Some(topic) = topic.filter(|it| it.entry.settings.partitions < partitions) else {
             return Ok(());
         };
+        if name.as_str().ends_with(".fifo") && self.sqs().has_profile(name) {
+            let why = "cannot grow, because SQS sends all messages of a FIFO queue to partition 0: other producers \
+                       would write their keys elsewhere, and could neither follow nor cancel them";
+            let (setting, why) = ("partitions".into(), why.into());
+            return Err(InvalidSettings { setting, why }.into());
+        }
         let mut ends = Vec::new();
         for at in self.partitions(name).await? {
             let end = at
