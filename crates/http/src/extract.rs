@@ -248,6 +248,10 @@ pub(super) async fn read_small(
     body: Body,
     app: &App,
 ) -> Result<Bytes, ApiError> {
+    // Some clients set Content-Encoding on all requests, also on those without a body.
+    if hyper::body::Body::is_end_stream(&body) {
+        return Ok(Bytes::new());
+    }
     let budgets = app.admission.budgets();
     let is_usual = announced_length(headers).is_some_and(|length| length <= 32 * 1024)
         && !headers.contains_key(header::CONTENT_ENCODING);

@@ -39,7 +39,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
 use self::conn::tcp_acks;
-use pilgrimage_broker::budget::{Exhausted, Share};
+use pilgrimage_broker::budget::{Budget, Exhausted, Share};
 use pilgrimage_broker::{Admission, Admitted, Authenticated};
 use pilgrimage_core::auth::Policy;
 use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
@@ -71,6 +71,8 @@ pub struct App {
     /// The allowed origins as browsers write them.
     cors: Vec<HeaderValue>,
     sockets: tcp_acks::Sockets,
+    /// For decompressing NDJSON streams. They may stay open for days, so they must not hold the budget of other requests.
+    zstd_windows: Budget,
     sqs: pilgrimage_sqs::Sqs,
     sqs_meter: router::Meter,
     /// Fires when the node begins to shut down: long answers end.
@@ -147,7 +149,10 @@ impl App {
             .origins()
             .filter_map(|origin| HeaderValue::try_from(origin).ok())
             .collect();
+        let limit = admission.budgets().plan.limit();
+        let window_bytes = limit.map_or(usize::MAX, |bytes| bytes as usize / 8);
         Ok(Self {
+            zstd_windows: Budget::new(window_bytes, Exhausted::Requests),
             sqs: pilgrimage_sqs::Sqs::new(admission.for_sqs(), stop.clone()),
             sqs_meter: router::Meter::new("sqs".into()),
             admission,

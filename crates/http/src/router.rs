@@ -9,14 +9,12 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Extensions, Method, Request, Response, StatusCode, header};
+use axum::http::{Extensions, Method, Request, Response, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::Route;
 use futures_util::FutureExt;
 use metrics::{Counter, Histogram};
-use tower::util::MapResponseLayer;
 use tower::{Layer, Service};
-use tower_http::compression::{CompressionBody, CompressionLayer, CompressionLevel, Predicate};
 use utoipa::openapi::path::{self, ParameterIn};
 use utoipa::openapi::{OpenApi, PathItem, RefOr};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
@@ -29,6 +27,7 @@ use super::extract::{cut, group_name, path_param, path_topic};
 use super::produce::publish;
 use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
+use crate::codec::response_encoding::Encoders;
 use pilgrimage_broker::{Admission, Admitted, Authenticated};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry;
@@ -93,13 +92,16 @@ pub(super) struct ApiRouter {
     routes: OpenApiRouter<Arc<App>>,
     /// None if only the document is wanted.
     admission: Option<Admission>,
+    encoders: Encoders,
 }
 
 impl ApiRouter {
     pub(super) fn new(document: OpenApi, admission: Option<Admission>) -> Self {
+        let plan = admission.as_ref().map(|it| it.budgets().plan);
         Self {
             routes: OpenApiRouter::with_openapi(document),
             admission,
+            encoders: Encoders::new(plan.unwrap_or_default()),
         }
     }
 
@@ -130,22 +132,8 @@ impl ApiRouter {
     pub(super) fn on_list(self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
         let (schemas, mut paths, handler) = route;
         document_compression(&mut paths);
-        let compress = CompressionLayer::new().compress_when(IsLargeJson);
-        self.on(access, (schemas, paths, handler.layer(compress)))
-    }
-
-    /// As [`on_list`](Self::on_list), for a handler that delivers records to consumers, who wait for each response.
-    pub(super) fn on_delivery(self, access: Access, route: UtoipaMethodRouter<Arc<App>>) -> Self {
-        let (schemas, mut paths, handler) = route;
-        document_compression(&mut paths);
-        // The fastest level of both gzip and zstd.
-        let compress = CompressionLayer::new().quality(CompressionLevel::Precise(1));
-        let layers = (
-            MapResponseLayer::new(restore_status),
-            compress.compress_when(IsLargeJson),
-            MapResponseLayer::new(save_status),
-        );
-        self.on(access, (schemas, paths, handler.layer(layers)))
+        let handler = self.encoders.apply(handler);
+        self.on(access, (schemas, paths, handler))
     }
 
     /// The router and its document. What no route takes goes to `fallback`.
@@ -235,39 +223,6 @@ fn document_compression(paths: &mut path::Paths) {
         let own = operation.description.take().filter(|text| !text.is_empty());
         operation.description = Some(own.map_or(TEXT.into(), |own| format!("{own}\n\n{TEXT}")));
     }
-}
-
-/// Whether an answer is worth compressing.
-#[derive(Debug, Clone, Copy)]
-struct IsLargeJson;
-
-impl Predicate for IsLargeJson {
-    fn should_compress<B: hyper::body::Body>(&self, response: &Response<B>) -> bool {
-        let kind = response.headers().get(header::CONTENT_TYPE);
-        kind.is_some_and(|kind| kind == "application/json")
-            && response
-                .body()
-                .size_hint()
-                .exact()
-                .is_none_or(|bytes| 1024 < bytes)
-    }
-}
-
-fn save_status(mut response: Response<Body>) -> Response<Body> {
-    let status = response.status();
-    response.extensions_mut().insert(status);
-    response
-}
-
-/// Undoes the 406 that the compression layer gives a client that accepts none of our encodings. By then the request
-/// has committed offsets or locked messages, so the client gets the uncompressed response.
-fn restore_status(
-    mut response: Response<CompressionBody<Body>>,
-) -> Response<CompressionBody<Body>> {
-    if let Some(status) = response.extensions_mut().remove::<StatusCode>() {
-        *response.status_mut() = status;
-    }
-    response
 }
 
 async fn method_not_allowed() -> ApiError {

@@ -113,7 +113,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             routes!(overview::get_group_history),
         )
         .on(on(Delete, On::Group), routes!(groups::delete_group))
-        .on_delivery(on(Read, On::Group), routes!(groups::poll))
+        .on_list(on(Read, On::Group), routes!(groups::poll))
         .on(on(Read, On::Group), routes!(group_sse::group_events))
         .on(on(Read, On::Group), routes!(groups::commit))
         .on(on(Read, On::Group), routes!(groups::leave))
@@ -128,7 +128,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             routes!(overview::get_queue_history),
         )
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
-        .on_delivery(on(Read, On::Group), routes!(queues::acquire))
+        .on_list(on(Read, On::Group), routes!(queues::acquire))
         .on(on(Read, On::Group), routes!(queues::acknowledge))
         .on(on(Read, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))

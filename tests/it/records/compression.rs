@@ -4,6 +4,8 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use flate2::read::{GzDecoder, GzEncoder};
+use futures_util::future::select_all;
+use futures_util::{StreamExt, stream};
 use pilgrimage::api::v1::{BATCHES, HEADER_REPLAYED, NDJSON};
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read, ReadBatches};
 use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
@@ -15,6 +17,7 @@ use super::long_bodies::{MIB, leaders, name_of};
 use crate::console::cluster::Nodes;
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
+use crate::support::server::Server;
 
 const JSON: &str = "application/json";
 
@@ -206,4 +209,57 @@ async fn the_client_compresses_large_writes_when_it_is_told_to_and_reads_them_ba
     let (queue, wait) = ("events".parse().unwrap(), Duration::from_secs(20));
     let acquired = client.acquire(&queue, &request, wait).await.unwrap();
     assert!(serde_json::to_string(&acquired).unwrap().contains(&large));
+}
+
+#[tokio::test]
+async fn a_request_without_a_body_may_name_an_encoding() {
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("jobs", &["one"]).await;
+    let request = caller.request(Method::POST, "/v1/queues/jobs/acquire");
+    let reply = Reply::to(request.header("content-encoding", "gzip")).await;
+    assert_eq!(reply.expect(200).each("messages", "value"), ["one"]);
+}
+
+#[tokio::test]
+async fn a_compressed_acquire_beyond_the_quota_is_sent_at_once_and_counts() {
+    let server = Server::start().await;
+    let (admin, value) = (&server.admin, text(100_000));
+    admin.topic("jobs", &[value.as_str()]).await;
+    let ada = admin.user("ada", &["admin"]).await;
+    let limits = json!({"limits": {"bytes_per_second": 10}});
+    admin.put("/v1/users/ada", limits).await.success();
+
+    // At that rate, the response would take more than an hour.
+    let request = ada.request(Method::POST, "/v1/queues/jobs/acquire");
+    let request = request.header("accept-encoding", "gzip");
+    let response = request.timeout(Duration::from_secs(60)).send().await;
+    let body = response.unwrap().bytes().await.unwrap();
+    let page: Value = serde_json::from_reader(GzDecoder::new(&body[..])).unwrap();
+    assert_eq!(page["messages"][0]["value"], value);
+    ada.whoami().await.throttled();
+}
+
+#[tokio::test]
+async fn the_windows_of_open_zstd_streams_are_bounded_and_keep_no_other_write_out() {
+    let (dir, flags) = (tempfile::tempdir().unwrap(), ["--memory-limit", "192MiB"]);
+    let node = Node::start_in(&dir.path().join("data"), &flags).await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("logs", &[]).await;
+    // The start of a frame with a window of 8 MiB, filled with blank lines: blocks of 16,383 spaces and of a line feed.
+    let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0x00, 0x68];
+    frame.extend([0xfa, 0xff, 0x01, b' ', 0x08, 0x00, 0x00, b'\n'].repeat(512));
+
+    // An eighth of the limit holds three.
+    let uploads = (0..4).map(|_| {
+        let body = stream::iter([Ok::<_, std::io::Error>(frame.clone())]).chain(stream::pending());
+        let request = caller
+            .request(Method::POST, "/v1/topics/logs/records")
+            .header("content-type", NDJSON)
+            .header("content-encoding", "zstd");
+        Box::pin(Reply::to(request.body(reqwest::Body::wrap_stream(body))))
+    });
+    let (refused, _, _open) = select_all(uploads).await;
+    assert!(refused.expect(429).field("detail").contains("zstd windows"));
+    caller.publish("logs", &text(500_000)).await.success();
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 
+use crate::codec::response_encoding::WasWhole;
 use crate::error::ApiError;
 use pilgrimage_broker::Authenticated;
 use pilgrimage_core::auth::Operation;
@@ -42,12 +43,14 @@ pub(super) async fn call<F: Future<Output = Response<Body>>>(
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
         return response;
     }
+    // Only streams slow down: the locks of an acquire would expire while its response is on the way.
+    let is_stream = response.extensions().get::<WasWhole>().is_none();
     response.map(|body| match body.size_hint().exact() {
         Some(bytes) => {
             user.count_bytes(bytes);
             body
         }
-        None => Watched::wrap(body, user, true),
+        None => Watched::wrap(body, user, is_stream),
     })
 }
 

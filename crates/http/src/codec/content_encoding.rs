@@ -6,7 +6,7 @@ use std::io::Write;
 use axum::http::{HeaderMap, header};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::write::MultiGzDecoder;
-use zstd::stream::raw::{DParameter, Operation};
+use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, get_error_name};
 
 use crate::error::ApiError;
 use pilgrimage_core::types::Code;
@@ -33,9 +33,10 @@ impl Encoding {
         let Some(value) = values.next() else {
             return Ok(Self::Identity);
         };
-        let name = value.to_str().unwrap_or_default().trim();
+        let name = value.to_str().unwrap_or("?").trim();
         for (known, encoding) in [
             ("identity", Self::Identity),
+            ("", Self::Identity),
             ("gzip", Self::Gzip),
             ("x-gzip", Self::Gzip),
             ("zstd", Self::Zstd),
@@ -59,7 +60,7 @@ pub(crate) fn is_compressed(headers: &HeaderMap) -> bool {
 enum Codec {
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
     Zstd {
-        raw: Box<zstd::stream::raw::Decoder<'static>>,
+        raw: DCtx<'static>,
         /// Whether the last step ended a frame.
         between_frames: bool,
         /// Whether the last step filled its buffer: there may be more without further input.
@@ -71,17 +72,18 @@ enum Codec {
 pub(crate) struct Decoder {
     codec: Codec,
     packed: Bytes,
+    produced: usize,
 }
 
 impl Decoder {
     pub(crate) fn new(encoding: Encoding) -> Result<Self, ApiError> {
         let codec = if encoding == Encoding::Zstd {
-            let broken = |_| ApiError::new(Code::Internal, "zstd could not be set up");
-            let mut raw = zstd::stream::raw::Decoder::new().map_err(broken)?;
+            let broken = || ApiError::new(Code::Internal, "zstd could not be set up");
+            let mut raw = DCtx::try_create().ok_or_else(broken)?;
             raw.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
-                .map_err(broken)?;
+                .map_err(|_| broken())?;
             Codec::Zstd {
-                raw: Box::new(raw),
+                raw,
                 between_frames: true,
                 more: false,
             }
@@ -91,7 +93,16 @@ impl Decoder {
         Ok(Self {
             codec,
             packed: Bytes::new(),
+            produced: 0,
         })
+    }
+
+    /// The memory in which zstd keeps its recent output. That of gzip is as small as a connection's buffers.
+    pub(crate) fn window_bytes(&self) -> usize {
+        match &self.codec {
+            Codec::Gzip(_) => 0,
+            Codec::Zstd { raw, .. } => raw.sizeof().min(self.produced),
+        }
     }
 
     /// Takes packed bytes; the ones before must have been unpacked.
@@ -126,22 +137,26 @@ impl Decoder {
                         return Ok(None);
                     }
                     let mut out = BytesMut::zeroed(PIECE);
-                    let status = raw
-                        .run_on_buffers(&self.packed, &mut out)
-                        .map_err(|_| damaged("zstd"))?;
+                    let mut input = InBuffer::around(&self.packed[..]);
+                    let mut output = OutBuffer::around(&mut out[..]);
+                    let remaining = raw
+                        .decompress_stream(&mut output, &mut input)
+                        .map_err(invalid_zstd)?;
+                    let (read, written) = (input.pos(), output.pos());
                     // A step that finds nothing to do asks for the next frame, which need not come.
-                    let idle = status.bytes_read == 0 && status.bytes_written == 0;
-                    *between_frames = status.remaining == 0 || (idle && *between_frames);
-                    *more = status.bytes_written == PIECE;
+                    let idle = read == 0 && written == 0;
+                    *between_frames = remaining == 0 || (idle && *between_frames);
+                    *more = written == PIECE;
                     if idle && !self.packed.is_empty() {
                         return Err(damaged("zstd"));
                     }
-                    self.packed.advance(status.bytes_read);
-                    out.truncate(status.bytes_written);
+                    self.packed.advance(read);
+                    out.truncate(written);
                     out.freeze()
                 }
             };
             if !piece.is_empty() {
+                self.produced = self.produced.saturating_add(piece.len());
                 return Ok(Some(piece));
             }
         }
@@ -164,6 +179,14 @@ fn damaged(what: &str) -> ApiError {
     ApiError::new(
         Code::InvalidBody,
         format!("the request body is truncated or is not valid {what}"),
+    )
+}
+
+fn invalid_zstd(code: usize) -> ApiError {
+    let (mib, cause) = (1 << (WINDOW_LOG_MAX - 20), get_error_name(code));
+    ApiError::new(
+        Code::InvalidBody,
+        format!("the request body is not valid zstd with a window of up to {mib} MiB: {cause}"),
     )
 }
 
@@ -283,6 +306,7 @@ mod tests {
             ("gzip", Some(Encoding::Gzip)),
             ("ZSTD", Some(Encoding::Zstd)),
             ("identity", Some(Encoding::Identity)),
+            ("", Some(Encoding::Identity)),
             ("gzip, gzip", None),
             ("br", None),
             ("deflate", None),

@@ -11,5 +11,6 @@ pub(super) mod misplaced;
 pub(super) mod native_batches;
 pub(super) mod pieces;
 pub(super) mod query;
+pub(super) mod response_encoding;
 pub(super) mod settings;
 pub(super) mod text;

@@ -53,6 +53,11 @@ impl Pieces {
             && hyper::body::Body::is_end_stream(&self.body)
     }
 
+    /// See [`Decoder::window_bytes`].
+    pub(crate) fn window_bytes(&self) -> usize {
+        self.decoder.as_ref().map_or(0, Decoder::window_bytes)
+    }
+
     /// The next piece; none at the end of the body. Pieces are never empty.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {

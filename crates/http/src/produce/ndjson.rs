@@ -60,6 +60,8 @@ struct Lines {
     admitted: usize,
     /// Memory for the group that is being collected.
     group_share: Share,
+    /// Memory for decompressing the body.
+    window_share: Share,
     progress: Progress,
     ended: bool,
 }
@@ -73,6 +75,7 @@ impl Lines {
             share: Share::default(),
             admitted: 0,
             group_share: Share::default(),
+            window_share: Share::default(),
             progress: Progress::new(),
             ended: false,
         }
@@ -105,7 +108,16 @@ impl Lines {
                 Some(piece) => self.piece = piece,
                 None => self.ended = true,
             }
+            self.admit_window(app)?;
         }
+    }
+
+    fn admit_window(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
+        let (budget, bytes) = (&app.shared.zstd_windows, self.pieces.window_bytes());
+        budget.cover(&mut self.window_share, bytes).map_err(|_| {
+            let why = "other streams have all the memory for zstd windows; retry, or use gzip";
+            ApiError::new(Code::Overloaded, why)
+        })
     }
 
     fn admit_partial(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
