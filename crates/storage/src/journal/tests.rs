@@ -75,7 +75,7 @@ struct Node {
 }
 
 impl Node {
-    fn start(disk: Arc<dyn Disk>) -> Option<Self> {
+    fn start(disk: Arc<dyn Disk>, logs: usize) -> Option<Self> {
         let (journal, replayed) = Journal::open(disk.clone(), Path::new(TOPICS)).ok()?;
         let mut node = Self {
             disk,
@@ -84,7 +84,7 @@ impl Node {
             logs: Vec::new(),
             recoveries: Vec::new(),
         };
-        for log in 0..LOGS {
+        for log in 0..logs {
             node.open(log)?;
         }
         Some(node)
@@ -104,7 +104,7 @@ impl Node {
 
 struct Run {
     node: Node,
-    expected: [Expected; LOGS],
+    expected: Vec<Expected>,
     rng: Rng,
     /// Appends that the journal made durable.
     journaled: usize,
@@ -114,9 +114,13 @@ struct Run {
 
 impl Run {
     fn start(disk: &SimDisk) -> Self {
+        Self::with_logs(disk, LOGS)
+    }
+
+    fn with_logs(disk: &SimDisk, logs: usize) -> Self {
         Self {
-            node: Node::start(Arc::new(disk.clone())).unwrap(),
-            expected: Default::default(),
+            node: Node::start(Arc::new(disk.clone()), logs).unwrap(),
+            expected: vec![Expected::default(); logs],
             rng: Rng(1),
             journaled: 0,
             defers: false,
@@ -162,7 +166,7 @@ impl Run {
 
     fn group(&mut self) -> Option<()> {
         let mut appended = Vec::new();
-        for index in 0..LOGS {
+        for index in 0..self.expected.len() {
             let log = &mut self.node.logs[index];
             // The estimate is too low on purpose: some appends start a segment after all.
             if log.suits_journal(1, NOW) && log.join_journal(self.node.replayed.run()).is_ok() {
@@ -173,7 +177,7 @@ impl Run {
         let mut logs: Vec<_> = self.node.logs.iter_mut().collect();
         let _ = self.node.journal.commit(&mut logs);
         appended.retain(|index| self.acknowledge(*index).is_some());
-        (appended.len() == LOGS).then_some(())
+        (appended.len() == self.expected.len()).then_some(())
     }
 
     fn step(&mut self, step: Step) -> Option<()> {
@@ -213,14 +217,14 @@ impl Run {
                 let done = node.logs[log].recompression_candidate()?.run().ok()??;
                 node.logs[log].install(done).ok()?;
             }
-            Kill => *node = Node::start(node.disk.clone())?,
+            Kill => *node = Node::start(node.disk.clone(), expected.len())?,
             Restart => {
                 node.logs.drain(..).try_for_each(PartitionLog::close).ok()?;
                 node.journal
                     .retire()
                     .map_or(Ok(()), JournalFile::discard)
                     .ok()?;
-                *node = Node::start(node.disk.clone())?;
+                *node = Node::start(node.disk.clone(), expected.len())?;
             }
         }
         Some(())
@@ -228,7 +232,7 @@ impl Run {
 
     /// Starts a node on `disk` and compares its logs with what was acknowledged.
     fn check(&self, disk: SimDisk, case: &str) {
-        let node = Node::start(Arc::new(disk.clone())).unwrap();
+        let node = Node::start(Arc::new(disk.clone()), self.expected.len()).unwrap();
         let found = node.logs.iter().zip(&node.recoveries);
         for ((log, recovery), expected) in found.zip(&self.expected) {
             if expected.deleting {
@@ -457,8 +461,32 @@ fn a_failed_background_flush_keeps_the_journal_and_stops_only_that_log() {
     assert!(poisoned.eq([true, false]));
     assert!(run.node.replayed.before_open(&disk, &dir(0)).is_err());
     // Restarted on the same page cache, which has the records that the disk lacks.
-    drop(Node::start(Arc::new(disk.clone())).unwrap());
+    drop(Node::start(Arc::new(disk.clone()), LOGS).unwrap());
     run.check(disk.crash(Crash::DropAll), "restarted");
+}
+
+#[test]
+fn a_file_stays_until_all_threads_have_flushed_their_segments() {
+    let logs = 4 * SEGMENTS_PER_THREAD;
+    for at in 0..=logs as u64 {
+        let failed_flush = Faults {
+            fail_sync_after: Some(at),
+            ..Faults::default()
+        };
+        // The last round lets every flush succeed.
+        for faults in [failed_flush, halt(at + 1).unwrap()] {
+            let case = format!("{faults:?}");
+            let disk = SimDisk::default();
+            let mut run = Run::with_logs(&disk, logs);
+            assert!(run.steps(&[Group; 3]));
+            assert_eq!(run.journaled, 2 * logs);
+            disk.set_faults(faults);
+            assert_eq!(run.steps(&[Discard]), at == logs as u64, "{case}");
+            for crash in crashes(at) {
+                run.check(disk.crash(crash), &case);
+            }
+        }
+    }
 }
 
 #[test]
@@ -490,7 +518,7 @@ fn a_corrupt_entry_costs_its_own_records_and_is_reported() {
     let mut bytes = disk.bytes(&journal_file(&disk));
     bytes[9] ^= 1;
     disk.replace_bytes(&journal_file(&disk), bytes);
-    let node = Node::start(Arc::new(disk)).unwrap();
+    let node = Node::start(Arc::new(disk), LOGS).unwrap();
     assert_eq!(node.recoveries[0].corrupt, [Offset(1)..Offset(2)]);
     assert_eq!(node.logs[0].log_end(), Offset(4));
     let intact = read_all(&node.logs[1].reader()).into_iter().map(|it| it.1);
