@@ -70,7 +70,7 @@ def table(summary: list[Row]) -> str:
             if ratios := row.ratios(side):
                 mark = "**" if row.advantage(median(ratios)) < 1 else ""
                 middle, low, high = (f"{it:.2f}" if it >= 0.1 else rounded(it, 2) for it in (median(ratios), min(ratios), max(ratios)))
-                cells += [rounded(median(row.figures[side].values())), f"{mark}{middle}{mark} ({low} to {high})"]
+                cells += [rounded(median(row.figures[side].values())), f"{mark}{middle}{mark}" + (f" ({low} to {high})" if len(ratios) > 1 else "")]
             else:
                 cells += ["", ""]
         lines.append(cells)
