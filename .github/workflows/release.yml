@@ -52,16 +52,17 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # A binary can need a glibc as new as the one it is built with. Debian 12's is older than the runner's.
     container: rust:1-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
         with:
           ref: ${{ needs.version.outputs.tag }}
           persist-credentials: false
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends python3-venv
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends python3-venv kcat
+      - run: rustup component add llvm-tools
+      - run: .ci/build-dist
       - name: Build the archive and the wheel
         run: |
-          cargo build --profile dist --locked
           .ci/release --package target/dist/pilgrimage dist
       - name: Install both and run the first example
         run: tests/packages/run target/dist/pilgrimage

@@ -62,6 +62,8 @@ fn the_packages_are_built_in_an_ignored_directory_and_attached_with_checksums() 
         text(&output.stdout)
     };
 
+    // In place of `.ci/build-dist`.
+    run("cargo");
     let built = run(&script("Build the archive and the wheel"));
     assert_eq!(built.lines().count(), 2, "{built}");
     run(&script("Build the archive for macOS"));
