@@ -40,8 +40,8 @@ enum Part {
     /// The request's next bytes.
     Same(usize),
     Skip(usize),
+    /// Skips a byte string. In a flexible version, also a string.
     SkipBytes,
-    SkipString,
     /// Ends a struct of the request.
     SkipTags,
 }
@@ -53,8 +53,6 @@ fn layout(key: i16, version: i16) -> Option<(bool, &'static [Part])> {
         // WriteTxnMarkers.
         (27, 0..=1) => (1, &[Array(&[Each(&[Entry(&[Same(8), Skip(3), Array(&[Each(&[TOPIC])]), Skip(4), SkipTags])])])]),
         (27, 2) => (1, &[Array(&[Each(&[Entry(&[Same(8), Skip(3), Array(&[Each(&[TOPIC])]), Skip(5), SkipTags])])])]),
-        // AlterReplicaLogDirs.
-        (34, 0..=2) => (2, &[THROTTLE, Array(&[Each(&[SkipString, Each(&[TOPIC]), SkipTags])])]),
         // CreateDelegationToken.
         (38, 0..=1) => (2, &[Code, Zeros(30), Empty, THROTTLE]),
         (38, 2) => (2, &[Code, Empty, Empty, Zeros(24), Empty, Empty, THROTTLE]),
@@ -93,7 +91,7 @@ fn layout(key: i16, version: i16) -> Option<(bool, &'static [Part])> {
         // DescribeShareGroupOffsets.
         (90, 0..=1) => (0, &[THROTTLE, Array(&[Each(&[
             Entry(&[Name, Empty, Code, MESSAGE]),
-            Each(&[SkipString, Each(&[Skip(4)]), SkipTags]),
+            Each(&[SkipBytes, Each(&[Skip(4)]), SkipTags]),
             SkipTags,
         ])])]),
         _ => return None,
@@ -142,7 +140,6 @@ fn write(parts: &[Part], reader: &mut Reader, writer: &mut Writer) -> Result<usi
             Same(len) => (0..len).try_for_each(|_| i8::read(reader).map(|it| it.write(writer)))?,
             Skip(len) => (0..len).try_for_each(|_| i8::read(reader).map(drop))?,
             SkipBytes => reader.bytes().map(drop)?,
-            SkipString => reader.string().map(drop)?,
             SkipTags => reader.skip_tags()?,
         }
     }

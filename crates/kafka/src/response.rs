@@ -131,6 +131,7 @@ responses! {
     AlterClientQuotasResponse [throttle_time_ms]: |it| codes!(it.entries);
     AlterConfigsResponse [throttle_time_ms]: |it| codes!(it.responses);
     AlterPartitionReassignmentsResponse [throttle_time_ms]: |it| once(it.error_code).chain(codes!(it.responses, partitions));
+    AlterReplicaLogDirsResponse [throttle_time_ms]: |it| codes!(it.results, partitions);
     ConsumerGroupDescribeResponse [throttle_time_ms]: |it| codes!(it.groups);
     ConsumerGroupHeartbeatResponse [throttle_time_ms]: |it| once(it.error_code);
     CreateAclsResponse [throttle_time_ms]: |it| codes!(it.results);

@@ -36,8 +36,8 @@ NOT_OFFERED = {
     "`group.protocol=streams`": [r"StreamsGroup\w+ is not announced"],
     "Changing `group.protocol` in a running group": ["JoinGroup, consumer group: .* is 23,"],
     "GSSAPI, delegation tokens, SCRAM channel binding": [r"\w+DelegationToken is not announced"],
-    "Changing SCRAM users, log directories, voters, features and broker configs; group configs": [
-        "(AlterUserScramCredentials|AlterReplicaLogDirs) is not announced",
+    "Changing SCRAM users, voters, features and broker configs; group configs": [
+        "AlterUserScramCredentials is not announced",
         r"(\w+RaftVoter|UnregisterBroker|UpdateFeatures|ListConfigResources) is not announced",
         r"(\w*AlterConfigs, broker|DescribeConfigs, group): .* is 42,",
     ],
@@ -144,12 +144,10 @@ def responses_equal_those_of_kafka() -> None:
 def calls_that_are_not_announced_get_an_error() -> None:
     connection = Connection(Node().address)
     announced = {it["ApiKey"] for it in connection.call("ApiVersions", 0)["ApiKeys"]}
-    topics = [{"Name": name, "Partitions": [3, 5]} for name in "ab"]
     markers = [{"ProducerId": it, "Topics": [{"Name": name, "PartitionIndexes": [3, 5]} for name in "ab"]} for it in (7, 8)]
     offsets = [{"GroupId": "a", "Topics": [{"TopicName": "t", "Partitions": [3]}]}, {"GroupId": "b"}]
     # The calls whose errors belong to entries, and the entries that a client looks for.
     with_entries: dict[str, tuple[dict[str, Any], list[str]]] = {
-        "AlterReplicaLogDirs": ({"Dirs": [{"Path": "/data", "Topics": [it]} for it in topics]}, ["a/3/", "a/5/", "b/3/", "b/5/"]),
         "AlterUserScramCredentials": ({"Deletions": [{"Name": "a"}], "Upsertions": [{"Name": it, "Salt": b"salt"} for it in "bc"]}, ["a/", "b/", "c/"]),
         "DescribeShareGroupOffsets": ({"Groups": offsets}, ["a/", "b/"]),
         "DescribeTopicPartitions": ({"Topics": [{"Name": it} for it in "ab"]}, ["a/", "b/"]),
@@ -159,7 +157,7 @@ def calls_that_are_not_announced_get_an_error() -> None:
     }
 
     def errors(value: Any, path: str = "") -> Iterator[tuple[str, int]]:
-        path += "".join(f"{value[it]}/" for it in ("ProducerId", "Name", "TopicName", "PartitionIndex", "GroupId", "User") if it in value)
+        path += "".join(f"{value[it]}/" for it in ("ProducerId", "Name", "PartitionIndex", "GroupId", "User") if it in value)
         if "ErrorCode" in value:
             yield path, value["ErrorCode"]
         for entries in (it for it in value.values() if isinstance(it, list)):

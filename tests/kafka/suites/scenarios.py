@@ -123,6 +123,9 @@ def topics(s: Session) -> None:
     s.check("Metadata", "first use", Topics=first_use)
     s.check("CreatePartitions", "compacted", Topics=[{"Name": compacted, "Count": 2}], TimeoutMs=30000)
 
+    own = s.call("DescribeLogDirs", Topics=[{"Topic": topic, "Partitions": [0]}])["Results"][0]["LogDir"]
+    for label, path in {"ordinary": own, "unknown directory": "/absent"}.items():
+        s.check("AlterReplicaLogDirs", label, Dirs=[{"Path": path, "Topics": [{"Name": topic, "Partitions": [0, 9]}]}])
     for label, names in {"ordinary": [topic], "empty": [], "unknown topic": [absent]}.items():
         s.check("DescribeLogDirs", label, Topics=[{"Topic": name, "Partitions": [0, 9]} for name in names])
         s.check("ListPartitionReassignments", label, Topics=[{"Name": name, "PartitionIndexes": [0]} for name in names])

@@ -182,13 +182,20 @@ def move_replicas_and_describe_the_cluster() -> None:
     node.append("orders", [{"value": "tea"}])
     moves = [{"topic": "orders", "partition": index, "replicas": replicas} for index, replicas in enumerate([[1, 3], [1, 2]])]
     Path("moves.json").write_text(json.dumps({"version": 1, "partitions": moves}))
-    assert "Successfully started" in output(node.address, f"{reassign} --execute")
+    started = output(node.address, f"{reassign} --execute")
+    assert "Successfully started" in started
     wait_for("the moves", lambda: output(node.address, f"{reassign} --verify").count("is completed") == 2)
     output(node.address, "LeaderElectionCommand --election-type preferred --all-topic-partitions")
     text = output(node.address, "TopicCommand --describe --topic orders")
     equal(re.findall(r"Leader: (\d) Replicas: (\S+)", text), [("1", "1,3"), ("1", "1,2")])
     equal(node.values("orders"), ["tea"])
     equal(output(node.address, "TransactionsCommand find-hanging --broker-id 3").splitlines()[1:], [])
+
+    # The plan that the tool has printed for a rollback also names log directories.
+    Path("moves.json").write_text(re.findall(r"(?m)^\{.*", started)[0])
+    output(node.address, f"{reassign} --execute")
+    wait_for("the rollback", lambda: output(node.address, f"{reassign} --verify").count("is completed") == 2)
+    equal(re.findall(r"Replicas: (\S+)", output(node.address, "TopicCommand --describe --topic orders")), ["3", "2"])
 
     text = output(node.address, "MetadataQuorumCommand describe --status")
     equal(sorted(re.findall(r'"id": (\d)', text)), ["1", "2", "3"])

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments, ListPartitionReassignments and ElectLeaders.
+//! AlterPartitionReassignments, ListPartitionReassignments, AlterReplicaLogDirs and ElectLeaders.
 
 use crate::ErrorCode;
 use crate::declare::messages;
@@ -39,6 +39,36 @@ messages! {
         partition_index: i32,
         error_code: ErrorCode,
         error_message: Option<String>,
+    }
+
+    /// Moves this broker's replicas between its directories.
+    AlterReplicaLogDirsRequest {
+        dirs: Vec<AlterReplicaLogDirsRequestDir>,
+    }
+    /// A directory and the replicas for it.
+    AlterReplicaLogDirsRequestDir {
+        path: String,
+        topics: Vec<AlterReplicaLogDirsRequestTopic>,
+    }
+    /// The partitions of one topic.
+    AlterReplicaLogDirsRequestTopic {
+        name: String,
+        partitions: Vec<i32>,
+    }
+    /// The outcome for each partition.
+    AlterReplicaLogDirsResponse {
+        throttle_time_ms: i32,
+        results: Vec<AlterReplicaLogDirsResponseTopic>,
+    }
+    /// The outcomes for one topic.
+    AlterReplicaLogDirsResponseTopic {
+        topic_name: String,
+        partitions: Vec<AlterReplicaLogDirsResponsePartition>,
+    }
+    /// The outcome for one partition.
+    AlterReplicaLogDirsResponsePartition {
+        partition_index: i32,
+        error_code: ErrorCode,
     }
 
     /// Elects the leaders of partitions.

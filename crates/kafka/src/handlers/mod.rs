@@ -66,6 +66,9 @@ pub(crate) async fn handle(
         Request::AlterPartitionReassignments(it) => {
             call.respond(reassignments::alter(&call, it).await)
         }
+        Request::AlterReplicaLogDirs(it) => {
+            call.respond(reassignments::confirm_log_dirs(&call, it).await)
+        }
         Request::ElectLeaders(it) => call.respond(elections::elect(&call, it).await),
         Request::DescribeQuorum(it) => call.respond(cluster::quorum(&call, it).await),
         Request::DescribeClientQuotas(it) => call.respond(users::describe_quotas(&call, it).await),

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments, ListPartitionReassignments, and the assignments of new partitions.
+//! AlterPartitionReassignments, ListPartitionReassignments, AlterReplicaLogDirs, and the assignments of new partitions.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -220,6 +220,44 @@ pub(super) async fn place(
         .await;
     }
     Ok(())
+}
+
+/// A node has one directory, so nothing moves. The plan that Kafka's tool prints for a rollback names that directory.
+pub(super) async fn confirm_log_dirs(
+    call: &Call<'_>,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let allowed = call.authorize_admin().await;
+    let (own, _, _) = call.topics().disk();
+    let mut response = AlterReplicaLogDirsResponse::default();
+    for dir in request.dirs {
+        for wanted in dir.topics {
+            let topic = match &allowed {
+                Ok(()) => call.topic(Operation::Describe, &wanted.name).await.ok(),
+                Err(_) => None,
+            };
+            let partitions = wanted.partitions.into_iter().map(|partition_index| {
+                let partition = Partition(partition_index.cast_unsigned());
+                let error_code = match (&allowed, &topic) {
+                    (Err(failure), _) => failure.code,
+                    _ if dir.path != own => ErrorCode::LOG_DIR_NOT_FOUND,
+                    (_, Some(topic)) if topic.replica(partition).is_ok() => ErrorCode::NONE,
+                    // The tool retries until the reassignment has reached this node.
+                    _ => ErrorCode::REPLICA_NOT_AVAILABLE,
+                };
+                AlterReplicaLogDirsResponsePartition {
+                    partition_index,
+                    error_code,
+                }
+            });
+            let partitions = partitions.collect();
+            response.results.push(AlterReplicaLogDirsResponseTopic {
+                topic_name: wanted.name,
+                partitions,
+            });
+        }
+    }
+    response
 }
 
 pub(super) async fn list(

@@ -251,4 +251,25 @@ async fn only_an_admin_moves_replicas_and_leaders() {
     let mut admin = as_user(&address, "admin", ADMIN_PASSWORD).await;
     assert_eq!(codes(&admin.call(&moves(&[&[1]])).await.responses), [0]);
     records_through(http, "Kafka AlterPartitionReassignments t/0").await;
+
+    let mut described = admin.call(&DescribeLogDirsRequest::default()).await;
+    let own = described.results.remove(0).log_dir;
+    assert_eq!(move_to_directory(&mut admin, &own).await, [0, 9]);
+    assert_eq!(move_to_directory(&mut admin, "/absent").await, [57, 57]);
+    assert_eq!(move_to_directory(&mut operator, &own).await, [31, 31]);
+}
+
+/// The codes for the first partition of `t`, and for one that does not exist.
+async fn move_to_directory(kafka: &mut Connection, path: &str) -> Vec<i16> {
+    let topics = vec![AlterReplicaLogDirsRequestTopic {
+        name: "t".into(),
+        partitions: vec![0, 99],
+    }];
+    let dirs = vec![AlterReplicaLogDirsRequestDir {
+        path: path.into(),
+        topics,
+    }];
+    let response = kafka.call(&AlterReplicaLogDirsRequest { dirs }).await;
+    let partitions = response.results[0].partitions.iter();
+    partitions.map(|it| it.error_code.0).collect()
 }
