@@ -247,3 +247,18 @@ async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
     });
     assert_eq!(Vec::from_iter(queues), ["long"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_leaves_records_without_a_commit_is_not_healthy() {
+    let node = crate::support::Node::start().await;
+    let caller = Caller::anonymous(&node);
+    for (name, values) in [("empty", &[][..]), ("poison", &["a"][..])] {
+        caller.topic(name, values).await;
+        let path = format!("/v1/groups/{name}");
+        let poll = json!({"topics": [name]});
+        let polled = caller.post(&format!("{path}/poll"), poll).await.json();
+        let leave = json!({"member": polled["member"]});
+        caller.post(&format!("{path}/leave"), leave).await.success();
+    }
+    wait_for_health(&caller, &["group empty healthy", "group poison unknown"]).await;
+}

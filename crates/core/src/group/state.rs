@@ -84,9 +84,9 @@ pub struct Group {
     /// What the members that use KIP-848 may be reading.
     #[serde(skip)]
     pub(super) claims: BTreeMap<MemberId, Claims>,
-    /// Whether the last member to join used KIP-848. Only health needs it.
+    /// The topics that it read when a member last left. Only health needs them.
     #[serde(skip)]
-    pub(super) had_consumers: bool,
+    pub(super) left_topics: Vec<TopicId>,
     /// When to look at the time again; not later than anything falls due.
     #[serde(skip)]
     pub(super) wake: u64,
@@ -337,13 +337,15 @@ impl Group {
                 topics,
             } => {
                 self.generation = *generation;
+                if !left.is_empty() {
+                    self.left_topics = self.shared.keys().copied().collect();
+                }
                 for id in left {
                     self.members.remove(id);
                     self.sessions.remove(id);
                     self.claims.remove(id);
                 }
                 if let Some((id, member)) = member {
-                    self.had_consumers = member.consumer.is_some();
                     let mut member = member.clone();
                     if let Some(before) = self.members.remove(id) {
                         member.owns = before.owns;

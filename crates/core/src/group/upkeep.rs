@@ -198,11 +198,17 @@ impl Group {
         self.has_consumers() || 0 < classic::member_count(self)
     }
 
-    /// The same, or whether it had such members and now has none.
+    /// The same, or whether it had classic members and now has none.
     #[doc(hidden)]
     pub fn is_kafka_group(&self) -> bool {
-        let had_any = self.had_consumers || !classic::is_unstored(&self.classic);
-        self.has_kafka_members() || (self.members.is_empty() && had_any)
+        self.has_kafka_members()
+            || (self.members.is_empty() && !classic::is_unstored(&self.classic))
+    }
+
+    /// The topics of its last member, if that has left and nothing is committed. Not for classic members.
+    #[doc(hidden)]
+    pub fn abandoned_topics(&self) -> Option<Vec<TopicId>> {
+        self.is_unused().then(|| self.left_topics.clone())
     }
 
     /// Whether its members use KIP-848.

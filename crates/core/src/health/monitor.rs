@@ -58,7 +58,7 @@ pub struct Sample {
     pub lost: u64,
     /// How much longer retention spares its unfinished records without a consumer, if it has any that could expire.
     pub kept_for_ms: Option<u64>,
-    /// Whether a Kafka group has neither offsets nor assigned partitions, as when its consumer exits at its first record.
+    /// Whether a group has neither offsets nor assigned partitions, as when its consumer exits at its first record.
     pub has_unknown_topics: bool,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,

@@ -21,7 +21,7 @@ use crate::queues::backlog::Backlog;
 use crate::queues::routing::Excluded;
 use crate::read::Reader;
 use crate::{GroupError, Listed, QueuePartition};
-use pilgrimage_core::group::{Description, Phase, REDRIVE};
+use pilgrimage_core::group::{Description, Group, Phase, REDRIVE};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
 use pilgrimage_core::queue::Standing;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
@@ -224,21 +224,40 @@ impl Consumers {
         (groups, names, bounds)
     }
 
-    /// The groups here whose present or last members use one of Kafka's protocols.
-    async fn kafka_groups_here(&self) -> BTreeSet<GroupName> {
-        let (hosted, mut all) = (self.coordinators.hosted(), BTreeSet::new());
+    /// The groups here for which `pick` returns something.
+    async fn pick_here<T: Send + 'static>(
+        &self,
+        pick: fn(&Group) -> Option<T>,
+    ) -> BTreeMap<GroupName, T> {
+        let (hosted, mut all) = (self.coordinators.hosted(), BTreeMap::new());
         for (handle, coordinator) in hosted.values() {
             if handle.role().leads {
-                let names = coordinator.begin(|desk| {
-                    let groups = desk.groups().filter(
-                        |(_, held)| matches!(held, Held::Group(group) if group.is_kafka_group()),
-                    );
-                    groups.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+                let picked = coordinator.begin(move |desk| {
+                    let groups = desk.groups().filter_map(|(name, held)| match held {
+                        Held::Group(group) => pick(group).map(|it| (name.clone(), it)),
+                        _ => None,
+                    });
+                    groups.collect::<Vec<_>>()
                 });
-                all.extend(names.await.map(|it| it.0).unwrap_or_default());
+                all.extend(picked.await.map(|it| it.0).unwrap_or_default());
             }
         }
         all
+    }
+
+    /// The groups here whose members have left topics with records without any commit.
+    async fn abandoned_here(&self) -> BTreeSet<GroupName> {
+        let mut groups = self.pick_here(Group::abandoned_topics).await;
+        let (view, mut partitions) = (self.node.view(), BTreeSet::new());
+        for id in groups.values().flatten() {
+            let count = view.topic_by_id(*id).map_or(0, |it| it.settings.partitions);
+            partitions.extend((0..count).map(|number| (*id, Partition(number))));
+        }
+        let (_, mut bounds) = self.bounds_of(partitions, ANY_GROUP).await;
+        bounds.retain(|_, (start, end)| *start < *end);
+        let filled = BTreeSet::from_iter(bounds.keys().map(|(topic, _)| *topic));
+        groups.retain(|_, topics| topics.iter().any(|it| filled.contains(it)));
+        groups.into_keys().collect()
     }
 
     /// How many offsets these topics hold, as far as their leaders respond.
@@ -274,9 +293,10 @@ impl Consumers {
         let (mut groups, names, bounds) = self.groups_here().await;
         groups
             .retain(|(name, group)| !name.as_str().ends_with(REDRIVE) || !group.members.is_empty());
-        let (kafka_groups, view) = (self.kafka_groups_here().await, self.node.view());
+        let kafka_groups = self.pick_here(|it| it.is_kafka_group().then_some(())).await;
+        let (abandoned, view) = (self.abandoned_here().await, self.node.view());
         for (name, group) in groups {
-            let mut sample = Sample::default();
+            let (mut sample, is_kafka) = (Sample::default(), kafka_groups.contains_key(&name));
             for (key, (offset, member)) in places(&group, &view) {
                 let Some(topic) = names.get(&key.0).cloned() else {
                     continue;
@@ -289,8 +309,7 @@ impl Consumers {
                 sample
                     .positions
                     .push((key.0, key.1, offset.unwrap_or(start)));
-                let may_start_at_end =
-                    offset.is_none() && !group.members.is_empty() && kafka_groups.contains(&name);
+                let may_start_at_end = offset.is_none() && !group.members.is_empty() && is_kafka;
                 sample.lanes.push(Lane {
                     partition: Some(TopicPartition {
                         topic,
@@ -306,7 +325,7 @@ impl Consumers {
             sample.has_unknown_topics = sample.lanes.is_empty()
                 && sample.states.is_empty()
                 && group.phase != Phase::Stable
-                && kafka_groups.contains(&name);
+                && (is_kafka || abandoned.contains(&name));
             samples.push((ConsumerKind::Group, name, sample));
         }
         samples
