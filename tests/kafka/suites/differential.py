@@ -63,7 +63,6 @@ NOT_OFFERED = {
     "Kafka's defaults for sizes, segments, timestamp tolerance and tiering": [
         r"DescribeConfigs, defaults: /(max.message.bytes|segment.(bytes|ms)|message.timestamp.after.max.ms|local.retention.\w+|remote.storage.enable) ",
         "Produce, timestamp of tomorrow: .* is 0,",
-        "AlterConfigs, .*/Then/remote.storage.enable is 'false', in Kafka None",
     ],
     "Some of Kafka's refusals": [
         r"\w*AlterConfigs, (key twice|null|retention.ms=-2): .*/ErrorCode is 0,",

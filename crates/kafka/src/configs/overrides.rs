@@ -173,7 +173,12 @@ impl TopicConfigs {
 
         let is_kept_out =
             patch(&self.current, found.pairs()).is_ok_and(|it| it.tier.tiered.is_some());
-        if self.tiered == Some(false) && !is_kept_out {
+        let was_deleted = self
+            .stored
+            .0
+            .get(REMOTE_STORAGE)
+            .is_some_and(String::is_empty);
+        if self.tiered == Some(false) && !is_kept_out && !was_deleted {
             found.0.insert(REMOTE_STORAGE.into(), false.to_string());
         }
         let implied = self.implied_by(&found).unwrap_or_default();
@@ -270,6 +275,10 @@ impl TopicConfigs {
             .tier
             .tiered;
         self.patch_local_limits(&new, &mut changes)?;
+        if self.tiered == Some(false) {
+            // The topic stays out of the store without the config. An empty value records that it is no longer set.
+            new.0.entry(REMOTE_STORAGE.into()).or_default();
+        }
         Ok((changes, new))
     }
 

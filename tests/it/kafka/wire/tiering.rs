@@ -114,6 +114,16 @@ async fn without_a_store_a_topic_can_be_kept_out_and_validation_agrees() {
     for topic in ["t", "u"] {
         assert_eq!(described(&mut kafka, topic).await.as_deref(), Some("false"));
     }
+
+    // Terraform waits until a config that it has dropped is no longer listed as set.
+    for value in ["5000", "7000"] {
+        kafka.call(&replace("t", "retention.ms", value)).await;
+        assert_eq!(
+            overrides(&mut kafka, "t").await,
+            format!("retention.ms={value}")
+        );
+        assert_eq!(described(&mut kafka, "t").await.as_deref(), Some("false"));
+    }
 }
 
 #[tokio::test]
