@@ -6,7 +6,7 @@ from model.queue import Queue
 from model.rules import require
 from operations.draining import drain_queue
 from operations.groups import poll
-from operations.letters import discard_letters, read_letters, redrive
+from operations.letters import discard_letters, finish_move, read_letters, redrive
 from operations.reads import READERS, look_up, read
 from operations.subscription import alter_subscription
 from operations.transactions import end_transaction
@@ -18,6 +18,8 @@ def audit(world: World) -> None:
     world.cluster.heal()
     for producer in list(world.transactions):
         end_transaction(world, producer, "commit")
+    for queue in world.queues:
+        finish_move(world, queue)
     world.update_model()
     check_logs(world)
     if SUBSCRIPTION in world.queues:

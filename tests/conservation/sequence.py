@@ -15,11 +15,14 @@ ESSENTIAL = ["write_http", "work", "catch_up"]
 # These leave work in flight. Half of the time, the next step interferes with it, on the same queue or topic.
 INTERFERENCE = {
     "work": ["alter_queue", "change_topics", "create_queue", "create_topic", "compact", "reset_queue", "set_redrive_policy", "trim"],
-    "write_during_next_step": ["alter_cleanup", "compact", "grow", "move_leader", "offload", "redrive", "restart_all", "restore_backup", "stop_node"],
+    "write_during_next_step": ["alter_cleanup", "compact", "grow", "move_leader", "offload", "reassign", "redrive", "restart_all", "restore_backup", "stop_node"],
+    "move_letters": ["create_sqs_queue", "delete_letters", "move_coordinators", "redrive", "restore_backup", "restore_bucket", "set_redrive_policy", "stop_node"],
+    "reassign": ["elect_preferred", "write_http", "write_in_transaction", "write_kafka"],
 }
 # The first steps, with the arguments that are not drawn.
 OPENING = [
     ("create_topic", {}),
+    ("use_encoding", {}),
     ("create_queue", {"queue": "orders"}),
     ("create_queue", {"queue": "audit"}),
     ("create_sqs_queue", {"queue": "jobs"}),
@@ -44,6 +47,8 @@ def parse(text: str) -> list[Step]:
 @st.composite
 def sequences(draw: st.DrawFn, nodes: int, length: int) -> list[Step]:
     """The first step is the set-up. Leaving out operations and values lets the others reach deeper states."""
+    # Hypothesis makes this example differ from the simplest one in its first draw, which is therefore the same for all seeds.
+    draw(st.booleans())
     setup = {"nodes": nodes, "store": draw(st.booleans()), "encrypted": draw(st.booleans())}
     possible = [name for name, it in sorted(OPERATIONS.items()) if it.needs.items() <= setup.items()]
     weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw(st.sampled_from([1] if name in ESSENTIAL else [0, 0, 1, 1, 2])))]

@@ -1,6 +1,8 @@
 """The HTTP API, through the running nodes in turn."""
 
+import gzip
 import json
+import sys
 from collections.abc import Callable
 from itertools import count
 from typing import Any
@@ -11,6 +13,13 @@ from model.records import Position, Record, Seen
 from model.rules import Violation
 
 from drivers.waiting import NotYet, eventually
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {"identity": bytes, "gzip": gzip.compress, "zstd": zstd.compress}
 
 
 class Refused(Violation):
@@ -30,8 +39,10 @@ def from_json(topic: str, it: dict[str, Any]) -> Seen:
 
 
 class Http:
-    def __init__(self, urls: Callable[[], list[str]]) -> None:
+    def __init__(self, urls: Callable[[], list[str]], encoding: str = "identity") -> None:
         self.urls, self.turns = urls, count()
+        # Of the bodies that it sends and asks for.
+        self.encoding = encoding
         self.pool = urllib3.PoolManager(retries=False, timeout=TIMEOUT)
         # Counts the attempts that failed, but may have had their effect.
         self.unknown_outcomes = 0
@@ -41,8 +52,14 @@ class Http:
         return urls[next(self.turns) % len(urls)]
 
     def once(self, method: str, path: str, body: object = None, key: str | None = None) -> Any:
+        headers, content = {"accept-encoding": self.encoding} | ({"idempotency-key": key} if key else {}), None
+        if body is not None:
+            headers |= {"content-type": "application/json", "content-encoding": self.encoding}
+            content = COMPRESSORS[self.encoding](json.dumps(body, ensure_ascii=False).encode())
         try:
-            response = self.pool.request(method, self.url() + path, json=body, headers={"idempotency-key": key} if key else {})
+            response = self.pool.request(method, self.url() + path, content, headers=headers)
+        except urllib3.exceptions.DecodeError as error:
+            raise Violation("a response cannot be decompressed", f"{method} {path}: {error}") from None
         except urllib3.exceptions.HTTPError as error:
             self.unknown_outcomes += 1
             raise NotYet("a node does not respond", f"{method} {path}: {error}") from None

@@ -8,6 +8,7 @@ from confluent_kafka import (
     OFFSET_BEGINNING,
     OFFSET_STORED,
     Consumer,
+    ElectionType,
     IsolationLevel,
     KafkaError,
     KafkaException,
@@ -136,3 +137,13 @@ class Kafka:
 
         found = offset(OffsetSpec.for_timestamp(timestamp))
         return found if found >= 0 else offset(OffsetSpec.latest())
+
+    def broker_ids(self) -> list[int]:
+        admin = AdminClient(self.settings)
+        return sorted(retry(lambda: admin.list_topics(timeout=10)).brokers)
+
+    def elect_preferred(self, topic: str, partitions: int) -> list[str]:
+        """Returns the errors of the partitions that kept their leader."""
+        admin, wanted = AdminClient(self.settings), [TopicPartition(topic, it) for it in range(partitions)]
+        results = retry(lambda: admin.elect_leaders(ElectionType.PREFERRED, wanted).result())
+        return [error.name() for error in results.values() if error]

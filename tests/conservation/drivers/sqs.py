@@ -10,7 +10,7 @@ from harness import TIMEOUT
 from model.records import Record, Seen
 
 from drivers.http import Http, Refused
-from drivers.waiting import NotYet, eventually
+from drivers.waiting import NotYet, eventually, expect
 
 BATCH = 10
 
@@ -20,6 +20,10 @@ def client(url: str) -> Any:
     # A hidden retry would store a message twice.
     config = Config(retries={"total_max_attempts": 1}, read_timeout=TIMEOUT)
     return boto3.client("sqs", endpoint_url=url, region_name="us-east-1", aws_access_key_id="any", aws_secret_access_key="any", config=config)
+
+
+def arn(queue: str) -> str:
+    return f"arn:aws:sqs:us-east-1:000000000000:{queue}"
 
 
 def to_entry(record: Record) -> dict[str, Any]:
@@ -37,9 +41,10 @@ class Sqs:
     def __init__(self, http: Http) -> None:
         self.http = http
 
-    def once(self, action: str, queue: str, **arguments: Any) -> Any:
+    def once(self, action: str, queue: str | None, **arguments: Any) -> Any:
         url = self.http.url()
-        arguments |= {"QueueName": queue} if action == "create_queue" else {"QueueUrl": f"{url}/000000000000/{queue}"}
+        if queue:
+            arguments |= {"QueueName": queue} if action == "create_queue" else {"QueueUrl": f"{url}/000000000000/{queue}"}
         try:
             return getattr(client(url), action)(**arguments)
         except (ClientError, ConnectionError, HTTPClientError) as error:
@@ -48,5 +53,15 @@ class Sqs:
             self.http.unknown_outcomes += 1
             raise NotYet("an SQS request keeps failing", error) from None
 
-    def call(self, action: str, queue: str, **arguments: Any) -> Any:
+    def call(self, action: str, queue: str | None, **arguments: Any) -> Any:
         return eventually(lambda: self.once(action, queue, **arguments))
+
+    def await_move(self, queue: str) -> dict[str, Any]:
+        """Returns the latest move task of a dead-letter queue once it has ended, or nothing if there is none."""
+
+        def attempt() -> dict[str, Any]:
+            [task] = self.once("list_message_move_tasks", None, SourceArn=arn(queue)).get("Results") or [{}]
+            expect(task.get("Status") not in ("RUNNING", "CANCELLING"), "a move task does not end", task)
+            return task
+
+        return eventually(attempt)

@@ -17,6 +17,8 @@ class Letter:
     has_contents: bool
     is_pending: bool = True
     is_discarded: bool = False
+    # It was certainly redriven, or deleted or moved out of its SQS queue.
+    has_left: bool = False
 
 
 class Letters:
@@ -29,6 +31,9 @@ class Letters:
         self.due: set[Record] = set()
         # Where each record or its copies were delivered from. None stands for an unknown position.
         self.origins: dict[Record, set[Position | None]] = {}
+        # The copies that move tasks have made, and whether a task may have made more.
+        self.moved: list[Seen] = []
+        self.may_be_moving = False
 
     def observe(self, topic: str, read: list[Seen], queue: Queue) -> None:
         """Takes in all letters of this queue in a dead-letter topic."""
@@ -53,7 +58,7 @@ class Letters:
         return records
 
     def listed(self, queue: Queue) -> list[Letter]:
-        return [it for it in self.stored.values() if it.topic == queue.settings["dead_letter"] and not it.is_discarded]
+        return [it for it in self.stored.values() if it.topic == queue.settings["dead_letter"] and not (it.is_discarded or it.has_left)]
 
     def expect_back(self, letters: list[Letter], queue: Queue) -> None:
         """The queue owes these letters' messages again. If this redrive passes over one, the last redrive of the run must not."""
@@ -75,3 +80,23 @@ class Letters:
     def leave_behind(self, queue: Queue) -> None:
         """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one. See `Rule.LEFT_BEHIND`."""
         queue.handled.update(record for letter in self.listed(queue) for record in letter.records)
+
+    def take(self, topic: str, records: list[Record], queue: Queue, position: Position | None = None, is_certain: bool = True) -> None:
+        """A consumer or a move task takes a letter out of an SQS queue. A moved copy does not tell which letter of its record it was."""
+        present = [it for it in self.stored.values() if it.topic == topic and it.records == records and not it.has_left]
+        # A consumer can still receive a discarded letter, but a task must not move it.
+        present = [it for it in present if position or not it.is_discarded]
+        require(present, "a deleted, moved, redriven or discarded letter came back", queue.name, records)
+        letter = min(present, key=lambda it: (it.position != position, not it.is_pending))
+        if not letter.is_pending:
+            # The redrive that was expected to deliver it has passed over it.
+            queue.handled.update(records)
+        letter.is_pending, letter.has_left = False, is_certain
+
+    def observe_moved(self, topic: str, read: list[Seen], queue: Queue) -> int:
+        """Takes in all copies that move tasks have made of the letters in `topic`. Returns how many are new."""
+        require(read[: len(self.moved)] == self.moved, "moved messages disappeared or changed", queue.name)
+        new, self.moved = read[len(self.moved) :], read
+        for seen in new:
+            self.take(topic, [self.logs[queue.name].identify(seen)], queue)
+        return len(new)

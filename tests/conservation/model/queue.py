@@ -87,9 +87,11 @@ class Queue(Consumer):
         require(record.sent_at + record.delay - CLOCK_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
             require(record.size is not None, "a cancellation was delivered", self.name, record)
-            log = self.logs[record.topic]
-            newer = [it for it in log.newer(record) if it.committed_at < asked_at and it.id >= log.first_id]
-            require(not newer, "a replaced or cancelled message was delivered", self.name, record, newer)
+        require(not (newer := self.replacements(record, asked_at)), "a replaced or cancelled message was delivered", self.name, record, newer)
+
+    def replacements(self, record: Record, before: float) -> list[Record]:
+        """The records that had certainly replaced or cancelled its message by then."""
+        return [it for it in self.logs[record.topic].newer(record) if self.settings.get("latest_per_key") and it.committed_at < before]
 
     def check_key_order(self, record: Record) -> None:
         if self.settings.get("key_ordered") and record.key and not record.redriven and not self.lost_acquires:
@@ -127,8 +129,7 @@ class Subscription(Queue):
     def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, now: float) -> None:
         record = self.logs[seen.topic].identify(seen)
         self.check_delivery(record, seen.position, sent_at - CLOCK_TOLERANCE)
-        # A message in flight is not recalled, and the endpoint cannot tell when it was acquired.
         is_copy = record.position and record.position != seen.position
-        self.check_due(record, max(self.created_at, min(record.redriven.values()) if is_copy else 0), now)
+        self.check_due(record, max(sent_at - CLOCK_TOLERANCE, self.created_at, min(record.redriven.values()) if is_copy else 0), now)
         if is_accepted:
             self.handled.add(record)

@@ -4,6 +4,7 @@ from operations import (  # noqa: F401
     draining,
     groups,
     letters,
+    move_tasks,
     nodes,
     queues,
     reads,

@@ -1,5 +1,7 @@
 """Finishing all messages of a queue or a subscription."""
 
+import time
+
 from drivers.waiting import eventually, expect
 from model.queue import Queue
 from world import LONG_DELAY, SUBSCRIPTION, Skip, World
@@ -40,7 +42,9 @@ def drain_queue(world: World, queue: Queue) -> None:
             pass
     for record in queue.records():
         if record.delay == LONG_DELAY and record.is_committed and record.position and (record, record.position) not in queue.finished:
-            cancel_record(world, queue, record)
+            # A replaced reminder must leave the counts by itself, unless its replacement was removed before the queue read it.
+            if all(it.removable for it in queue.replacements(record, time.time())):
+                cancel_record(world, queue, record)
     described = world.http.get(path) | {"recent_attempts": None}
     counts = described.get("counts")
     world.update_model()

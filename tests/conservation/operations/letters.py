@@ -5,6 +5,7 @@ import time
 from drivers.http import Refused
 from drivers.waiting import NotYet
 from model.letters import Letter
+from model.rules import require
 from world import PERCENTS, QUEUES, SUBSCRIPTION, World, pick
 
 from operations.registry import operation
@@ -24,6 +25,18 @@ def read_letters(world: World, queue: str) -> object:
     return len(letters.stored)
 
 
+def finish_move(world: World, queue: str) -> None:
+    """Waits for the task that `move_letters` has started, and accounts for what it moved."""
+    model, letters = world.queue(queue), world.letters[queue]
+    if letters.may_be_moving:
+        task = world.sqs.await_move(f"failed-{queue}")
+        read_letters(world, queue)
+        moved = letters.observe_moved(f"failed-{queue}", world.http.read(f"moved-{queue}", 0), model)
+        require(task.get("ApproximateNumberOfMessagesMoved", 0) <= moved, "moved messages are missing", task, moved)
+        require(task.get("Status") != "FAILED" or "lacks its contents" in task["FailureReason"], "a move task failed", task)
+        letters.may_be_moving = False
+
+
 @operation(6, queue=OWNERS, which=[None, None, None, None, 0, 99])
 def redrive(world: World, queue: str, which: int | None = None) -> object:
     """Redrives one letter, or all."""
@@ -37,23 +50,30 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
     if which is not None:
         chosen = [pick([it for it in chosen if it.is_pending], which)]
         route, body = "dead-letters/redrive", {"letters": [chosen[0].position._asdict()]}
-    letters.expect_back(chosen, model)
     began = time.time()
     try:
         # It may have to wait for an open transaction, so it is not retried.
         result = world.http.once("POST", f"{world.path(queue)}/{route}", body)
     except (NotYet, Refused) as error:
         result = error
+    # It must not have sent what a task has moved before or beside it.
+    finish_move(world, queue)
+    chosen = [it for it in chosen if not it.has_left]
+    letters.expect_back(chosen, model)
     letters.allow_copies(chosen, model, began)
     if which is None:
         # It may have taken letters that arrived meanwhile.
         read_letters(world, queue)
         letters.allow_copies(letters.listed(model), model, began)
+    if isinstance(result, dict) and (not result.get("more") if which is None else result["redriven"]):
+        for letter in chosen:
+            letter.has_left = True
     return result
 
 
 @operation(1, queue=OWNERS, which=PERCENTS)
 def discard(world: World, queue: str, which: int) -> None:
+    finish_move(world, queue)
     read_letters(world, queue)
     letter = pick([it for it in world.letters[queue].listed(world.queue(queue)) if it.is_pending], which)
     discard_letters(world, queue, [letter])

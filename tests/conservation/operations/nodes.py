@@ -5,9 +5,11 @@ import subprocess
 import time
 from contextlib import suppress
 
+from drivers.reassignments import alter_reassignments
 from drivers.waiting import NotYet, eventually, expect
 from harness import BINARY, ENVIRONMENT, TIMEOUT, run
 from model.records import Outcome
+from model.rules import require
 from world import PERCENTS, TOPICS, Skip, World, pick
 
 from operations.registry import operation
@@ -79,6 +81,34 @@ def move_replicas(world: World, topic: str, partition: int, first: int) -> None:
     chosen = pick(world.http.partitions(topic), partition)
     names = [it.name for it in world.cluster.nodes * 2][first : first + len(chosen["replicas"])]
     world.http.call("PUT", f"/v1/topics/{topic}/partitions/{chosen['partition']}/replicas", {"nodes": names})
+
+
+@operation(3, needs={"nodes": 3}, topic=TOPICS, factor=[2, 3], first=NODES, kills=[None, None, *NODES])
+def reassign(world: World, topic: str, factor: int, first: int, kills: int | None) -> None:
+    """Sets the replication factor as Kafka's tools do. A node may be killed while the records are copied."""
+    cluster, partitions = world.cluster, range(world.log(topic).settings["partitions"])
+    cluster.heal()
+    brokers = world.kafka.broker_ids()
+    replicas = [[brokers[(first + partition + it) % len(brokers)] for it in range(factor)] for partition in partitions]
+
+    def attempt() -> None:
+        failure = alter_reassignments(cluster.nodes[first].kafka, topic, replicas)
+        expect(failure is None, "a reassignment keeps failing", failure)
+
+    eventually(attempt)
+    if kills is not None:
+        cluster.stop([cluster.nodes[kills]], gracefully=False)
+    cluster.await_metadata()
+    described = world.http.get(f"/v1/topics/{topic}")
+    require(described["replication_factor"] == factor, "a reassignment did not set the replication factor", described)
+
+
+@operation(2, needs={"nodes": 3}, topic=TOPICS)
+def elect_preferred(world: World, topic: str) -> object:
+    """Does not wait for the whole cluster, so the preferred replica may be down or still be copied."""
+    errors = world.kafka.elect_preferred(topic, world.log(topic).settings["partitions"])
+    require(set(errors) <= {"ELECTION_NOT_NEEDED", "PREFERRED_LEADER_NOT_AVAILABLE", "REQUEST_TIMED_OUT"}, "a preferred election failed", errors)
+    return errors
 
 
 @operation(2, refusals=["conflict"], needs={"encrypted": True}, master=[False, False, True])

@@ -5,6 +5,7 @@ import time
 from typing import Any
 
 from drivers.http import Refused
+from drivers.sqs import arn
 from model.queue import Queue
 from world import QUEUES, SQS_QUEUES, STARTS, SUBSCRIPTION, Skip, World, start_text
 
@@ -64,7 +65,7 @@ def redrive_policy(queue: str, max_receives: int | None) -> tuple[dict[str, str]
     """Returns the SQS attribute, and the settings that it stands for."""
     if not max_receives:
         return {"RedrivePolicy": ""}, {"dead_letter": "", "max_deliveries": UNLIMITED}
-    policy = {"deadLetterTargetArn": f"arn:aws:sqs:us-east-1:000000000000:failed-{queue}", "maxReceiveCount": max_receives}
+    policy = {"deadLetterTargetArn": arn(f"failed-{queue}"), "maxReceiveCount": max_receives}
     return {"RedrivePolicy": json.dumps(policy)}, {"dead_letter": f"failed-{queue}", "max_deliveries": max_receives}
 
 

@@ -4,6 +4,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
+from drivers.http import Refused
 from drivers.waiting import NotYet
 from model.log import Log
 from model.records import Record
@@ -88,13 +89,20 @@ def alter_replication(world: World, topic: str, factor: int) -> None:
     alter_topic(world, topic, {"replication_factor": factor, "min_insync_replicas": factor - 1})
 
 
-@operation(1, refusals=INVALID, topic=TOPICS)
-def grow(world: World, topic: str) -> None:
-    # SQS writes every key of a FIFO queue to partition 0, where other producers would no longer meet it.
-    if topic.endswith(".fifo"):
-        raise Skip
+@operation(2, topic=[*TOPICS, "jobs.fifo", "jobs.fifo"])
+def grow(world: World, topic: str) -> object:
+    """A refusal must name a cause that applies."""
+    log = world.log(topic)
+    has_reminders = any(it.settings.get("latest_per_key") for it in world.queues.values())
+    causes = {"compact": log.compacts, "latest_per_key": has_reminders, "FIFO": topic.endswith(".fifo"), "until it is known": len(world.cluster.nodes) > 1}
     world.cluster.heal()
-    alter_topic(world, topic, {"partitions": min(world.log(topic).settings["partitions"] + 1, 4)})
+    try:
+        alter_topic(world, topic, {"partitions": min(log.settings["partitions"] + 1, 4)})
+    except Refused as error:
+        if not (error.code in INVALID and any(applies and words in str(error) for words, applies in causes.items())):
+            raise
+        return error
+    return None
 
 
 @operation(2, refusals=["conflict", "offset_out_of_range"], topic=TOPICS, through=PERCENTS)

@@ -7,7 +7,7 @@ from typing import Any
 
 from confluent_kafka import KafkaError, Producer
 from drivers import sqs
-from drivers.http import Http, Refused, to_json
+from drivers.http import COMPRESSORS, Http, Refused, to_json
 from drivers.kafka import CODECS
 from drivers.waiting import NotYet
 from model.records import Outcome, Position, Record, Seen
@@ -60,6 +60,12 @@ def write_http(world: World, **shape: Any) -> object:
     return records[0]
 
 
+@operation(3, encoding=list(COMPRESSORS))
+def use_encoding(world: World, encoding: str) -> None:
+    """Applies to all later HTTP requests and their responses, so a retry may be compressed otherwise than its original."""
+    world.http.encoding = encoding
+
+
 @operation(2, which=PERCENTS)
 def retry_write(world: World, which: int) -> None:
     _, send = pick(world.retries, which)
@@ -71,7 +77,7 @@ def write_during_next_step(world: World, requests: int, after_ms: int, **shape: 
     batches = [new_records(world, **shape) for _ in range(requests)]
 
     def send() -> list[Any]:
-        http = Http(world.cluster.urls)
+        http = Http(world.cluster.urls, world.http.encoding)
         time.sleep(after_ms / 1000)
         return [post(http, batch) for batch in batches]
 

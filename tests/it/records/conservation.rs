@@ -12,15 +12,17 @@ fn run(arguments: &[&str]) {
     assert!(test.status().unwrap().success());
 }
 
-/// Each of these seeds finds a different fault of version 0.3.0.
+/// Each of these seeds finds a different fault of version 0.3.0, if the move tasks that it lacks are skipped. Together
+/// they cancel and kill such tasks, use both encodings, and try to grow the topic of a FIFO queue.
 #[test]
 fn random_operations_on_one_node_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "2", "3", "9", "11"]);
+    run(&["--shrink", "60", "--seeds", "1", "6", "7", "9"]);
 }
 
+/// The first seed changes replication factors during kills, and the second has an object store.
 #[test]
 fn random_operations_on_three_nodes_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "4"]);
+    run(&["--shrink", "60", "--seeds", "60", "196"]);
 }
 
 #[test]

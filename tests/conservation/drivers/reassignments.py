@@ -1,0 +1,34 @@
+"""Kafka's AlterPartitionReassignments, which librdkafka lacks."""
+
+import struct
+
+from harness import TIMEOUT
+
+from drivers.relay import connect, read_frame
+
+API, VERSION = 45, 0
+NO_TAGS = b"\0"
+
+
+def array(items: list[bytes]) -> bytes:
+    """The compact form, for fewer than 127 items."""
+    return bytes([len(items) + 1]) + b"".join(items)
+
+
+def alter_reassignments(address: str, topic: str, replicas: list[list[int]]) -> bytes | None:
+    """Gives each partition its list of brokers. Returns the response if it has an error."""
+
+    def each_partition(fields: list[bytes]) -> bytes:
+        partitions = [struct.pack(">i", index) + it + NO_TAGS for index, it in enumerate(fields)]
+        return array([bytes([len(topic) + 1]) + topic.encode() + array(partitions) + NO_TAGS]) + NO_TAGS
+
+    # The correlation id is 0, and the client id is null.
+    header = struct.pack(">hhih", API, VERSION, 0, -1) + NO_TAGS
+    request = header + struct.pack(">i", 1000 * TIMEOUT) + each_partition([array([struct.pack(">i", it) for it in ids]) for ids in replicas])
+    with connect(address) as connection:
+        connection.settimeout(TIMEOUT)
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        response = read_frame(connection.makefile("rb"))
+    # The error code 0 with a null message, for the request and for each partition.
+    no_error = bytes(3)
+    return None if response.endswith(no_error + each_partition([no_error] * len(replicas))) else response
