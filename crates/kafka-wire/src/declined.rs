@@ -12,8 +12,9 @@ use crate::{DecodeError, ErrorCode, Frame};
 const ELEMENTS: usize = 1024;
 const THROTTLE: Part = Zeros(4);
 const MESSAGE: Part = Text("this call is not offered: use the `pilgrimage` command");
-const NO_SCRAM: Part =
-    Text("users have no SCRAM passwords here: log in with an API key and its id");
+const NO_SCRAM: Part = Text(
+    "users have no SCRAM passwords here: create an API key, and log in with its id and the key",
+);
 /// The outcome for a user's password.
 const USER: Part = Entry(&[Name, Code, NO_SCRAM]);
 /// A request's topic with its partitions becomes an entry with an error for each of them.

@@ -14,7 +14,7 @@ from harness import ROOT, Kafka, Node, equal, main
 from scenarios import SCENARIOS
 from session import Session
 from transaction_scenarios import TRANSACTION_SCENARIOS
-from wire import Connection, covers, schemas
+from wire import Connection, api_names, covers, schemas
 
 # Every accepted difference, under the first cell of its row in the manual's "Not offered". Each pattern matches the start of
 # "API, case: field is OURS, in Kafka THEIRS".

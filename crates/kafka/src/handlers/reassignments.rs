@@ -243,7 +243,10 @@ pub(super) async fn confirm_log_dirs(
                     _ if dir.path != own => ErrorCode::LOG_DIR_NOT_FOUND,
                     (_, Some(topic)) if topic.replica(partition).is_ok() => ErrorCode::NONE,
                     // The tool retries until the reassignment has reached this node.
-                    _ => ErrorCode::REPLICA_NOT_AVAILABLE,
+                    (_, Some(topic)) if topic.record(partition).is_ok() => {
+                        ErrorCode::REPLICA_NOT_AVAILABLE
+                    }
+                    _ => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 };
                 AlterReplicaLogDirsResponsePartition {
                     partition_index,

@@ -254,7 +254,7 @@ async fn only_an_admin_moves_replicas_and_leaders() {
 
     let mut described = admin.call(&DescribeLogDirsRequest::default()).await;
     let own = described.results.remove(0).log_dir;
-    assert_eq!(move_to_directory(&mut admin, &own).await, [0, 9]);
+    assert_eq!(move_to_directory(&mut admin, &own).await, [0, 3]);
     assert_eq!(move_to_directory(&mut admin, "/absent").await, [57, 57]);
     assert_eq!(move_to_directory(&mut operator, &own).await, [31, 31]);
 }
