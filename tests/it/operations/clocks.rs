@@ -180,15 +180,14 @@ async fn a_late_start_holds_deletion_until_an_operator_resumes_it() {
 fn a_start_on_data_that_was_unused_for_a_while_says_how_to_declare_a_snapshot() {
     for nodes in ["1", "3"] {
         let machine = Machine::new();
-        for _ in 0..2 {
-            assert_eq!(machine.warnings_at_start("-2h", nodes), [""; 0]);
-        }
+        assert_eq!(machine.warnings_at_start("-2h", nodes), [""; 0]);
         let warnings = machine.warnings_at_start("-1h", nodes);
         assert!(
             matches!(&warnings[..], [only] if only.contains("volume snapshot")),
             "{warnings:?}"
         );
         if nodes == "1" {
+            assert_eq!(machine.warnings_at_start("-1h", nodes), [""; 0]);
             std::fs::write(machine.dir.path().join("data/restored"), "").unwrap();
             assert_eq!(machine.warnings_at_start("+0", nodes), [""; 0]);
         }
