@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
@@ -257,11 +258,15 @@ impl<'a> Mover<'a> {
 
     /// Moves the first held messages, up to one that cannot be moved.
     async fn move_batch(&mut self, lookups: &mut Lookups) -> Result<(), Setback> {
-        let (mut records, mut actions, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let partition = self.task.is_fifo.then_some(Partition(0));
+        let (mut copies, mut fences) = (Vec::new(), Vec::new());
+        let (mut actions, mut bytes) = (Vec::new(), 0);
         for message in &self.held {
             match self.copy_of(message, lookups).await {
-                Ok(copy) => records.extend(copy.map(|(to, record)| (to, partition, record))),
+                Ok(Some(copy)) => {
+                    copies.push(copy);
+                    fences.push(Box::pin(self.fence_redrive(message)));
+                }
+                Ok(None) => {}
                 Err(setback) if actions.is_empty() => return Err(setback),
                 Err(_) => break,
             }
@@ -269,6 +274,13 @@ impl<'a> Mover<'a> {
             bytes += message.record.record.size();
             if BATCH_BYTES <= bytes {
                 break;
+            }
+        }
+        let redriven = try_join_all(fences).await?;
+        let (mut records, partition) = (Vec::new(), self.task.is_fifo.then_some(Partition(0)));
+        for ((to, record), is_redriven) in copies.into_iter().zip(redriven) {
+            if !is_redriven {
+                records.push((to, partition, record));
             }
         }
         let Some((first, _)) = actions.first() else {
@@ -293,6 +305,24 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    /// The queue that gave a message up.
+    fn origin(&self, message: &Message) -> Option<GroupName> {
+        let is_letter = message.topic.as_str() == self.task.source.0.as_str();
+        let queue = header(message, DEAD_LETTER_HEADERS[0]).filter(|_| is_letter)?;
+        queue.parse().ok()
+    }
+
+    /// Whether an unfinished redrive has sent the message already. If not, it can no longer.
+    async fn fence_redrive(&self, message: &Message) -> Result<bool, GroupError> {
+        let Some(origin) = self.origin(message) else {
+            return Ok(false);
+        };
+        let queues = &self.tasks.queues;
+        queues
+            .fence_redrive(&origin, self.task.topic, message)
+            .await
+    }
+
     /// The copy of a message, and where it goes. None if the queue that gave it up has redriven or discarded it.
     async fn copy_of(
         &self,
@@ -300,9 +330,7 @@ impl<'a> Mover<'a> {
         lookups: &mut Lookups,
     ) -> Result<Option<(TopicName, Record)>, Setback> {
         let [queue, topic, ..] = DEAD_LETTER_HEADERS.map(|it| header(message, it));
-        let is_letter = message.topic.as_str() == self.task.source.0.as_str();
-        let origin = queue.and_then(|it| it.parse::<GroupName>().ok());
-        let origin = origin.filter(|_| is_letter);
+        let origin = self.origin(message);
         if let Some(origin) = &origin {
             let handled = match lookups.handled.entry(origin.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -329,13 +357,6 @@ impl<'a> Mover<'a> {
                 message.partition, message.record.offset
             ))
         })?;
-        // Last, because it also keeps a redrive from sending the letter if the task fails.
-        if let Some(origin) = &origin {
-            let queues = &self.tasks.queues;
-            if Box::pin(queues.fence_redrive(origin, self.task.topic, message)).await? {
-                return Ok(None);
-            }
-        }
         Ok(Some((to, copy)))
     }
 
