@@ -93,4 +93,7 @@ def check_health(world: World) -> None:
     # The problems of consumers are findings too.
     details = [problem["detail"] for report in reports.values() for problem in report["problems"]]
     findings = [it for it in world.http.get("/v1/cluster")["findings"] if it["severity"] != "notice" and not any(text in it["text"] for text in details)]
+    # Such a write can put a key into its former partition, which health reports for an hour.
+    raced = [topic for topic, log in world.logs.items() if log.grew_during_write]
+    findings = [it for it in findings if not (it.get("topic") in raced and "another partition" in it["text"])]
     expect(not findings, "the cluster's health does not turn green", findings)

@@ -38,7 +38,7 @@ class Log:
 
     def recreate(self, partitions: int) -> None:
         self.settings: dict[str, Any] = {"cleanup": "delete", "partitions": partitions}
-        self.has_grown = False
+        self.has_grown = self.grew_during_write = False
         self.first_id = max(self.records, default=0) + 1
         for record in self:
             record.removable.add(Rule.TRIM)

@@ -102,6 +102,7 @@ def grow(world: World, topic: str) -> object:
         if not (error.code in INVALID and any(applies and words in str(error) for words, applies in causes.items())):
             raise
         return error
+    log.grew_during_write |= world.writer is not None
     return None
 
 
