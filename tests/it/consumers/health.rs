@@ -252,12 +252,17 @@ async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
 async fn a_group_that_leaves_records_without_a_commit_is_not_healthy() {
     let node = crate::support::Node::start().await;
     let caller = Caller::anonymous(&node);
+    let mut members = Vec::new();
     for (name, values) in [("empty", &[][..]), ("poison", &["a"][..])] {
         caller.topic(name, values).await;
         let path = format!("/v1/groups/{name}");
-        let poll = json!({"topics": [name]});
+        let poll = json!({"topics": [name], "session_timeout": "10m"});
         let polled = caller.post(&format!("{path}/poll"), poll).await.json();
-        let leave = json!({"member": polled["member"]});
+        members.push((path, json!({"member": polled["member"]})));
+    }
+    // A group that is left before its coordinator's first tick is deleted at once.
+    wait_for_health(&caller, &["group empty healthy", "group poison stuck"]).await;
+    for (path, leave) in members {
         caller.post(&format!("{path}/leave"), leave).await.success();
     }
     wait_for_health(&caller, &["group empty healthy", "group poison unknown"]).await;

@@ -172,6 +172,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/waiters.rs", 1),
     // The queues that are full: acquires note them, and the node's report lists them.
     ("crates/messaging/src/queues/full.rs", 1),
+    // The last delay that a queue has ignored: reads note it, and the node's report shows it.
+    ("crates/messaging/src/queues/unreadable_delays.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
     ("crates/messaging/src/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
