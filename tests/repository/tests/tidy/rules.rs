@@ -188,6 +188,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/storage/src/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
     ("crates/storage/src/journal/lease.rs", 2),
+    // The segments of a retired journal file: each flushing thread takes the next one.
+    ("crates/storage/src/journal/mod.rs", 1),
 ];
 /// As above, for tasks that `tasks.rs` does not know.
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
@@ -203,6 +205,8 @@ pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     ("crates/node/src/partition/group_commit.rs", 2),
     // Scoped threads of a replay, before any task runs.
     ("crates/storage/src/journal/replay.rs", 1),
+    // Scoped threads of the journal's background flush.
+    ("crates/storage/src/journal/mod.rs", 1),
 ];
 
 /// Test files with loops that ask for a condition again and again until it holds, and how many:
