@@ -46,7 +46,7 @@ async fn alter(
         let (id, patch, before, after) = validated.await?;
         // MirrorMaker sends every topic's configs again and again.
         if patch != TopicConfigPatch::default() {
-            call.features.topics.alter_topic_with(&name, &patch).await?;
+            call.features.topics.apply_patch(&name, &patch).await?;
         }
         store_overrides(call, id, &before, &after).await
     };

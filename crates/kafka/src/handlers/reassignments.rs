@@ -105,7 +105,7 @@ async fn alter_topic(
                 .collect());
         }
     };
-    // First, or the controller would undo the moves.
+    // First, or the controller would undo the moves. It waits a moment before it chooses replicas itself (G-1).
     if let Some(factor) = new_factor {
         if !may_change_factor {
             let why = "the request forbids a change of the replication factor";
@@ -155,8 +155,8 @@ fn validate(brokers: &KafkaBrokers, topic: &LocalTopic, wanted: &Wanted) -> Resu
 async fn set_factor(call: &Call<'_>, topic: &LocalTopic, factor: u32) -> Result<(), Failure> {
     let name = &topic.entry().name;
     let patch = configs_of_topic(call, topic).with_factor(&call.topics().defaults(), factor)?;
-    let change = async { Ok(call.features.topics.alter_topic_with(name, &patch).await?) };
-    call.change(Operation::Admin, name, change).await.map(drop)
+    let change = async { Ok(call.features.topics.apply_patch(name, &patch).await?) };
+    call.change(Operation::Admin, name, change).await
 }
 
 async fn reassign(

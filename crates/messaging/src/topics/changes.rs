@@ -209,6 +209,16 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<TopicDescription, TopicError> {
+        self.apply_patch(name, patch).await?;
+        self.topic(name).await
+    }
+
+    /// The same without a description, which waits for the partitions' leaders.
+    pub async fn apply_patch(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<(), TopicError> {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
         if let Some(partitions) = patch.settings.partitions {
@@ -226,7 +236,7 @@ impl Topics {
                     // without a key for a moment longer, which compaction keeps.
                     let _ = self.node.catch_up_all().await;
                 }
-                self.topic(name).await
+                Ok(())
             }
             Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => Err(error.into()),
             Err(ApplyError::Rejected(Rejected::FewerPartitions { current, asked })) => {
