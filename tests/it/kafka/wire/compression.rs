@@ -1,5 +1,7 @@
 //! Compressed batches are stored and fetched as they came, and every reader gets the same records as from plain ones.
 
+use std::cell::Cell;
+
 use pilgrimage::record::{Batch, split_batches};
 use pilgrimage_kafka_wire::messages::{ApiVersionsRequest, FetchResponsePartition};
 use pilgrimage_kafka_wire::testing::{CODECS, compressed};
@@ -72,6 +74,22 @@ async fn binary(request: RequestBuilder) -> Vec<Batch> {
     batches
 }
 
+/// The first messages of a new queue, each as a list of its fields that begins with the offset.
+async fn queued(server: &Server, topic: &str, queue: &str) -> Vec<Value> {
+    let (http, queue) = (&server.http, format!("/v1/queues/{queue}"));
+    http.put(&queue, json!({"topics": [topic]})).await.success();
+    let (acquire, mut all) = (format!("{queue}/acquire"), Vec::new());
+    // One at a time, so that most come from the cache.
+    for _ in 0..2 * PER_BATCH {
+        let acquired = http.post(&acquire, json!({"max": 1, "wait": "20s"})).await;
+        let message: Value = acquired.success().json()["messages"][0].take();
+        assert!(message["value"].is_object(), "{message}");
+        let fields = ["offset", "key", "value", "headers", "timestamp"];
+        all.push(json!(fields.map(|it| &message[it])));
+    }
+    all
+}
+
 /// What each kind of reader gets of a topic, with its name left out.
 async fn readings(server: &Server, topic: &str, reader: &str) -> Vec<String> {
     let (http, name) = (&server.http, format!("{topic}-{reader}"));
@@ -103,23 +121,18 @@ async fn readings(server: &Server, topic: &str, reader: &str) -> Vec<String> {
         let fetched = client(server, software).await.fetch(topic, 0).await;
         all.push(format!("{:?}", messages(&fetched)));
     }
-    let queue = format!("/v1/queues/{name}.queue");
-    http.put(&queue, json!({"topics": [topic]})).await.success();
-    // One at a time, so that most come from the cache.
-    for _ in 0..2 * PER_BATCH {
-        let acquired = http
-            .post(
-                &format!("{queue}/acquire"),
-                json!({"max": 1, "wait": "20s"}),
-            )
-            .await;
-        let message: Value = acquired.success().json()["messages"][0].take();
-        assert!(message["value"].is_object(), "{message}");
-        all.push(
-            json!(["offset", "key", "value", "headers", "timestamp"].map(|it| &message[it]))
-                .to_string(),
-        );
-    }
+    // For a second after a compaction, the cache of queues may still have the records that it has removed.
+    let (stored, attempts) = (http.read(topic).await.json(), &Cell::new(0));
+    let stored = stored["records"].as_array().unwrap();
+    let queued = wait_for("a queue with the records of the log", || async {
+        let queue = format!("{name}.{}", attempts.replace(attempts.get() + 1));
+        let messages = queued(server, topic, &queue).await;
+        let mut pairs = messages.iter().zip(stored);
+        let is_current = pairs.all(|(message, record)| message[0] == record["offset"]);
+        is_current.then_some(messages)
+    })
+    .await;
+    all.extend(queued.iter().map(Value::to_string));
     all.iter().map(|it| it.replace(topic, "")).collect()
 }
 
@@ -134,9 +147,7 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
         let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"object"}"#});
         http.post("/subjects/s/versions", schema).await.success();
         for (topic, compresses) in [("squeezed", true), ("plainly", false)] {
-            kafka
-                .call(&create(topic, 1, &[("cleanup.policy", "compact")]))
-                .await;
+            kafka.call(&create(topic, 1, &[])).await;
             let binding = json!({"value": {"subject": "s"}});
             http.put(&format!("/v1/topics/{topic}/schema"), binding)
                 .await
@@ -153,6 +164,10 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
         assert_eq!(readings(&server, "squeezed", "before").await, expected);
 
         for topic in ["squeezed", "plainly"] {
+            // Only now, because the node also compacts by itself.
+            kafka
+                .call(&edit(topic, &[("cleanup.policy", 0, Some("compact"))]))
+                .await;
             let compact = http.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
             compact.send().await.unwrap().error_for_status().unwrap();
         }
