@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -B
 """Measures push subscriptions: the delivery rate, the latency, the cost of idle subscriptions, and many filters on one topic.
 
-usage: benches/push.py PILGRIMAGE [rate] [latency] [idle] [filters] [--rounds N] [--seconds S] [--subscriptions N] [--storage DIR]
+usage: benches/push.py PILGRIMAGE [rate] [latency] [idle] [filters] [--rounds N] [--seconds S] [--subscriptions N] [--latest-per-key] [--storage DIR]
 
 The rate needs wrk. Each measurement starts its own node on loopback. The receiver is a process of this script: an epoll loop
 that reads each request whole and responds with 204.
@@ -10,6 +10,7 @@ that reads each request whole and responds with 204.
 import argparse
 import ctypes
 import http.client
+import itertools
 import json
 import multiprocessing
 import os
@@ -209,8 +210,22 @@ def measure_idle(_args: argparse.Namespace, api: Connection, receiver: Receiver,
 
 
 def measure_filters(args: argparse.Namespace, api: Connection, receiver: Receiver, _root: Path) -> None:
-    """Offers records with random keys at a steady rate, to one subscription for each key: first to 10, then to all."""
-    keys = random.Random(0)
+    """Offers records for random customers at a steady rate, to one subscription for each: first to 10, then to all."""
+    customers, orders = random.Random(0), itertools.count()
+
+    def record(customer: int) -> dict[str, Any]:
+        if args.latest_per_key:
+            return {"key": f"order-{next(orders)}", "value": VALUE, "headers": {"customer": f"c{customer}"}}
+        return {"key": f"c{customer}", "value": VALUE}
+
+    def subscribe(customer: int) -> None:
+        wanted = {"header": f"customer:c{customer}"} if args.latest_per_key else {"key": f"c{customer}"}
+        settings = {"topics": ["events"], "url": receiver.url, "filter": wanted, "start": "latest", "latest_per_key": args.latest_per_key}
+        api.call("PUT", f"subscriptions/c{customer}", settings)
+        if args.latest_per_key:
+            reminder = record(customer)
+            reminder["headers"]["deliver-after"] = "1h"
+            api.call("POST", "topics/events/records", {"records": [reminder]})
 
     def offer(subscriptions: int, seconds: int) -> tuple[float, float, float]:
         """Deliveries per second, the node's CPU time for each, and how long the last one came after its write."""
@@ -218,7 +233,7 @@ def measure_filters(args: argparse.Namespace, api: Connection, receiver: Receive
         cpu, began, before = api.cpu_seconds(), time.monotonic(), receiver.requests.value
         for n in range(writes):
             time.sleep(max(0, began + n / FILTER_WRITES_PER_SECOND - time.monotonic()))
-            records = [{"key": f"c{keys.randrange(subscriptions)}", "value": VALUE} for _ in range(size)]
+            records = [record(customers.randrange(subscriptions)) for _ in range(size)]
             api.call("POST", "topics/events/records", {"records": records})
         written, count = time.monotonic(), size * writes
         while receiver.requests.value < before + count:
@@ -229,12 +244,11 @@ def measure_filters(args: argparse.Namespace, api: Connection, receiver: Receive
     created, costs = 0, []
     for subscriptions, seconds in [(10, 5), (args.subscriptions, FILTER_SECONDS)]:
         for n in range(created, subscriptions):
-            settings = {"topics": ["events"], "url": receiver.url, "filter": {"key": f"c{n}"}, "start": "latest"}
-            api.call("PUT", f"subscriptions/c{n}", settings)
+            subscribe(n)
         created = subscriptions
         rate, cpu, late = offer(subscriptions, seconds)
         costs.append(cpu)
-        print(f"{subscriptions:,} filters by key (goal: {FILTER_RATE:,}/s): {rate:,.0f} deliveries/s, the last {late * 1000:,.0f} ms after its write")
+        print(f"{subscriptions:,} filters (goal: {FILTER_RATE:,}/s): {rate:,.0f} deliveries/s, the last {late * 1000:,.0f} ms after its write")
         print(f"  the node's CPU time: {cpu * 1e6:.0f} µs per record; its memory: {api.call('GET', 'node')['memory'] / 2**20:.0f} MiB")
     print(f"  a record costs {costs[1] / costs[0]:.1f} times as much among {created:,} as among 10")
 
@@ -247,6 +261,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5, help="of the rate; at least 2")
     parser.add_argument("--seconds", type=float, default=1.5, help="of each turn")
     parser.add_argument("--subscriptions", type=int, default=10_000, help="that filter one topic; at least 10")
+    parser.add_argument("--latest-per-key", action="store_true", help="they filter by a header instead of the key, and each has a pending reminder")
     parser.add_argument("--storage", help="a directory on the disk to measure")
     args = parser.parse_args()
     if not measurements.keys() >= set(args.only) or args.rounds < 2 or args.subscriptions < 10:

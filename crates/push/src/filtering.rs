@@ -21,14 +21,15 @@ pub(crate) struct FindExcluded(Vec<GroupName>);
 ask!(FindExcluded, "/subscription/excluded", Bulk, Excluded);
 
 impl Subscriptions {
-    /// None if the subscription needs every record. With `latest_per_key`, an excluded one still replaces its key's message.
+    /// None if the subscription needs every record.
     pub(crate) fn route_of(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
-        if of.settings.latest_per_key || endpoint.filter.is_open() {
+        if endpoint.filter.is_open() {
             return None;
         }
         Some(self.router.load_full()?.subscribe(Subscriber {
             queue: of.queue.clone(),
             filter: endpoint.filter.clone(),
+            latest_per_key: of.settings.latest_per_key,
             entry: of.entry(),
             revision: of.revision.to_string(),
         }))

@@ -125,6 +125,8 @@ class Subscription(Queue):
         super().apply_rules()
         if key := self.settings.get("filter", {}).get("key"):
             self.excuse((it for it in self.records() if it.key != key), Rule.FILTER)
+        if text := self.settings.get("filter", {}).get("text"):
+            self.excuse((it for it in self.records() if text not in (it.value or "")), Rule.FILTER)
 
     def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, now: float) -> None:
         record = self.logs[seen.topic].identify(seen)

@@ -7,12 +7,16 @@ from model.letters import Letters
 from model.queue import Subscription
 from world import STARTS, SUBSCRIPTION, World
 
-from operations.queues import ORDERINGS, create_on_orders, queue_changed, queue_created
+from operations.queues import create_on_orders, queue_changed, queue_created
 from operations.registry import each, operation
 
 PATH = World.path(SUBSCRIPTION)
+# About half of the larger values contain it, so it admits only some records of a key.
+SPLITS_KEYS = {"text": "ab"}
+REMINDERS = {"latest_per_key": True}
+KINDS = [{}, {}, {"key_ordered": True}, REMINDERS, REMINDERS | {"filter": SPLITS_KEYS}, REMINDERS | {"key_ordered": True, "filter": SPLITS_KEYS}]
 CHANGES = each(
-    filter=[{"key": "k1"}, {}, {}],
+    filter=[{"key": "k1"}, SPLITS_KEYS, {}],
     batch=[1, 20],
     concurrency=[2, 16],
     max_deliveries=[1, 3],
@@ -26,8 +30,8 @@ CHANGES = each(
 )
 
 
-@operation(1, ordering=ORDERINGS, batch=[1, 20, 20], start=STARTS)
-def create_subscription(world: World, ordering: dict[str, bool], batch: int, start: str | int) -> None:
+@operation(1, ordering=KINDS, batch=[1, 20, 20], start=STARTS)
+def create_subscription(world: World, ordering: dict[str, Any], batch: int, start: str | int) -> None:
     """Deletes the subscription first if it exists."""
     world.log("orders")
     start = world.start("orders", start)

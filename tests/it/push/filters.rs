@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::cluster::runner_of;
-use super::{bodies, path};
+use super::path;
 use crate::support::caller::{Caller, Reply};
 use crate::support::receiver::{Receiver, status};
 use crate::support::trio::{Cluster, all_in_sync, replicated};
@@ -52,7 +52,7 @@ async fn assert_got(caller: &Caller, receiver: &Receiver, name: &str, expected: 
 }
 
 /// The number of records that coordinators have written.
-async fn queue_writes(node: &Node) -> u64 {
+pub(super) async fn queue_writes(node: &Node) -> u64 {
     let metrics = reqwest::get(node.url() + "/metrics").await.unwrap();
     let (text, series) = (
         metrics.text().await.unwrap(),
@@ -152,28 +152,6 @@ async fn a_new_filter_applies_to_exactly_the_records_after_the_change() {
         produce(&caller, first + key + 1..first + key + KEYS).await;
         caller.drained("s").await;
     }
-}
-
-#[tokio::test]
-async fn with_latest_per_key_an_excluded_record_still_cancels() {
-    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
-    let caller = Caller::anonymous(&node);
-    let settings = json!({"latest_per_key": true, "filter": {"text": "due"}});
-    caller.subscribe("t", &receiver, settings).await.success();
-    let reminder = json!({"key": "a", "value": "due", "headers": {"deliver-after": "1h"}});
-    caller.append("t", [reminder]).await;
-    caller
-        .subscription_with("t", "/counts/delayed", json!(1))
-        .await;
-    let records = [("a", "paid"), ("b", "due now")];
-    caller
-        .append(
-            "t",
-            records.map(|(key, value)| json!({"key": key, "value": value})),
-        )
-        .await;
-    caller.drained("t").await;
-    assert_eq!(bodies(&receiver.at("/t")), ["due now"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

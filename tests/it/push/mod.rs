@@ -5,6 +5,7 @@ mod cluster;
 mod delivery;
 mod description;
 mod failures;
+mod filtered_reminders;
 mod filters;
 mod outages;
 mod pausing;

@@ -153,7 +153,7 @@ impl Queue {
         let mut scanned_to = BTreeMap::new();
         for mut look in reserved.looks {
             let is_scan = self.latest_per_key && !look.known && !look.is_for_index();
-            let has_room = 0 < self.room();
+            let (has_room, is_filtered) = (0 < self.room(), self.is_filtered);
             let mut parker = match look.known {
                 true => Parker::default(),
                 false => self.parker(look.slot),
@@ -166,20 +166,32 @@ impl Queue {
             // What was delivered before and lies beyond the end of the log was cut off by an unclean election.
             let found =
                 found.filter(|found| !look.known || look.offsets.start < found.to.max(found.end).0);
-            let found =
-                found.filter(|found| !look.is_for_index() || look.offsets.start < found.to.0);
+            let must_advance = look.is_for_index() || look.is_short_scan();
+            let found = found.filter(|found| !must_advance || look.offsets.start < found.to.0);
             let Some(found) = found else {
                 bench.leave_alone(now.saturating_add(FAILED_MS));
                 bench.give_back(&look);
                 continue;
             };
+            let reported = look
+                .is_short_scan()
+                .then(|| bench.share.reported(found))
+                .flatten();
+            let found = reported.as_ref().unwrap_or(found);
             let room = reserved.max - leases.len();
             let (taken, mut steps) = if look.is_for_index() {
                 (Vec::new(), bench.extend_index(look.offsets.start, found))
             } else if !look.known && bench.awaits_index() {
                 Chosen::default()
+            } else if look.is_short_scan() {
+                let is_next = look.offsets.start <= bench.share.first_unseen();
+                match has_room && is_next && reported.is_some() {
+                    true => (Vec::new(), bench.keep_latest(found, &mut parker)),
+                    false => Chosen::default(),
+                }
             } else if is_scan {
-                let steps = bench.scan(look.offsets.start, found, has_room, &mut parker);
+                let may_keep = has_room && !is_filtered;
+                let steps = bench.scan(look.offsets.start, found, may_keep, &mut parker);
                 if !bench.share.live.is_scanning {
                     scanned_to.insert(look.slot, found.to.0);
                 }

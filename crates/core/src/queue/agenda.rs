@@ -432,7 +432,8 @@ impl Bench<'_> {
         let in_order = !(self.settings.key_ordered || self.latest_per_key) || live.looking == 0;
         // One consumer at a time scans a backlog.
         let is_scanned = live.is_scanning && 0 < live.looking;
-        let cannot_scan = self.latest_per_key && self.awaits_index();
+        let cannot_scan =
+            self.latest_per_key && (self.awaits_index() || self.share.awaits_comparison());
         let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
         let is_stopped = self.awaits_index() || self.agenda.stalled.contains(&self.slot);
         let fresh = room && in_order && !is_stopped && self.share.has_new();

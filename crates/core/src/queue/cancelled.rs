@@ -5,8 +5,9 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
+use super::share::Share;
 use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step};
-use crate::types::InvalidSettings;
+use crate::types::{InvalidSettings, limits};
 
 /// The cancellations of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -23,10 +24,11 @@ impl Cancelled {
         *self == Self::default()
     }
 
-    /// Forgets the lowest offsets until at most `most` ranges are left.
-    pub(super) fn limit(&mut self, most: usize) {
+    /// Forgets the lowest offsets until at most `most` ranges are left, but none from `needed` on.
+    pub(super) fn limit(&mut self, most: usize, needed: u64) {
         while most < self.offsets.iter().count()
             && let Some(Range { end, .. }) = self.offsets.first().cloned()
+            && end <= needed
         {
             self.offsets.remove(0..end);
             self.known_from = self.known_from.max(end);
@@ -37,6 +39,20 @@ impl Cancelled {
     pub(super) fn cut(&mut self, end: u64) {
         self.offsets.remove(end..u64::MAX);
         self.known_from = self.known_from.min(end);
+    }
+}
+
+impl Share {
+    /// Whether an unseen record can join the cancellations, of which `most` ranges may be unseen.
+    fn cancel_unread(&self, offset: u64, most: usize) -> Cancellation {
+        let cancelled = &self.cancelled.offsets;
+        if cancelled.contains(offset) {
+            Cancellation::Finished
+        } else if most <= cancelled.within(self.first_unseen()..u64::MAX).count() {
+            Cancellation::TooScattered
+        } else {
+            Cancellation::Cancelled
+        }
     }
 }
 
@@ -55,13 +71,21 @@ impl Queue {
     ) -> Result<(Cancellation, Vec<Change>), Refusal> {
         let (slot, offset) = (self.slot(at.topic, at.partition), at.offset.0);
         let share = slot.and_then(|slot| self.share(slot));
-        // A scan would skip the cancelled record, and deliver the message that it replaces.
-        if self.latest_per_key && share.is_some_and(|share| share.unseen.contains(offset)) {
-            let why = "must wait until the queue has read the record, which is behind a backlog or an open \
-                       transaction; retry, or write a tombstone";
-            return Err(refuse("cancellation", why.into()));
-        }
-        let (outcome, mut changes) = self.cancel(at, now)?;
+        // A scan would skip a finished record, and deliver the message that it replaces.
+        let unread = share.filter(|it| self.latest_per_key && it.unseen.contains(offset));
+        let (outcome, mut changes) = match unread {
+            // It stays unseen, and a scan takes it for a tombstone. While the consumer is paused, none comes.
+            Some(share) if self.is_filtered => {
+                let most = self.per_partition(limits::QUEUE_ENDS);
+                (share.cancel_unread(offset, most), Vec::new())
+            }
+            Some(_) => {
+                let why = "must wait until the queue has read the record, which is behind a backlog or an open \
+                           transaction; retry, or write a tombstone";
+                return Err(refuse("cancellation", why.into()));
+            }
+            None => self.cancel(at, now)?,
+        };
         let mut draft = Draft::default();
         let cancelled = slot.filter(|_| outcome == Cancellation::Cancelled);
         draft.extend(cancelled.map(|slot| (slot, Step::CANCELLED, offset)));

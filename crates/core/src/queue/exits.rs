@@ -60,7 +60,11 @@ impl Queue {
     pub fn has_unfinished(&self, topic: TopicId, ends: &[(Partition, Offset)]) -> bool {
         ends.iter().any(|(partition, end)| {
             let share = self.slot(topic, *partition).and_then(|it| self.share(it));
-            share.is_some_and(|share| 0 < share.unfinished(0..end.0.max(share.known_end())))
+            share.is_some_and(|share| {
+                // What a filter has yet to report is mostly excluded. A reminder among it can still be cancelled (Q16).
+                let filtered = share.live.filtered.as_ref().map(|it| it.to);
+                0 < share.unfinished(0..filtered.unwrap_or(end.0.max(share.known_end())))
+            })
         })
     }
 

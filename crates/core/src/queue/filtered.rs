@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::agenda::Bench;
+use super::filtered_keys::Replacements;
 use super::share::Share;
 use super::{Change, Position, Queue, Ranges, Slot, Standing, Step};
 use crate::types::{Offset, Partition, TopicId};
@@ -13,6 +15,8 @@ use crate::types::{Offset, Partition, TopicId};
 const WAITING_RANGES: usize = 256;
 /// The most excluded records that one read crosses to reach further matches.
 const CROSSED: u64 = 1_000;
+/// The most keys in the restarts of all partitions together.
+const LISTED_KEYS: usize = 250_000;
 
 /// Offsets of a partition that were compared with the filter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,10 +25,16 @@ pub struct Stretch {
     pub topic: TopicId,
     /// The partition.
     pub partition: Partition,
+    /// That of the [`Restart`] from which they were compared.
+    pub round: u64,
     /// They begin where the previous stretch ended.
     pub offsets: Range<u64>,
     /// Those that the consumer may want, in ascending order.
     pub matches: Vec<Range<u64>>,
+    /// With `latest_per_key`, the excluded ones that may have the key of an unfinished message.
+    pub replacing: Vec<Range<u64>>,
+    /// The records from the end of `offsets` up to here are in neither list. None while the comparison is catching up.
+    pub clear_to: Option<u64>,
 }
 
 impl Stretch {
@@ -33,30 +43,53 @@ impl Stretch {
         let rest = Self {
             offsets: self.offsets.end..self.offsets.end,
             matches: Vec::new(),
+            replacing: Vec::new(),
             ..*self
         };
         std::mem::replace(self, rest)
     }
 
-    fn excluded(&self, unseen: &Ranges) -> Ranges {
-        let mut excluded = Ranges::default();
+    fn skipped(&self, unseen: &Ranges) -> Ranges {
+        let mut skipped = Ranges::default();
         for range in unseen.within(self.offsets.clone()) {
-            excluded.insert(range);
+            skipped.insert(range);
         }
-        for range in &self.matches {
-            excluded.remove(range.clone());
+        for range in self.matches.iter().chain(&self.replacing) {
+            skipped.remove(range.clone());
         }
-        excluded
+        skipped
     }
+}
+
+/// Where filtering must start over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restart {
+    /// The first record to compare.
+    pub at: Position,
+    /// Tells the stretches that follow from earlier ones.
+    pub round: u64,
+    /// With `latest_per_key`, the [hints](super::key_hint) of the unfinished messages' keys. None if they are too many.
+    pub keys: Option<Vec<u32>>,
+}
+
+/// How far a partition's records were compared with the filter.
+#[derive(Debug, Clone)]
+pub(super) struct Filtered {
+    round: u64,
+    pub(super) to: u64,
+    /// With `latest_per_key`.
+    pub(super) replacements: Option<Replacements>,
 }
 
 /// Which stretches a queue needs next.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demand {
-    /// Where filtering must start over, because no stretch continued the previous one.
-    pub restarts: Vec<Position>,
+    /// For the partitions in which no stretch continued the previous one, or whose keys are outdated.
+    pub restarts: Vec<Restart>,
     /// The partitions that have enough waiting matches.
     pub crowded: Vec<(TopicId, Partition)>,
+    /// Whether a message waits for the end of a transaction, which may bring no match.
+    pub awaits_transaction: bool,
 }
 
 impl Queue {
@@ -73,47 +106,84 @@ impl Queue {
             .filter_map(|slot| Some((slot, self.topics.get(&slot.0)?.id)))
             .collect();
         let (mut demand, mut moves) = (Demand::default(), Vec::new());
+        let max_keys = self.per_partition(LISTED_KEYS);
         for (slot, topic) in slots {
             let Some(mut bench) = self.bench(slot) else {
                 continue;
             };
-            let (partition, expected) = (Partition(slot.1), bench.share.live.filtered_to);
-            let end = match stretches.get(&slot) {
-                Some(stretch) if Some(stretch.offsets.start) == expected => {
-                    let excluded = stretch.excluded(&bench.share.unseen);
-                    for range in excluded.iter() {
+            let partition = Partition(slot.1);
+            match stretches.get(&slot).filter(|it| bench.share.expects(it)) {
+                Some(stretch) => {
+                    let skipped = stretch.skipped(&bench.share.unseen);
+                    for range in skipped.iter() {
                         bench.take(&Step::Accepted, range.clone(), now);
                     }
-                    if excluded.first().is_some() {
-                        moves.push((slot, vec![(Step::Accepted, excluded)]));
+                    if skipped.first().is_some() {
+                        moves.push((slot, vec![(Step::Accepted, skipped)]));
                     }
-                    stretch.offsets.end
+                    bench.share.read_up_to(stretch.offsets.end);
+                    bench.note_replacements(stretch);
                 }
-                _ => {
-                    let tail = bench.share.unseen.last().map_or(0, |rest| rest.start);
-                    demand.restarts.push(Position {
+                // The keys of parked messages are not known yet.
+                None if bench.latest_per_key && bench.awaits_index() => {
+                    bench.share.live.filtered = None;
+                }
+                None => {
+                    let (offset, keys) = bench.restart(now, max_keys);
+                    let at = Position {
                         topic,
                         partition,
-                        offset: Offset(tail),
+                        offset,
+                    };
+                    demand.restarts.push(Restart {
+                        at,
+                        round: now,
+                        keys,
                     });
-                    tail
                 }
-            };
-            bench.share.read_up_to(end);
+            }
             bench.settle();
             if WAITING_RANGES < bench.share.live.free.iter().count() {
                 demand.crowded.push((topic, partition));
             }
+            demand.awaits_transaction |= !bench.share.live.in_doubt.is_empty();
         }
         let changes = (!moves.is_empty()).then_some(Change::Moved(moves));
         (demand, Vec::from_iter(changes))
     }
 }
 
+impl Bench<'_> {
+    /// Starts filtering over, and returns the offset and the keys of a [`Restart`].
+    fn restart(&mut self, round: u64, max_keys: usize) -> (Offset, Option<Vec<u32>>) {
+        let share = &mut *self.share;
+        let (to, keys) = match self.latest_per_key {
+            // The keys of unseen matches are unknown here, so those records are compared again.
+            true => (share.first_unseen(), share.key_hints(max_keys)),
+            false => (share.unseen.last().map_or(0, |rest| rest.start), None),
+        };
+        share.live.filtered = Some(Filtered {
+            round,
+            to,
+            replacements: self.latest_per_key.then(|| Replacements::new(share)),
+        });
+        share.read_up_to(to);
+        (Offset(to), keys)
+    }
+}
+
 impl Share {
+    fn expects(&self, stretch: &Stretch) -> bool {
+        let next = self.live.filtered.as_ref().map(|it| (it.round, it.to));
+        next == Some((stretch.round, stretch.offsets.start)) && !self.has_outdated_hints()
+    }
+
     fn read_up_to(&mut self, end: u64) {
         let live = &mut self.live;
-        (live.filtered_to, live.end) = (Some(end), Some(end));
+        live.end = Some(end);
+        if let Some(filtered) = &mut live.filtered {
+            filtered.to = end;
+        }
         let mut waiting = live.free.within(0..end);
         if let Some(first) = waiting.next()
             && let Some(last) = waiting.last()

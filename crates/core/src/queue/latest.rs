@@ -15,23 +15,47 @@ use super::share::{End, Share, Stage};
 use super::{Candidate, Found, Position, Queue, Ranges, Read, Reservation, Slot, Step, Token};
 use crate::types::{Offset, Partition, Timestamp, limits};
 
+/// The most records in one scan.
+pub(super) const SCAN_MESSAGES: u32 = 5_000;
+
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
+/// A short scan's count is this plus its number of offsets.
+const SHORT: u32 = INDEX_READ - 1 - SCAN_MESSAGES;
 pub(super) const TOMBSTONE: Option<Timestamp> = Some(Timestamp(-1));
 pub(super) const REDRIVEN: Option<Timestamp> = Some(Timestamp(-2));
 const REPLACING: Option<Timestamp> = Some(Timestamp(-3));
 
 impl Read {
-    /// Whether it asks for the rest of the log, as [scanned](Candidate::scanned) candidates.
+    /// Whether it asks for [scanned](Candidate::scanned) candidates: the rest of the log, unless it is short.
     #[doc(hidden)]
     pub fn is_scan(&self) -> bool {
-        [TO_THE_END, INDEX_READ].contains(&self.count)
+        SHORT < self.count
+    }
+
+    /// Whether it is a scan of a few records that a filter has reported. From cluster level 5.
+    #[doc(hidden)]
+    pub fn is_short_scan(&self) -> bool {
+        is_short(self.count.into())
     }
 
     /// The most messages to read for it. A queue can exceed its limit of messages by one scan.
     #[doc(hidden)]
     pub fn max_messages(&self) -> u32 {
-        if self.is_scan() { 5_000 } else { self.count }
+        match self.is_scan() {
+            true => SCAN_MESSAGES.min(self.count - SHORT),
+            false => self.count,
+        }
+    }
+}
+
+fn is_short(count: u64) -> bool {
+    (u64::from(SHORT) + 1..u64::from(INDEX_READ)).contains(&count)
+}
+
+impl Look {
+    pub(super) fn is_short_scan(&self) -> bool {
+        is_short(self.offsets.end - self.offsets.start)
     }
 }
 
@@ -100,7 +124,7 @@ impl Queue {
             || self.is_rebuilding()
     }
 
-    /// With `latest_per_key`, where the next scan of each partition begins.
+    /// With `latest_per_key`, where the next scan of each partition begins. With a filter none is needed, so that is never.
     #[doc(hidden)]
     pub fn scan_positions(&self) -> Vec<Position> {
         let slots = self.slots().filter(|_| self.latest_per_key);
@@ -108,7 +132,10 @@ impl Queue {
             Some(Position {
                 topic: self.topics.get(&slot.0)?.id,
                 partition: Partition(slot.1),
-                offset: Offset(self.share(slot)?.first_unscanned()),
+                offset: match self.is_filtered {
+                    true => Offset(u64::MAX),
+                    false => Offset(self.share(slot)?.first_unscanned()),
+                },
             })
         });
         positions.collect()
@@ -128,7 +155,7 @@ impl Queue {
                 let live = self.share(*slot).map(|share| &share.live);
                 !only_in_flight || live.is_some_and(|live| 0 < live.leased || live.is_scanning)
             });
-        let mut looks = self.scans(slots.collect());
+        let mut looks = self.scans(slots.collect(), Vec::new());
         looks.extend(self.index_looks(true));
         self.reservation(looks, 0, now)
     }
@@ -160,39 +187,54 @@ impl Queue {
         if let Some(last) = fresh.last() {
             self.agenda.turn = Slot(last.0, last.1 + 1);
         }
-        let slots = looks.iter().map(|look| look.slot).chain(fresh).collect();
-        looks.splice(..0, self.scans(slots));
+        let slots = looks.iter().map(|look| look.slot).collect();
+        looks.splice(..0, self.scans(slots, fresh));
     }
 
-    fn scans(&mut self, slots: BTreeSet<Slot>) -> Vec<Look> {
-        let has_room = 0 < self.room();
-        let scans = slots.into_iter().filter_map(|slot| {
-            let mut bench = self.bench(slot).filter(|bench| !bench.awaits_index())?;
-            let start = match has_room {
-                true => bench.share.first_unseen(),
-                false => bench.share.first_unscanned(),
+    /// Scans of the partitions `to_the_end`, and of the `fresh` ones as far as they may have new messages.
+    fn scans(&mut self, to_the_end: BTreeSet<Slot>, fresh: Vec<Slot>) -> Vec<Look> {
+        let (has_room, is_filtered, mut looks) = (0 < self.room(), self.is_filtered, Vec::new());
+        for slot in BTreeSet::from_iter(to_the_end.iter().copied().chain(fresh)) {
+            let Some(mut bench) = self.bench(slot).filter(|bench| !bench.awaits_index()) else {
+                continue;
             };
-            let offsets = start..start.checked_add(TO_THE_END.into())?;
-            bench.share.live.looking += 1;
+            let share = &mut *bench.share;
+            let short = Vec::from_iter(has_room.then(|| share.short_scans()).into_iter().flatten());
+            let rest = match short.last() {
+                Some(_) if !to_the_end.contains(&slot) => None,
+                Some(last) => {
+                    let next = share.unseen.within(last.end..u64::MAX).next();
+                    next.map(|it| share.past_clear(it.start))
+                }
+                None if has_room && !is_filtered => Some(share.first_unseen()),
+                None => Some(share.first_unscanned()),
+            };
+            let short = short.into_iter();
+            let short = short.map(|it| (it.start, u64::from(SHORT) + it.end - it.start));
+            for (start, count) in short.chain(rest.map(|start| (start, TO_THE_END.into()))) {
+                if let Some(end) = start.checked_add(count) {
+                    share.live.looking += 1;
+                    looks.push(Look {
+                        slot,
+                        offsets: start..end,
+                        known: false,
+                    });
+                }
+            }
             bench.settle();
-            Some(Look {
-                slot,
-                offsets,
-                known: false,
-            })
-        });
-        scans.collect()
+        }
+        looks
     }
 }
 
 impl Share {
-    fn first_unseen(&self) -> u64 {
+    pub(super) fn first_unseen(&self) -> u64 {
         self.unseen.first().map_or(u64::MAX, |range| range.start)
     }
 
     /// The first record that may replace an open message without the queue knowing it.
     pub(super) fn first_unscanned(&self) -> u64 {
-        self.first_unseen().max(self.live.scanned_ahead)
+        self.past_clear(self.first_unseen().max(self.live.scanned_ahead))
     }
 
     fn has_unscanned(&self) -> bool {
@@ -224,12 +266,12 @@ impl Share {
 }
 
 impl Bench<'_> {
-    /// The steps that follow from a scan that began at `from`.
+    /// The steps that follow from a scan that began at `from`. Unless it `may_keep` new messages, it scans ahead.
     pub(super) fn scan(
         &mut self,
         from: u64,
         found: &Found,
-        has_room: bool,
+        may_keep: bool,
         parker: &mut Parker,
     ) -> BTreeMap<Step, Ranges> {
         if from < found.to.0 {
@@ -243,9 +285,7 @@ impl Bench<'_> {
         share.live.is_scanning = leaves_gap || found.to < found.end;
         if leaves_gap {
             BTreeMap::new()
-        } else if has_room && from <= share.first_unseen() {
-            // The new messages have not been compared with the records ahead.
-            share.live.scanned_ahead = 0;
+        } else if may_keep && from <= share.first_unseen() {
             self.keep_latest(found, parker)
         } else {
             share.live.scanned_ahead = share.live.scanned_ahead.max(found.to.0);
@@ -282,8 +322,14 @@ impl Bench<'_> {
     }
 
     /// What becomes of the unseen offsets that a scan has covered. It keeps at most one message of each key.
-    fn keep_latest(&mut self, found: &Found, parker: &mut Parker) -> BTreeMap<Step, Ranges> {
+    pub(super) fn keep_latest(
+        &mut self,
+        found: &Found,
+        parker: &mut Parker,
+    ) -> BTreeMap<Step, Ranges> {
         let share = &mut *self.share;
+        // The new messages have not been compared with the records ahead.
+        share.live.scanned_ahead = 0;
         let mut steps = BTreeMap::<Step, Ranges>::new();
         let mut step = |step, offsets: Range<u64>| steps.entry(step).or_default().insert(offsets);
         let one = |message: &Candidate| message.offset.0..message.offset.0 + 1;
@@ -355,10 +401,12 @@ impl Bench<'_> {
             let may_park = !copies.contains(&message.offset) && !share.live.unsalted.contains(key);
             // Keeping a message replaces the one before it, so a tombstone is kept and then finished, and a message
             // that replaces a tracked one is kept and then parked.
-            if !park(message, *key, may_park) || share.latest().contains_key(key) {
+            let is_tombstone = message.deliver_at == TOMBSTONE;
+            if !(is_tombstone || park(message, *key, may_park)) || share.latest().contains_key(key)
+            {
                 step(keep(message, *key), one(message));
             }
-            if message.deliver_at == TOMBSTONE {
+            if is_tombstone {
                 step(Step::Accepted, one(message));
             }
         }

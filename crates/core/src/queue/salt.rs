@@ -4,6 +4,19 @@
 use super::{Found, Queue, Reservation};
 use crate::record::hash_key;
 
+/// How many low bits of a key's hash are salted. The others are its hint, which is the same in every queue.
+const SALTED_BITS: u32 = 40;
+const SALTED: u64 = (1 << SALTED_BITS) - 1;
+
+/// A short hash by which a record can be compared with the messages of all queues at once.
+pub fn key_hint(key: &[u8]) -> u32 {
+    hint_of(u128::from_le_bytes(hash_key(key)) as u64)
+}
+
+pub(super) fn hint_of(hash: u64) -> u32 {
+    (hash >> SALTED_BITS) as u32
+}
+
 impl Queue {
     /// Gives the queue a random salt if it needs one. It must then be written as a whole. From cluster level 5.
     #[doc(hidden)]
@@ -34,6 +47,7 @@ impl Queue {
                 let Some(plain) = message.key else { continue };
                 let input = [&salt[..], &plain.to_le_bytes(), &tail.to_le_bytes()].concat();
                 let salted = u128::from_le_bytes(hash_key(&input)) as u64;
+                let salted = (salted & SALTED) | (plain & !SALTED);
                 // A key whose message is older than the salt keeps its plain hash until that is finished.
                 let latest = bench.share.latest();
                 let is_older = latest.contains_key(&plain) || bench.agenda.is_begun(plain);

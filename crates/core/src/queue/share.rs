@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::cancelled::Cancelled;
+use super::filtered::Filtered;
 use super::parked::Parked;
 use super::{Cause, Ranges};
 use crate::types::Timestamp;
@@ -66,8 +67,8 @@ pub(super) struct Live {
     pub(super) free: Ranges,
     /// Up to where the log can be read, if anybody has said so.
     pub(super) end: Option<u64>,
-    /// Up to where the consumer has compared the records with its filter.
-    pub(super) filtered_to: Option<u64>,
+    /// How far the consumer has compared the records with its filter.
+    pub(super) filtered: Option<Filtered>,
     /// What may be delivered again now.
     pub(super) ready: BTreeSet<u64>,
     /// Those of them that are new and had no delay.

@@ -36,6 +36,9 @@ pub struct Queue {
     /// The secret in the key hashes of `latest_per_key`. From cluster level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) salt: Option<[u8; 16]>,
+    /// With `latest_per_key`, whether only records that passed a filter become messages. From cluster level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_filtered: bool,
     /// Whether a message outlives its last lock until the next acquire. From cluster level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) spares_overdue: bool,
@@ -74,6 +77,7 @@ impl Queue {
             latest_per_key: false,
             exits: Exits::default(),
             salt: None,
+            is_filtered: false,
             spares_overdue: false,
             agenda: Agenda::default(),
         };
@@ -288,7 +292,12 @@ impl Queue {
                 }
             }
             bench.share.forget_ends(ends);
-            bench.share.cancelled.limit(cancellations);
+            // With `latest_per_key`, only this tells a scan that an unseen record is cancelled.
+            let needed = match bench.latest_per_key {
+                true => bench.share.first_unseen(),
+                false => u64::MAX,
+            };
+            bench.share.cancelled.limit(cancellations, needed);
             bench.settle();
         }
     }

@@ -41,7 +41,7 @@ pub struct Coordinators {
     node: Arc<Node>,
     hosted: ArcSwap<Hosted>,
     table: coordinator::Table,
-    parking: ParkingBudget,
+    pub(crate) parking: ParkingBudget,
 }
 
 impl Coordinators {

@@ -151,11 +151,14 @@ impl Queues {
         read: Read,
     ) -> Result<(Found, Offset, Vec<u64>, bool), FetchError> {
         // A new leader may not know yet that the last tombstone is committed.
-        let confirmed = self.reader.acknowledged_end(topic, read.partition);
-        let acknowledged = self
-            .reader
-            .while_led(topic, read.partition, confirmed)
-            .await?;
+        let acknowledged = if read.is_short_scan() {
+            Offset::ZERO
+        } else {
+            let confirmed = self.reader.acknowledged_end(topic, read.partition);
+            self.reader
+                .while_led(topic, read.partition, confirmed)
+                .await?
+        };
         let (found, retained_from, records) =
             self.look_at(queue, topic, &[read], READ_BYTES).await?;
         if !read.is_for_index() {
@@ -191,7 +194,7 @@ impl Queues {
         let mut replacements = Vec::new();
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
-        let small = SMALL_MESSAGE.saturating_mul(read.count as usize);
+        let small = SMALL_MESSAGE.saturating_mul(read.max_messages() as usize);
         let mut want = small.clamp(FIRST_BYTES, READ_BYTES);
         while let Some(wanted) = next_wanted(run, at) {
             at = wanted;

@@ -180,31 +180,49 @@ question!(
     "/queue/reserve",
     Result<Reservation, Nothing>,
     |asked, desk| {
+        set_filtered(desk, &asked.queue, false)?;
+        asked.choose(desk)
+    }
+);
+
+/// Tells a queue whether its consumer has a route.
+fn set_filtered(desk: &mut Desk<'_>, name: &GroupName, is_filtered: bool) -> Result<(), Denial> {
+    let queue = find(desk, name)?;
+    if queue.set_filtered(is_filtered) {
+        let whole = Held::Queue(Box::new(queue.clone()));
+        desk.put(Subject::Group(name.clone()), whole);
+    }
+    Ok(())
+}
+
+impl Reserve {
+    fn choose(self, desk: &mut Desk<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
         let (now, wall) = (desk.now, desk.wall);
-        let has_runs = asked.runs && Capability::MessageRuns.level() <= desk.level;
-        let deaths = find(desk, &asked.queue)?.end_overdue(now, wall);
+        let has_runs = self.runs && Capability::MessageRuns.level() <= desk.level;
+        let deaths = find(desk, &self.queue)?.end_overdue(now, wall);
         if !deaths.is_empty() {
-            keep(desk, asked.queue.clone(), deaths, true);
+            keep(desk, self.queue.clone(), deaths, true);
         }
-        let queue = find(desk, &asked.queue)?;
-        for (topic, partition, end) in asked.ends {
+        let queue = find(desk, &self.queue)?;
+        for (topic, partition, end) in self.ends {
             queue.grown(topic, partition, end);
         }
         let unparked = queue.unpark(now, wall);
         let reserved = match has_runs {
-            true => queue.reserve_runs(asked.max, now, wall),
-            false => queue.reserve(asked.max, now, wall),
+            true => queue.reserve_runs(self.max, now, wall),
+            false => queue.reserve(self.max, now, wall),
         };
         let reserved = reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
-            is_looked_at: queue.is_looked_at(), is_full: queue.is_full(),
+            is_looked_at: queue.is_looked_at(),
+            is_full: queue.is_full(),
             due_in_ms: queue.due_in(now, wall),
         });
         let stirs = !unparked.is_empty();
-        keep(desk, asked.queue, unparked, stirs);
+        keep(desk, self.queue, unparked, stirs);
         Ok(reserved)
     }
-);
+}
 
 /// What was found where the queue had sent somebody to look.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -136,9 +136,13 @@ impl Queues {
         let fetching = self.reader.fetch(topic, read.partition, offset, max_bytes);
         let fetched = Box::pin(self.reader.while_led(topic, read.partition, fetching)).await?;
         let next = fetched.next.offset;
-        let has_rest = read.from.0.saturating_add(read.count.into()) < next.0;
+        let count = match read.is_short_scan() {
+            true => read.max_messages(),
+            false => read.count,
+        };
+        let has_rest = read.from.0.saturating_add(count.into()) < next.0;
         if let Some(source) = source.filter(|_| has_rest) {
-            let (batches, end) = match decompressed_start(&fetched.batches, offset, read.count) {
+            let (batches, end) = match decompressed_start(&fetched.batches, offset, count) {
                 Some(start) => (start.bytes().clone(), start.header.end_offset()),
                 None => (fetched.batches.clone(), next),
             };

@@ -27,15 +27,16 @@ impl ParkingBudget {
     }
 }
 
-/// One queue's part of the budget, given back when dropped.
+/// The part of the budget that one queue or one index of keys has, given back when dropped.
 #[derive(Debug)]
-pub(in crate::queue) struct Claim {
+pub struct Claim {
     pub(in crate::queue) budget: ParkingBudget,
     held: usize,
 }
 
 impl Claim {
-    pub(in crate::queue) fn new(budget: &ParkingBudget) -> Self {
+    /// One that holds nothing.
+    pub fn new(budget: &ParkingBudget) -> Self {
         Self {
             budget: budget.clone(),
             held: 0,
@@ -43,7 +44,7 @@ impl Claim {
     }
 
     /// Holds room for this many messages. A queue that comes from another node may overdraw the budget.
-    pub(in crate::queue) fn hold(&mut self, messages: usize) {
+    pub fn hold(&mut self, messages: usize) {
         if messages != self.held {
             self.budget.used.fetch_add(messages, Ordering::Relaxed);
             self.budget.used.fetch_sub(self.held, Ordering::Relaxed);
@@ -55,6 +56,11 @@ impl Claim {
     pub(in crate::queue) fn room(&self) -> usize {
         let used = self.budget.used.load(Ordering::Relaxed);
         self.budget.capacity.saturating_sub(used)
+    }
+
+    /// Whether this many more would leave half of the budget free. The other half is for parked messages alone.
+    pub fn can_spare(&self, more: usize) -> bool {
+        self.budget.capacity / 2 + more <= self.room()
     }
 }
 

@@ -140,6 +140,11 @@ impl Index {
         Some(entry.key)
     }
 
+    pub(in crate::queue) fn keys(&self) -> impl Iterator<Item = u64> {
+        let entries = self.blocks.values().flat_map(|block| &block.entries);
+        entries.map(|entry| entry.key)
+    }
+
     /// The messages of a key, by offset.
     pub(in crate::queue) fn of_key(&self, key: u64) -> impl Iterator<Item = Waiting> {
         let items = self.by_key.starting_at(key_item(key, 0));

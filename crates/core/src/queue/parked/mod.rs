@@ -15,8 +15,7 @@ mod sorted;
 mod tests;
 mod unpark;
 
-pub(super) use budget::Claim;
-pub use budget::ParkingBudget;
+pub use budget::{Claim, ParkingBudget};
 pub(super) use index::Waiting;
 pub(super) use park::Parker;
 pub(super) use rebuild::INDEX_READ;
@@ -66,11 +65,15 @@ impl Parked {
 }
 
 impl Share {
-    /// The first `most` ranges from `start` on that are unseen or parked.
+    /// The first `most` ranges from `start` on that are parked, or unseen and not cancelled.
     pub(super) fn untracked(&self, start: u64, most: usize) -> Vec<Range<u64>> {
         let parked = self.parked.offsets.within(start..u64::MAX).take(most);
         let mut ranges = Vec::from_iter(parked.map(|offset| offset..offset + 1));
-        ranges.extend(self.unseen.within(start..u64::MAX).take(most));
+        let mut unseen = self.unseen.clone();
+        for cancelled in self.cancelled.offsets.within(start..u64::MAX) {
+            unseen.remove(cancelled);
+        }
+        ranges.extend(unseen.within(start..u64::MAX).take(most));
         ranges.sort_by_key(|range| range.start);
         ranges.truncate(most);
         ranges

@@ -9,12 +9,15 @@ fn skip(bed: &mut Bed, offsets: Range<u64>, matches: &[u64]) -> Vec<u64> {
     let stretch = Stretch {
         topic: TOPIC,
         partition: P0,
+        round: 0,
+        clear_to: Some(offsets.end),
+        replacing: Vec::new(),
         offsets,
         matches: matches.iter().map(|at| *at..at + 1).collect(),
     };
     let (demand, changes) = bed.queue.skip_filtered(&[stretch], bed.now);
     bed.write(changes);
-    demand.restarts.iter().map(|at| at.offset.0).collect()
+    demand.restarts.iter().map(|it| it.at.offset.0).collect()
 }
 
 #[test]

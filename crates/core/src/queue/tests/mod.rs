@@ -6,6 +6,7 @@ mod cancelling;
 mod due;
 mod exits;
 mod filtered;
+mod filtered_keys;
 mod gaps;
 mod idle;
 mod keeping;

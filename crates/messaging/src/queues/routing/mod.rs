@@ -5,6 +5,7 @@
 //! only repeats the filtering.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod key_index;
 mod read;
 mod route;
 mod router;
@@ -26,6 +27,8 @@ use pilgrimage_render::filter::Filter;
 pub struct Subscriber {
     pub queue: GroupName,
     pub filter: Arc<Filter>,
+    /// Whether an excluded record replaces the message of its key (PROTOCOL Q20).
+    pub latest_per_key: bool,
     /// The catalog key of its subscription.
     pub entry: String,
     /// The filter is valid while that entry contains this text.

@@ -12,7 +12,7 @@ use super::table::Id;
 use super::{Router, Subscriber};
 use crate::GroupError;
 use crate::coordinators::question;
-use crate::queues::{Nothing, Queues, Reserve, find, keep};
+use crate::queues::{Nothing, Queues, Reserve, find, keep, set_filtered};
 use pilgrimage_core::queue::{Demand, Reservation, Stretch};
 use pilgrimage_core::types::GroupName;
 
@@ -25,6 +25,7 @@ pub(crate) struct SkipFiltered(GroupName, Vec<Stretch>);
 
 question!(SkipFiltered, "/queue/skip", Demand, |asked, desk| {
     let now = desk.now;
+    set_filtered(desk, &asked.0, true)?;
     let (demand, changes) = find(desk, &asked.0)?.skip_filtered(&asked.1, now);
     keep(desk, asked.0, changes, false);
     Ok(demand)
@@ -40,7 +41,7 @@ question!(
     (Demand, Result<Reservation, Nothing>),
     |asked, desk| {
         let ReserveFiltered(skip, reserve) = asked;
-        Ok((skip.answer(desk)?, reserve.answer(desk)?))
+        Ok((skip.answer(desk)?, reserve.choose(desk)?))
     }
 );
 
@@ -85,7 +86,9 @@ impl Route {
         let mut is_retry = false;
         loop {
             let is_flush = FLUSH_INTERVAL <= self.flushed_at.elapsed();
-            if is_flush || self.must_poll(topics) || self.woken.has_changed().unwrap_or(true) {
+            let is_woken = self.woken.has_changed().unwrap_or(true);
+            // With `latest_per_key`, the queue itself reads what the router has not reported as clear.
+            if is_flush || is_woken || self.must_poll(topics) || self.subscriber.latest_per_key {
                 self.collect(is_flush).await;
             }
             let request = ReserveFiltered(self.take_stretches(), reserve.clone());
@@ -107,7 +110,9 @@ impl Route {
 
     /// Whether a match in one of so many topics may go unannounced.
     pub(in crate::queues) fn must_poll(&self, topics: usize) -> bool {
-        self.has_new_demand || self.collected.watched_topics < topics
+        self.has_new_demand
+            || self.demand.awaits_transaction
+            || self.collected.watched_topics < topics
     }
 
     /// Stores what the filter has excluded, so that a later filter is not applied to it.
@@ -127,11 +132,13 @@ impl Route {
             id: self.id,
             subscriber: self.subscriber.clone(),
             wake: self.wake.clone(),
-            demand: self.demand.clone(),
+            demand: Demand {
+                restarts: std::mem::take(&mut self.demand.restarts),
+                ..self.demand.clone()
+            },
             is_flush,
         };
         self.collected = self.router.collect(request).await;
-        self.demand.restarts.clear();
         self.has_new_demand = false;
         if is_flush {
             self.flushed_at = Instant::now();

@@ -16,7 +16,7 @@ use super::table::{Chunk, Id, Table};
 use super::{Excluded, Route, Subscriber};
 use crate::budget::Share;
 use crate::queues::Queues;
-use pilgrimage_core::queue::{Demand, Position, Stretch};
+use pilgrimage_core::queue::{Demand, Position, Restart, Stretch};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Partition, TopicId};
 use pilgrimage_metadata::{Catalog, View};
@@ -192,8 +192,8 @@ impl Task {
                 partitions: BTreeSet::new(),
             });
         }
-        for position in request.demand.restarts {
-            self.join(id, position, &view);
+        for restart in &request.demand.restarts {
+            self.join(id, restart, &view);
         }
         let partitions = self.members.get(&id).map(|it| it.partitions.clone());
         let (mut stretches, mut watched) = (Vec::new(), BTreeMap::<TopicId, usize>::new());
@@ -202,26 +202,24 @@ impl Task {
             let Some(Source { table, .. }) = self.sources.get_mut(&key) else {
                 continue;
             };
-            let (PartitionKey { topic, partition }, Some(start)) = (key, table.start_of(id)) else {
-                continue;
-            };
+            let PartitionKey { topic, partition } = key;
             // A partition without a leader may be about to lose the records that were compared.
             let record = view.partition(topic, partition);
             let has_leader = record.is_some_and(|it| it.leader.is_some());
-            if has_leader && table.head().is_some_and(|head| start <= head) {
-                *watched.entry(topic).or_default() += 1;
-            }
             let is_due = has_leader
                 && (request.is_flush || table.has_matches(id))
                 && !request.demand.crowded.contains(&(topic, partition));
-            let taken = if is_due { table.take(id) } else { None };
-            let (offsets, matches) = taken.unwrap_or((start..start, Vec::new()));
-            stretches.push(Stretch {
-                topic,
-                partition,
-                offsets,
-                matches,
-            });
+            let Some(stretch) = table.stretch(id, (topic, partition), is_due) else {
+                continue;
+            };
+            if has_leader
+                && table
+                    .head()
+                    .is_some_and(|head| stretch.offsets.start <= head)
+            {
+                *watched.entry(topic).or_default() += 1;
+            }
+            stretches.push(stretch);
             self.start_reads(key);
         }
         watched.retain(|topic, partitions| self.topics.get(topic) == Some(&*partitions));
@@ -243,8 +241,10 @@ impl Task {
         each.collect()
     }
 
-    fn join(&mut self, id: Id, at: Position, view: &View) {
-        let (topic, partition) = (at.topic, at.partition);
+    fn join(&mut self, id: Id, restart: &Restart, view: &View) {
+        let Position {
+            topic, partition, ..
+        } = restart.at;
         let key = PartitionKey { topic, partition };
         if !self.topics.contains_key(&topic) && self.watch(topic, None).is_none() {
             return;
@@ -255,7 +255,7 @@ impl Task {
         };
         self.next_serial += 1;
         let source = self.sources.entry(key).or_insert_with(|| Source {
-            table: Table::default(),
+            table: Table::new(&self.queues.coordinators.parking),
             serial: self.next_serial,
             unclean_epoch: unclean_epoch(view, key),
             may_have_grown: true,
@@ -264,7 +264,7 @@ impl Task {
         });
         member.partitions.insert(key);
         let table = &mut source.table;
-        table.join(id, &member.subscriber.filter, at.offset.0);
+        table.join(id, &member.subscriber, restart);
         if member.is_outdated(&view.catalog) {
             table.freeze(id);
         }

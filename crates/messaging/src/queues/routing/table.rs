@@ -7,7 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::Subscriber;
+use super::key_index::KeyIndex;
+use pilgrimage_core::queue::{ParkingBudget, Restart, Stretch, key_hint};
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
 
@@ -52,14 +56,25 @@ struct Waiting {
     max_ranges: usize,
 }
 
-/// One subscriber in this partition. `matches` has every match from `start` to its position.
+/// Why a subscriber must read a record.
+#[derive(Clone, Copy)]
+enum Reason {
+    Matches,
+    /// It is excluded, but may replace a message.
+    Replaces,
+}
+
+/// One subscriber in this partition. `matches` and `replacing` are complete from `start` to its position.
 struct Lane {
     filter: Arc<Filter>,
+    /// That of the restart with which it has joined.
+    round: u64,
     state: State,
     start: u64,
     /// Its position, unless it is live and the head is further.
     next: u64,
     matches: Vec<Range<u64>>,
+    replacing: Vec<Range<u64>>,
     /// The excluded offsets at the start of what was taken last.
     taken: Range<u64>,
 }
@@ -81,26 +96,39 @@ impl Lane {
         self.start..first.map_or(self.position(head), |it| it.start)
     }
 
-    /// Adds matches, or stops before them if it has too many.
+    /// Whether the record at `offset`, in a chunk from `start` on, is still to be compared.
+    fn awaits(&self, start: u64, offset: u64, head: Option<u64>) -> bool {
+        self.is_reading() && (start..=offset).contains(&self.position(head))
+    }
+
+    fn ranges(&self) -> usize {
+        self.matches.len() + self.replacing.len()
+    }
+
+    /// Adds offsets, or stops before them if it has too many.
     fn add(
         &mut self,
-        id: Id,
+        (id, reason): (Id, Reason),
         offsets: Range<u64>,
         behind: &mut BTreeSet<(u64, Id)>,
         waiting: &mut Waiting,
     ) {
         let is_full = match waiting.ranges < waiting.max_ranges {
-            true => MATCHES <= self.matches.len(),
-            false => FEW_MATCHES <= self.matches.len(),
+            true => MATCHES <= self.ranges(),
+            false => FEW_MATCHES <= self.ranges(),
         };
-        match self.matches.last_mut() {
+        let list = match reason {
+            Reason::Matches => &mut self.matches,
+            Reason::Replaces => &mut self.replacing,
+        };
+        match list.last_mut() {
             Some(last) if offsets.start <= last.end => last.end = last.end.max(offsets.end),
             _ if is_full => {
                 behind.remove(&(self.next, id));
                 (self.state, self.next) = (State::Full, offsets.start);
             }
             _ => {
-                self.matches.push(offsets);
+                list.push(offsets);
                 waiting.ranges += 1;
             }
         }
@@ -111,7 +139,6 @@ fn anchor_of(filter: &Filter) -> Option<u32> {
     filter.anchor().map(crc32c::crc32c)
 }
 
-#[derive(Default)]
 pub(super) struct Table {
     /// None until a read has reached the end of the log.
     head: Option<u64>,
@@ -119,6 +146,7 @@ pub(super) struct Table {
     /// The subscribers by the hash of their filter's anchor.
     anchors: BTreeSet<(Option<u32>, Id)>,
     unanchored: usize,
+    keys: KeyIndex,
     /// The subscribers that are behind, by position.
     behind: BTreeSet<(u64, Id)>,
     /// Where the sweep continues, and how many reads it has had.
@@ -127,6 +155,19 @@ pub(super) struct Table {
 }
 
 impl Table {
+    pub(super) fn new(budget: &ParkingBudget) -> Self {
+        Self {
+            head: None,
+            lanes: BTreeMap::new(),
+            anchors: BTreeSet::new(),
+            unanchored: 0,
+            keys: KeyIndex::new(budget),
+            behind: BTreeSet::new(),
+            sweep: (0, 0),
+            waiting: Waiting::default(),
+        }
+    }
+
     pub(super) fn head(&self) -> Option<u64> {
         self.head
     }
@@ -135,18 +176,24 @@ impl Table {
         self.lanes.keys().copied()
     }
 
-    /// Starts a subscriber at `offset`, also if it was here before.
-    pub(super) fn join(&mut self, id: Id, filter: &Arc<Filter>, offset: u64) {
+    /// Starts a subscriber, also if it was here before.
+    pub(super) fn join(&mut self, id: Id, subscriber: &Subscriber, restart: &Restart) {
+        let (filter, offset) = (&subscriber.filter, restart.at.offset.0);
         self.leave(id);
+        if subscriber.latest_per_key {
+            self.keys.set(id, restart.keys.as_deref());
+        }
         let anchor = anchor_of(filter);
         self.anchors.insert((anchor, id));
         self.unanchored += usize::from(anchor.is_none());
         let lane = Lane {
             filter: filter.clone(),
+            round: restart.round,
             state: State::Behind,
             start: offset,
             next: offset,
             matches: Vec::new(),
+            replacing: Vec::new(),
             taken: offset..offset,
         };
         self.lanes.insert(id, lane);
@@ -158,7 +205,8 @@ impl Table {
             let anchor = anchor_of(&lane.filter);
             self.anchors.remove(&(anchor, id));
             self.unanchored -= usize::from(anchor.is_none());
-            self.waiting.ranges -= lane.matches.len();
+            self.keys.remove(id);
+            self.waiting.ranges -= lane.ranges();
             self.behind.remove(&(lane.next, id));
         }
     }
@@ -209,13 +257,13 @@ impl Table {
         self.waiting.max_ranges = bytes / RANGE_BYTES;
     }
 
-    /// Advances the subscribers whose position is in the chunk, and returns those that it matches.
+    /// Advances the subscribers whose position is in the chunk, and returns those that have something to do.
     pub(super) fn distribute(&mut self, chunk: &Chunk) -> BTreeSet<Id> {
         let Range { start, end } = chunk.offsets;
         if self.head.is_some_and(|head| head < start) {
             return BTreeSet::new();
         }
-        let matched = match &chunk.records {
+        let mut matched = match &chunk.records {
             Some(records) => self.compare(start, records),
             None => self.add_to_all(start..end),
         };
@@ -227,6 +275,10 @@ impl Table {
         let passed = Vec::from_iter(self.behind.range((start, 0)..(until, 0)).copied());
         for (offset, id) in passed {
             self.resume(id, offset.max(end));
+            // Their deliveries wait until they have caught up.
+            if self.keys.contains(id) && self.lanes[&id].state == State::Live {
+                matched.insert(id);
+            }
         }
         matched
     }
@@ -234,23 +286,32 @@ impl Table {
     fn compare(&mut self, start: u64, records: &[StoredRecord]) -> BTreeSet<Id> {
         let (mut matched, decoded) = (BTreeSet::new(), Decoded::default());
         for StoredRecord { offset, record, .. } in records {
+            let (offset, key) = (offset.0, record.key.as_deref());
+            let hint = key.filter(|_| !self.keys.is_empty()).map(key_hint);
             let values = record.headers.iter().map(|(_, value)| &value[..]);
-            let texts = record.key.as_deref().into_iter().chain(values);
+            let texts = key.into_iter().chain(values);
+            let (behind, waiting) = (&mut self.behind, &mut self.waiting);
             for anchor in texts.map(|it| Some(crc32c::crc32c(it))).chain([None]) {
                 for (_, id) in self.anchors.range((anchor, 0)..=(anchor, Id::MAX)) {
                     if let Some(lane) = self.lanes.get_mut(id)
-                        && lane.is_reading()
-                        && (start..=offset.0).contains(&lane.position(self.head))
+                        && lane.awaits(start, offset, self.head)
                         && lane.filter.lets_through(record, &decoded)
                     {
-                        lane.add(
-                            *id,
-                            offset.0..offset.0 + 1,
-                            &mut self.behind,
-                            &mut self.waiting,
-                        );
+                        lane.add((*id, Reason::Matches), offset..offset + 1, behind, waiting);
+                        if let Some(hint) = hint {
+                            self.keys.add(*id, hint);
+                        }
                         matched.insert(*id);
                     }
+                }
+            }
+            for id in hint.into_iter().flat_map(|hint| self.keys.holders(hint)) {
+                if let Some(lane) = self.lanes.get_mut(&id)
+                    && lane.awaits(start, offset, self.head)
+                    && lane.matches.last().is_none_or(|it| it.end <= offset)
+                {
+                    lane.add((id, Reason::Replaces), offset..offset + 1, behind, waiting);
+                    matched.insert(id);
                 }
             }
         }
@@ -262,12 +323,17 @@ impl Table {
         for (id, lane) in &mut self.lanes {
             let position = lane.position(self.head);
             if lane.is_reading() && offsets.contains(&position) {
+                let (behind, waiting) = (&mut self.behind, &mut self.waiting);
                 lane.add(
-                    *id,
+                    (*id, Reason::Matches),
                     position..offsets.end,
-                    &mut self.behind,
-                    &mut self.waiting,
+                    behind,
+                    waiting,
                 );
+                // Its queue may yet read records here, whose keys are unknown.
+                if self.keys.contains(*id) {
+                    self.keys.set(*id, None);
+                }
                 matched.insert(*id);
             }
         }
@@ -275,25 +341,44 @@ impl Table {
     }
 
     pub(super) fn has_matches(&self, id: Id) -> bool {
-        self.lanes.get(&id).is_some_and(|it| !it.matches.is_empty())
+        self.lanes.get(&id).is_some_and(|it| 0 < it.ranges())
     }
 
-    /// Where the offsets begin that the subscriber has not taken.
-    pub(super) fn start_of(&self, id: Id) -> Option<u64> {
-        Some(self.lanes.get(&id)?.start)
-    }
-
-    /// Returns the offsets that were compared since the last call, and their matches.
-    pub(super) fn take(&mut self, id: Id) -> Option<(Range<u64>, Vec<Range<u64>>)> {
+    /// The subscriber's next stretch. If it `takes`, that has all offsets that were compared since the last one.
+    pub(super) fn stretch(
+        &mut self,
+        id: Id,
+        (topic, partition): (TopicId, Partition),
+        takes: bool,
+    ) -> Option<Stretch> {
         let lane = self.lanes.get_mut(&id)?;
-        let offsets = lane.start..lane.position(self.head);
-        (lane.taken, lane.start) = (lane.first_excluded(self.head), offsets.end);
-        let matches = std::mem::take(&mut lane.matches);
-        self.waiting.ranges -= matches.len();
-        if lane.state == State::Full {
-            self.resume(id, offsets.end);
+        let (start, position) = (lane.start, lane.position(self.head));
+        let (mut matches, mut replacing) = (Vec::new(), Vec::new());
+        if takes {
+            (lane.taken, lane.start) = (lane.first_excluded(self.head), position);
+            self.waiting.ranges -= lane.ranges();
+            matches = std::mem::take(&mut lane.matches);
+            replacing = std::mem::take(&mut lane.replacing);
+            if lane.state == State::Full {
+                self.resume(id, position);
+            }
         }
-        Some((offsets, matches))
+        let lane = self.lanes.get(&id)?;
+        let waiting = lane
+            .matches
+            .first()
+            .into_iter()
+            .chain(lane.replacing.first());
+        let clear_to = waiting.map(|it| it.start).fold(position, u64::min);
+        Some(Stretch {
+            topic,
+            partition,
+            round: lane.round,
+            offsets: start..lane.start,
+            matches,
+            replacing,
+            clear_to: (lane.state != State::Behind).then_some(clear_to),
+        })
     }
 
     /// The offsets before the subscriber's next match. The same of what it took last, because the description of its
@@ -306,122 +391,4 @@ impl Table {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use pilgrimage_core::record::Record;
-    use pilgrimage_core::types::{Offset, Timestamp};
-
-    fn record(offset: u64) -> StoredRecord {
-        let record = Record::text(format!("v{}", offset % 5))
-            .with_key(format!("k{}", offset % 3))
-            .with_header("tenant", format!("k{}", offset % 7));
-        StoredRecord {
-            offset: Offset(offset),
-            timestamp: Timestamp(0),
-            record,
-        }
-    }
-
-    fn chunk(offsets: Range<u64>, log_end: u64) -> Chunk {
-        let offsets = offsets.start..offsets.end.min(log_end);
-        Chunk {
-            records: Some(offsets.clone().map(record).collect()),
-            is_last: offsets.end == log_end,
-            offsets,
-        }
-    }
-
-    fn by_key(key: &'static str) -> Arc<Filter> {
-        Arc::new(Filter::parse(Some(key.into()), None, None).unwrap())
-    }
-
-    #[test]
-    fn every_subscriber_gets_exactly_its_matches_wherever_it_joins_and_however_late_it_takes_them()
-    {
-        let filters = [
-            by_key("k0"),
-            by_key("other"),
-            Arc::new(Filter::parse(None, Some(b"Tenant:k1"), None).unwrap()),
-            Arc::new(Filter::default().containing(Some("v2"))),
-        ];
-        for seed in 1..=10_u64 {
-            let mut state = seed;
-            let mut random = |below: u64| {
-                state = state
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1);
-                (state >> 33) % below
-            };
-            let (mut table, mut log_end) = (Table::default(), 1_500);
-            let max_ranges = if seed.is_multiple_of(2) { 400 } else { 10_000 };
-            table.limit(max_ranges * RANGE_BYTES);
-            // Where each has joined, where it is, and what it has got.
-            let mut all: BTreeMap<Id, (u64, u64, Vec<u64>)> = BTreeMap::new();
-            for step in 0..600 {
-                let (id, is_draining) = (random(8), 300 <= step);
-                match random(8) {
-                    0 if !is_draining => {
-                        let offset = random(log_end + 1);
-                        table.join(id, &filters[id as usize % 4], offset);
-                        all.insert(id, (offset, offset, Vec::new()));
-                    }
-                    1 if !is_draining => log_end += random(100),
-                    2 | 3 => {
-                        if let Some(head) = table.head() {
-                            table.distribute(&chunk(head..head + 1 + random(400), log_end));
-                        }
-                    }
-                    _ => {
-                        if let Some(from) = table.next_sweep() {
-                            let read = chunk(from..from + 1 + random(900), log_end);
-                            table.distribute(&read);
-                            table.swept(read.offsets.end, false);
-                        }
-                    }
-                }
-                let ranges: usize = table.lanes.values().map(|it| it.matches.len()).sum();
-                assert_eq!(ranges, table.waiting.ranges);
-                assert!(ranges <= max_ranges + 8 * FEW_MATCHES);
-                for (id, (_, position, got)) in &mut all {
-                    if is_draining || random(40) == 0 {
-                        let (offsets, matches) = table.take(*id).unwrap();
-                        assert_eq!(offsets.start, *position);
-                        assert!(matches.len() <= MATCHES);
-                        *position = offsets.end;
-                        got.extend(matches.into_iter().flatten());
-                    }
-                }
-            }
-            for (id, (joined, position, got)) in all {
-                let filter = &filters[id as usize % 4];
-                let expected = (joined..log_end)
-                    .filter(|at| filter.lets_through(&record(*at).record, &Decoded::default()));
-                assert_eq!((position, got), (log_end, expected.collect()), "{seed}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_frozen_subscriber_excludes_no_later_record() {
-        let mut table = Table::default();
-        table.join(1, &by_key("other"), 0);
-        table.distribute(&chunk(0..10, 10));
-        table.freeze(1);
-        table.distribute(&chunk(10..20, 20));
-        assert_eq!(table.take(1), Some((0..10, Vec::new())));
-        assert_eq!(table.take(1), Some((10..10, Vec::new())));
-    }
-
-    #[test]
-    fn deleted_records_count_as_matches() {
-        let mut table = Table::default();
-        table.join(1, &by_key("other"), 4);
-        let deleted = Chunk {
-            records: None,
-            ..chunk(2..10, 20)
-        };
-        assert_eq!(table.distribute(&deleted), [1].into());
-        let (offsets, matches) = table.take(1).unwrap();
-        assert_eq!((&offsets, matches.first()), (&(4..10), Some(&(4..10))));
-    }
-}
+mod tests;
