@@ -108,19 +108,21 @@ impl Queue {
         let (mut demand, mut moves) = (Demand::default(), Vec::new());
         let max_keys = self.per_partition(LISTED_KEYS);
         for (slot, topic) in slots {
+            let next = stretches.get(&slot).zip(self.share(slot));
+            let next = next.filter(|(stretch, share)| share.expects(stretch));
+            let skipped = next.map(|(stretch, share)| stretch.skipped(&share.unseen));
+            let stretch = next.map(|(stretch, _)| stretch);
+            if let Some(skipped) = skipped.filter(|it| it.first().is_some()) {
+                let moved = vec![(slot, vec![(Step::Accepted, skipped)])];
+                self.move_all(&moved, now);
+                moves.extend(moved);
+            }
             let Some(mut bench) = self.bench(slot) else {
                 continue;
             };
             let partition = Partition(slot.1);
-            match stretches.get(&slot).filter(|it| bench.share.expects(it)) {
+            match stretch {
                 Some(stretch) => {
-                    let skipped = stretch.skipped(&bench.share.unseen);
-                    for range in skipped.iter() {
-                        bench.take(&Step::Accepted, range.clone(), now);
-                    }
-                    if skipped.first().is_some() {
-                        moves.push((slot, vec![(Step::Accepted, skipped)]));
-                    }
                     bench.share.read_up_to(stretch.offsets.end);
                     bench.note_replacements(stretch);
                 }

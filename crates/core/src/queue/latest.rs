@@ -124,7 +124,7 @@ impl Queue {
             || self.is_rebuilding()
     }
 
-    /// With `latest_per_key`, where the next scan of each partition begins. With a filter none is needed, so that is never.
+    /// With `latest_per_key`, where the next scan of each partition begins. A filtered queue is never behind.
     #[doc(hidden)]
     pub fn scan_positions(&self) -> Vec<Position> {
         let slots = self.slots().filter(|_| self.latest_per_key);
