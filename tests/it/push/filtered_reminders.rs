@@ -156,6 +156,33 @@ async fn a_due_record_waits_for_an_open_transaction_that_has_its_key() {
     }
 }
 
+#[tokio::test]
+async fn health_reports_an_excluded_record_in_the_wrong_partition() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
+    let caller = Caller::anonymous(&node);
+    let topic = json!({"partitions": 2});
+    caller.put("/v1/topics/t", topic).await.success();
+    subscribe(&caller, "s", &receiver, "a").await;
+    // Once it delivers, it reads no excluded record itself.
+    caller.append("t", [record("a", "first", "0s")]).await;
+    receiver.wait("/s", 1).await;
+    for partition in 0..2 {
+        let path = format!("/v1/topics/t/records?partition={partition}");
+        caller
+            .post(&path, json!([{"key": "k", "value": null}]))
+            .await
+            .success();
+    }
+    wait_until("the finding", || async {
+        caller
+            .get("/v1/cluster")
+            .await
+            .body
+            .contains("partitioner=murmur2_random")
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_successor_knows_the_keys_of_the_pending_records() {
     let (mut cluster, receiver) = (Cluster::start().await, Receiver::start(|_| status(200)));

@@ -12,8 +12,8 @@ pub(crate) fn findings(topics: Vec<TopicName>) -> impl Iterator<Item = Finding> 
             "topic {topic} has reminders, and within the last hour a key was found in another partition than the \
              node chooses for it: records from other producers do not replace or cancel its message"
         );
-        let hint = "set partitioner=murmur2_random in producers that use librdkafka, and let no producer name \
-                    partitions";
+        let hint = "set partitioner=murmur2_random in producers that use librdkafka, let no producer name \
+                    partitions, and restart Kafka producers after the topic has grown";
         Finding {
             hint: Some(hint.into()),
             topic: Some(topic),

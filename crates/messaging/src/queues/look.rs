@@ -167,9 +167,9 @@ impl Queues {
                 .iter()
                 .zip(&found.messages)
                 .filter(|(_, it)| !it.is_redriven());
-            let keys = written.filter_map(|(stored, _)| stored.record.key.as_deref());
+            let written = written.map(|(stored, _)| stored);
             self.reminder_topics
-                .note_misplaced(topic, read.partition, keys);
+                .note_misplaced((read.topic, read.partition), written);
         }
         let tail = |key: &[u8]| (u128::from_le_bytes(hash_key(key)) >> 64) as u64;
         let tails = records

@@ -8,7 +8,7 @@ use super::{Queues, refuse};
 use crate::topics::reminders::{misplaced_at, reminders_entry};
 use crate::{From, GroupError};
 use pilgrimage_core::queue::{Position, Settings};
-use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::record::{StoredRecord, partition_for_key};
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -19,6 +19,8 @@ use pilgrimage_node::node::{CatalogError, Node, Topic};
 const REPORT_INTERVAL_MS: i64 = 300_000;
 /// How long health reports them.
 const FINDING_MS: i64 = 3_600_000;
+/// For how long after a topic has grown the node's own writes may still use its former partitions, in milliseconds.
+const GROWTH_RACE_MS: i64 = 1_000;
 /// The most topics whose misplaced keys wait to be stored.
 const UNREPORTED: usize = 1_024;
 
@@ -43,17 +45,19 @@ impl ReminderTopics {
         }
     }
 
-    /// Notes whether a scan has read a key that this node would have written to another partition.
+    /// Notes whether one of these records has a key that this node would have written to another partition.
     pub(super) fn note_misplaced<'a>(
         &self,
-        name: &TopicName,
-        partition: Partition,
-        mut keys: impl Iterator<Item = &'a [u8]>,
+        (topic, partition): (TopicId, Partition),
+        records: impl Iterator<Item = &'a StoredRecord>,
     ) {
-        let Some(topic) = self.node.find_topic(name) else {
+        let Some(topic) = self.node.topic_by_id(topic) else {
             return;
         };
         let count = topic.entry.settings.partitions;
+        let since = grown_at(&topic).map_or(i64::MIN, |it| it.0 + GROWTH_RACE_MS);
+        let records = records.filter(|it| since <= it.timestamp.0);
+        let mut keys = records.filter_map(|it| it.record.key.as_deref());
         if 1 < count && keys.any(|key| partition_for_key(key, count) != partition.0) {
             self.unreported.insert(topic.entry.id, ());
         }
@@ -101,6 +105,23 @@ impl Queues {
         topics.map(|topic| topic.name.clone()).collect()
     }
 
+    /// Refuses to deliver reminders from a topic in which SQS and other producers put a key into different partitions.
+    fn check_not_split_by_sqs(&self, topic: &Topic) -> Result<(), GroupError> {
+        if !self.is_split_by_sqs(topic) {
+            return Ok(());
+        }
+        let why = format!(
+            "cannot apply to topic {}, which is a FIFO queue of SQS with several partitions: SQS sends all messages \
+             to partition 0, where other producers could not cancel them; use a topic with one partition",
+            topic.entry.name
+        );
+        Err(GroupError::Denied(refuse("latest_per_key", &why)))
+    }
+
+    fn is_split_by_sqs(&self, topic: &Topic) -> bool {
+        1 < topic.partitions.len() && self.topics.sqs().is_fifo(&topic.entry.name)
+    }
+
     /// Refuses to deliver reminders from before the topic grew, because their tombstones may be in other partitions.
     async fn check_not_before_growth(
         &self,
@@ -144,6 +165,7 @@ impl Queues {
         start: From,
     ) -> Result<(), GroupError> {
         let topic = self.node.existing_topic(topic).await?;
+        self.check_not_split_by_sqs(&topic)?;
         self.check_not_before_growth(&topic, |_| start).await
     }
 
@@ -159,8 +181,9 @@ impl Queues {
             .topics
             .iter()
             .filter_map(|it| self.node.find_topic(it));
-        let grown = Vec::from_iter(topics.filter(|it| grown_at(it).is_some()));
-        if grown.is_empty() {
+        let topics = topics.filter(|it| grown_at(it).is_some() || self.is_split_by_sqs(it));
+        let doubtful = Vec::from_iter(topics);
+        if doubtful.is_empty() {
             return Ok(());
         }
         let (standings, was_on) = match self.coordinated_state(queue).await {
@@ -168,7 +191,7 @@ impl Queues {
             Err(error) if error.code() == Code::GroupNotFound => (Vec::new(), false),
             Err(error) => return Err(error),
         };
-        for topic in grown {
+        for topic in doubtful {
             let known = Vec::from_iter(standings.iter().filter(|it| it.topic == topic.entry.id));
             if latest_per_key.unwrap_or(was_on) && (known.is_empty() || !was_on) {
                 let start = |at: Partition| {
@@ -176,6 +199,7 @@ impl Queues {
                         .get(at.0 as usize)
                         .map_or(start, |it| From::Offset(it.done))
                 };
+                self.check_not_split_by_sqs(&topic)?;
                 self.check_not_before_growth(&topic, start).await?;
             }
         }

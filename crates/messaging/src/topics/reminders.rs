@@ -50,7 +50,7 @@ impl Topics {
         let Some(topic) = topic.filter(|it| it.entry.settings.partitions < partitions) else {
             return Ok(());
         };
-        if name.as_str().ends_with(".fifo") && self.sqs().has_profile(name) {
+        if self.sqs().is_fifo(name) {
             let why = "cannot grow, because SQS sends all messages of a FIFO queue to partition 0: other producers \
                        would write their keys elsewhere, and could neither follow nor cancel them";
             let (setting, why) = ("partitions".into(), why.into());

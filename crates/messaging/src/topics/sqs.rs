@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Topics;
+use super::reminders::misplaced_at;
 use pilgrimage_core::types::{Capability, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
@@ -90,6 +91,16 @@ impl SqsStore<'_> {
     pub fn has_profile(self, topic: &TopicName) -> bool {
         self.topic(topic)
             .is_some_and(|it| self.get(it.id, SqsEntry::Profile).is_some())
+    }
+
+    /// Whether SQS has made this topic a FIFO queue.
+    pub(crate) fn is_fifo(self, topic: &TopicName) -> bool {
+        topic.as_str().ends_with(".fifo") && self.has_profile(topic)
+    }
+
+    /// Whether a queue with `latest_per_key` consumes the topic, or has consumed it.
+    pub fn has_reminders(self, topic: TopicId) -> bool {
+        misplaced_at(&self.0.store().catalog(), topic).is_some()
     }
 
     /// Whether a task is moving messages out of the queue with this topic, as far as this node knows.

@@ -129,6 +129,16 @@ impl Call<'_> {
                 name.topic
             )));
         }
+        let splits_keys = existing
+            .as_ref()
+            .is_some_and(|it| 1 < it.settings.partitions && topics.sqs().has_reminders(it.id));
+        if name.is_fifo() && splits_keys {
+            return Err(invalid(format!(
+                "topic {} has several partitions and is used with latest_per_key: a FIFO queue sends all messages \
+                 to partition 0, where other producers could not cancel them",
+                name.topic
+            )));
+        }
         let defaults = Configuration::new(
             name,
             existing

@@ -17,6 +17,7 @@ use super::{Excluded, Route, Subscriber};
 use crate::budget::Share;
 use crate::queues::Queues;
 use pilgrimage_core::queue::{Demand, Position, Restart, Stretch};
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Partition, TopicId};
 use pilgrimage_metadata::{Catalog, View};
@@ -161,6 +162,12 @@ struct Task {
 fn unclean_epoch(view: &View, key: PartitionKey) -> Option<LeaderEpoch> {
     let record = view.partition(key.topic, key.partition)?;
     record.unclean_epochs.last().copied()
+}
+
+/// Such a copy is written beside its original, wherever that is.
+fn is_redriven(stored: &StoredRecord) -> bool {
+    let mut headers = stored.record.headers.iter();
+    headers.any(|(name, _)| RedrivenCopy::is_header(name))
 }
 
 impl Task {
@@ -363,6 +370,13 @@ impl Task {
         } else {
             source.may_have_grown |= chunk.is_none_or(|it| !it.is_last);
             source.is_reading_head = false;
+        }
+        // The queues do not read the excluded records, among which may be cancellations in the wrong partition.
+        if source.table.has_reminders() {
+            let records = chunk.iter().filter_map(|it| it.records.as_ref()).flatten();
+            let at = (read.key.topic, read.key.partition);
+            let written = records.filter(|it| !is_redriven(it));
+            self.queues.reminder_topics.note_misplaced(at, written);
         }
         let matched = chunk
             .map(|it| source.table.distribute(it))

@@ -176,6 +176,11 @@ impl Table {
         self.lanes.keys().copied()
     }
 
+    /// Whether a subscriber has `latest_per_key`.
+    pub(super) fn has_reminders(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     /// Starts a subscriber, also if it was here before.
     pub(super) fn join(&mut self, id: Id, subscriber: &Subscriber, restart: &Restart) {
         let (filter, offset) = (&subscriber.filter, restart.at.offset.0);
@@ -287,7 +292,7 @@ impl Table {
         let (mut matched, decoded) = (BTreeSet::new(), Decoded::default());
         for StoredRecord { offset, record, .. } in records {
             let (offset, key) = (offset.0, record.key.as_deref());
-            let hint = key.filter(|_| !self.keys.is_empty()).map(key_hint);
+            let hint = key.filter(|_| self.has_reminders()).map(key_hint);
             let values = record.headers.iter().map(|(_, value)| &value[..]);
             let texts = key.into_iter().chain(values);
             let (behind, waiting) = (&mut self.behind, &mut self.waiting);
