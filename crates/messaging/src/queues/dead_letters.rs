@@ -86,12 +86,12 @@ impl Queues {
             let (held_up, except) = (stuck.clone(), unreadable.clone());
             let dying = coordinator.ask(move |desk| {
                 let queues = desk.groups().filter_map(|(name, held)| match held {
-                    Held::Queue(queue) => {
+                    Held::Queue(queue) if queue.has_chores() => {
                         let to = queue.settings().dead_letter.clone()?;
                         let goes_on = !held_up.contains(name);
                         goes_on.then(|| (name.clone(), to, queue.dying(BATCH, &except)))
                     }
-                    Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+                    _ => None,
                 });
                 queues.collect::<Vec<_>>()
             });

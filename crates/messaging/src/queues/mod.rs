@@ -79,6 +79,12 @@ pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, s
     desk.write(Subject::Group(name), Entry::Queue(changes));
 }
 
+/// Whether other consumers may be waiting for what one request frees. A subscription is its queue's only consumer, and
+/// a stir costs something in every queue of the coordinator.
+fn is_shared(queue: &GroupName) -> bool {
+    queue.subscription().is_none()
+}
+
 /// A queue is made, or told to do something else.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Configure {
@@ -218,7 +224,7 @@ impl Reserve {
             is_full: queue.is_full(),
             due_in_ms: queue.due_in(now, wall),
         });
-        let stirs = !unparked.is_empty();
+        let stirs = !unparked.is_empty() && is_shared(&self.queue);
         keep(desk, self.queue, unparked, stirs);
         Ok(reserved)
     }
@@ -268,7 +274,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
         lease.until = lease.until.saturating_sub(now);
     }
     // What this one has left is for those who found nothing meanwhile.
-    let stirs = !had && queue.has_messages(now, wall);
+    let stirs = !had && queue.has_messages(now, wall) && is_shared(&asked.queue);
     keep(desk, asked.queue, changes, stirs);
     Ok(leases)
 });
@@ -298,7 +304,10 @@ question!(
         let concerns_others = |(_, action): &(Token, Action)| {
             matches!(action, Action::Release { .. } | Action::Reject { .. })
         };
-        let stirs = stirs || asked.actions.iter().any(concerns_others);
+        let stirs = match is_shared(&asked.queue) {
+            true => stirs || asked.actions.iter().any(concerns_others),
+            false => queue.has_chores() && asked.actions.iter().any(concerns_others),
+        };
         keep(desk, asked.queue, changes, stirs);
         Ok(answers)
     },
