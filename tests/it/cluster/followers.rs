@@ -2,7 +2,7 @@
 
 use pilgrimage::api::v1::{BATCHES, NDJSON, PartitionInfo};
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
-use pilgrimage::types::{Acks, Code, Offset, ReadReplica, TopicName};
+use pilgrimage::types::{Acks, Code, Offset, Partition, ReadReplica, TopicName};
 use rustix::process::Signal;
 
 use crate::cluster::any_node::curl;
@@ -200,4 +200,40 @@ async fn r2_a_leader_that_nobody_confirms_does_not_say_that_a_record_is_not_ther
         .for_each(|node| node.signal(Signal::STOP));
     let answer = curl(&[&url]);
     assert!(answer.contains("\"no_leader\""), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c4_a_trim_waits_for_the_follower_that_leads_next() {
+    let mut cluster = in_order().await;
+    let [leader, next, _] = &mut cluster.nodes[..] else {
+        panic!("three nodes");
+    };
+    publish(leader, "deleted", Acks::All).await;
+    next.signal(Signal::STOP);
+    let (client, trimming) = (leader.client(), leader.client());
+    let trim = tokio::spawn(async move { trimming.trim(&orders(), Partition(0), Offset(1)).await });
+    wait_until("the leader's trim", || async {
+        partition(&client).await.log_start == 1
+    })
+    .await;
+    let has_responded = trim.is_finished();
+    let is_in_sync = partition(&client).await.isr.len() == 3;
+    assert!(!(has_responded && is_in_sync));
+    next.signal(Signal::CONT);
+    trim.await.unwrap().unwrap();
+    let former = partition(&client).await.leader;
+    leader.kill();
+
+    let client = next.client();
+    let led = wait_for("a new leader", || async {
+        let found = client
+            .partitions(&orders())
+            .await
+            .ok()?
+            .partitions
+            .remove(0);
+        (found.leader.is_some() && found.leader != former && found.log_end == 1).then_some(found)
+    })
+    .await;
+    assert_eq!(led.log_start, 1);
 }

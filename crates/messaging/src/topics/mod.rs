@@ -410,12 +410,22 @@ impl Topics {
         if end < before {
             return Ok(Err(TrimError::BeyondEnd(end)));
         }
-        match self.tiering.trim(handle, before).await {
+        let start = match self.tiering.trim(handle, before).await {
+            Ok(start) => start,
             // Whoever leads it now deletes them: what was deleted here does no harm.
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
-                Err(NotLeader::default())
+                return Err(NotLeader::default());
             }
-            trimmed => Ok(trimmed.map_err(TrimError::Maintain)),
+            Err(error) => return Ok(Err(TrimError::Maintain(error))),
+        };
+        // A follower that took over would otherwise bring the records back (C4).
+        let deadline = Instant::now() + TRIM_TIMEOUT;
+        loop {
+            let is_replicated = handle.is_trim_replicated(before).await;
+            if is_replicated.ok_or_else(NotLeader::default)? || deadline <= Instant::now() {
+                return Ok(Ok(start));
+            }
+            tokio::time::sleep(TRIM_POLL_INTERVAL).await;
         }
     }
 
@@ -440,6 +450,9 @@ impl Topics {
     }
 }
 
+/// How long a trim waits for in-sync followers. It then succeeds, because it may be what frees a disk.
+const TRIM_TIMEOUT: Duration = Duration::from_secs(5);
+const TRIM_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long it is waited for a new leader to know that it is one, and what is committed.
 pub(super) const SETTLING: Duration = Duration::from_millis(500);
 /// How long it is waited between two questions to leaders.

@@ -188,6 +188,8 @@ pub(super) enum Message {
     EpochBefore(Offset, oneshot::Sender<Option<LeaderEpoch>>),
     /// Whether no append waits for a commit.
     IsDrained(oneshot::Sender<bool>),
+    /// There is no response unless this replica leads.
+    IsTrimReplicated(Offset, oneshot::Sender<bool>),
     /// Readers see more, though nothing was committed.
     Shown,
     SetOptions(LogOptions),
@@ -486,6 +488,14 @@ impl PartitionHandle {
     /// See [`MaintainError`].
     pub async fn trim(&self, before: Offset) -> Result<Offset, MaintainError> {
         self.ask(|reply| Message::Trim { before, reply }).await
+    }
+
+    /// Whether every in-sync follower has deleted the records below `before`. None unless this replica leads.
+    #[doc(hidden)]
+    pub async fn is_trim_replicated(&self, before: Offset) -> Option<bool> {
+        let (reply, response) = oneshot::channel();
+        self.tell(Message::IsTrimReplicated(before, reply));
+        response.await.ok()
     }
 
     /// Returns once the idempotency keys of this log are among the node's

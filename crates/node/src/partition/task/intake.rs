@@ -128,6 +128,11 @@ impl Task {
                 let is_committing = matches!(&self.role, Role::Lead(lead) if lead.is_committing());
                 let _ = reply.send(!is_committing);
             }
+            Message::IsTrimReplicated(before, reply) => {
+                if let Role::Lead(lead) = &self.role {
+                    let _ = reply.send(lead.is_trim_replicated(before));
+                }
+            }
             Message::Shown => self.announce(),
             Message::Close { reply } => self.ending = Some(End::Close(reply)),
             Message::Destroy { reply } => self.ending = Some(End::Destroy(reply)),
