@@ -1,7 +1,8 @@
 //! Filters for queues with `latest_per_key`, where an excluded record still replaces its key's message (PROTOCOL Q20).
 //!
-//! Whoever compares the records also knows a hint of each unfinished message's key, and reports the excluded records that
-//! have one. The queue reads only the reported records, in *short scans*, and treats the excluded ones as tombstones.
+//! The router, which applies the filter, also knows a hint of each unfinished message's key, and reports the excluded
+//! records that have one. The queue reads only the reported records, in *short scans*, and treats the excluded ones as
+//! tombstones.
 
 use std::ops::Range;
 

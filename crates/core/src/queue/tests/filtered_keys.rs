@@ -6,7 +6,7 @@ use super::*;
 use crate::queue::salt::hint_of;
 use crate::types::limits::QUEUE_MESSAGES;
 
-/// A queue, and a plain model of whoever compares its records.
+/// A queue, and a simple model of its router.
 struct Routed {
     bed: Bed,
     /// The tenant of each record, and the one that the filter admits.
