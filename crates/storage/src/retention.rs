@@ -30,8 +30,19 @@ impl PartitionLog {
     /// # Errors
     /// When the new beginning cannot be made durable; the log then begins where it did.
     pub fn trim(&mut self, before: Offset) -> Result<Offset, StorageError> {
+        self.trim_to(before.min(self.reader().last_stable_offset()))
+    }
+
+    /// A follower's [`trim`](Self::trim) up to its leader's log start. Those records are committed and their
+    /// transactions have ended, even if this replica has not learned that yet.
+    #[doc(hidden)]
+    pub fn trim_as_follower(&mut self, leader_start: Offset) -> Result<Offset, StorageError> {
+        self.publish(leader_start);
+        self.trim_to(leader_start.min(self.log_end()))
+    }
+
+    fn trim_to(&mut self, before: Offset) -> Result<Offset, StorageError> {
         self.check_poison()?;
-        let before = before.min(self.reader().last_stable_offset());
         if self.log_start() < before {
             // When everything goes, the active segment goes as well.
             if before == self.log_end() {

@@ -1,6 +1,6 @@
 //! What followers are good for besides their copy: they take the lead, and they are read.
 
-use pilgrimage::api::v1::{BATCHES, NDJSON, PartitionInfo};
+use pilgrimage::api::v1::{BATCHES, NDJSON, PartitionInfo, TopicPatch};
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
 use pilgrimage::types::{Acks, Code, Offset, Partition, ReadReplica, TopicName};
 use rustix::process::Signal;
@@ -236,4 +236,42 @@ async fn c4_a_trim_waits_for_the_follower_that_leads_next() {
     })
     .await;
     assert_eq!(led.log_start, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c4_a_replica_that_moves_keeps_a_trim_in_the_middle_of_a_batch() {
+    let cluster = Nodes::start_with(&[]).await;
+    let client = cluster.nodes[0].client();
+    let two_copies = TopicPatch {
+        partitions: Some(1),
+        replication_factor: Some(2),
+        ..TopicPatch::default()
+    };
+    client.create_topic(&orders(), &two_copies).await.unwrap();
+    cluster.in_sync("orders", 2).await;
+    let (topic, options) = (orders(), ProduceOptions::default());
+    let batch = serde_json::json!({ "records": vec![serde_json::json!({ "value": 0 }); 10] });
+    let written = client.produce_json(&topic, batch.to_string().into(), &options);
+    written.await.unwrap();
+
+    for start in 1..8 {
+        let trimmed = client.trim(&topic, Partition(0), Offset(start));
+        trimmed.await.unwrap();
+        // The node without a replica replaces the leader.
+        let before = partition(&client).await;
+        let names = cluster.nodes.iter().map(|node| node.storage().file_name());
+        let mut names: Vec<_> = names.map(|name| name.unwrap().to_str().unwrap()).collect();
+        names.retain(|name| before.leader.as_deref() != Some(name));
+        names.sort_by_key(|name| before.replicas.iter().any(|it| it == name));
+        let target: Vec<_> = names.iter().map(|name| name.parse().unwrap()).collect();
+        let moved = client.reassign(&topic, Partition(0), &target);
+        moved.await.unwrap();
+        let moved = wait_for("the move", || async {
+            let found = partition(&client).await;
+            let is_led = found.leader.is_some() && found.log_end == 10;
+            (is_led && found.replicas == names).then_some(found)
+        })
+        .await;
+        assert_eq!(moved.log_start, start);
+    }
 }

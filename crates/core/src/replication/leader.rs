@@ -57,6 +57,7 @@ pub(super) struct Progress {
     fetch_offset: Offset,
     /// Invariant: not above `fetch_offset`.
     durable_offset: Offset,
+    log_start: Offset,
 }
 
 /// An in-sync set that the controller may have put in place already.
@@ -86,6 +87,8 @@ pub struct Leader {
     pub(super) reign_start: Offset,
     /// Records below commit without the minimum of in-sync replicas (B4).
     recovered_end: Offset,
+    /// Records below are deleted. A follower that still has them would bring them back as the leader (C4).
+    log_start: Offset,
     /// What followers said in this epoch.
     pub(super) followers: BTreeMap<NodeId, Progress>,
     pub(super) pending: Option<Pending>,
@@ -122,6 +125,7 @@ impl Leader {
                 true => log.log_end,
                 false => Offset::ZERO,
             },
+            log_start: Offset::ZERO,
             view,
             timing,
             reign_start: log.log_end,
@@ -219,6 +223,20 @@ impl Leader {
         self.advance(effects);
     }
 
+    /// The records below `log_start` are deleted.
+    #[doc(hidden)]
+    pub fn trimmed(&mut self, log_start: Offset) {
+        self.log_start = self.log_start.max(log_start);
+    }
+
+    /// Whether every in-sync follower has deleted the records below `before` (C4).
+    #[doc(hidden)]
+    pub fn is_trim_replicated(&self, before: Offset) -> bool {
+        let start = |node| self.followers.get(&node).map(|it| it.log_start);
+        let mut followers = self.maximal_isr().filter(|node| *node != self.own);
+        followers.all(|node| before <= start(node).unwrap_or(Offset::ZERO))
+    }
+
     /// Everything below `durable_end` is on stable storage.
     pub fn synced(&mut self, durable_end: Offset, effects: &mut Vec<Effect>) {
         self.log.durable_end = durable_end.min(self.log.log_end);
@@ -300,6 +318,7 @@ impl Leader {
             generation: fetch.generation,
             fetch_offset: fetch.fetch_offset,
             durable_offset: fetch.durable_offset.min(fetch.fetch_offset),
+            log_start: fetch.log_start,
         };
         // In an epoch, a process only adds to a log that is a prefix of the leader's: a smaller
         // position is an older request that arrived late.
@@ -308,6 +327,7 @@ impl Leader {
         {
             progress.fetch_offset = progress.fetch_offset.max(heard.fetch_offset);
             progress.durable_offset = progress.durable_offset.max(heard.durable_offset);
+            progress.log_start = progress.log_start.max(heard.log_start);
         }
         self.followers.insert(fetch.node, progress);
     }
@@ -450,6 +470,7 @@ impl Leader {
         !is_held_out
             && self.log.high_watermark <= position
             && self.reign_start <= position
+            && self.log_start <= progress.log_start
             && standing.is_some_and(|known| {
                 known.may_join(&self.view.record, node) && known.incarnation == progress.incarnation
             })

@@ -290,7 +290,7 @@ fn copy(
     }
     // C4: what the leader has deleted goes here too.
     if log.log_start() < log_start && log_start <= log.log_end() {
-        log.trim(log_start)?;
+        log.trim_as_follower(log_start)?;
     }
     Ok(())
 }

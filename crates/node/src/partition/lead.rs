@@ -1,6 +1,6 @@
 //! A leader's part of the task: who waits for what.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -53,8 +53,6 @@ pub(super) struct Lead {
     tell_at: Option<Instant>,
     /// The beginning of the log that followers were told of at once.
     told_start: Offset,
-    /// The log start in each follower's last fetch.
-    starts: BTreeMap<NodeId, Offset>,
 }
 
 /// How often a leader with something to watch looks at its followers.
@@ -72,7 +70,6 @@ impl Lead {
             tick_at: None,
             tell_at: None,
             told_start: Offset::ZERO,
-            starts: BTreeMap::new(),
         }
     }
 
@@ -87,13 +84,6 @@ impl Lead {
     /// Whether the log has records that are about to commit.
     pub(super) fn is_committing(&self) -> bool {
         self.core.can_append_acks_all() && !self.core.acks_all_done(self.core.log().log_end)
-    }
-
-    /// Whether every in-sync follower has deleted the records below `before`.
-    pub(super) fn is_trim_replicated(&self, before: Offset) -> bool {
-        let leader = self.core.record().leader;
-        let mut followers = self.core.maximal_isr().filter(|it| Some(*it) != leader);
-        followers.all(|it| before <= self.starts.get(&it).copied().unwrap_or(Offset::ZERO))
     }
 
     /// Nothing of what waits can be promised any more.
@@ -192,7 +182,7 @@ impl Lead {
         now_ms: u64,
     ) {
         let reader = own.reader();
-        self.starts.insert(fetch.node, fetch.log_start);
+        self.core.trimmed(reader.log_start());
         // Followers are served from the log itself, which may have grown before its writer has told: one that
         // has all of it must not be told to cut what it then counts for having (T1).
         let grown = reader.log_end();
@@ -279,6 +269,7 @@ impl Lead {
             }
         }
         let log_start = own.map_or(Offset::ZERO, |own| own.reader().log_start());
+        self.core.trimmed(log_start);
         let mut parked = self.parked.iter();
         if self.told_start < log_start && parked.any(|parked| parked.fetch.log_start < log_start) {
             // Whoever leads next would show again what was deleted.

@@ -188,6 +188,19 @@ fn trimming_everything_frees_the_disk_and_offsets_go_on() {
 }
 
 #[test]
+fn a_follower_trims_records_that_it_does_not_know_to_be_committed() {
+    let disk = SimDisk::default();
+    let (mut log, _) = open(&disk, options());
+    log.append(vec![batch(&["a", "b", "c"])], EPOCH, Timestamp(0))
+        .unwrap();
+    log.sync().unwrap();
+    assert_eq!(log.trim_as_follower(Offset(2)).unwrap(), Offset(2));
+    assert_eq!(log.reader().high_watermark(), Offset(2));
+    drop(log);
+    assert_eq!(open(&disk, options()).0.log_start(), Offset(2));
+}
+
+#[test]
 fn a_log_that_is_destroyed_leaves_nothing_and_does_not_call_its_records_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("topic/0");

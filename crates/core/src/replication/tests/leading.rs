@@ -245,6 +245,25 @@ fn i1_a_replica_joins_only_with_all_that_earlier_leaders_may_have_committed() {
 }
 
 #[test]
+fn c4_a_replica_joins_only_without_the_deleted_records() {
+    let mut alone = record(&[A, B]);
+    let _ = control::fence(&mut alone, B, 1, |node| node == A);
+    alone.leader_epoch = LeaderEpoch(1);
+    let mut leader = lead(view(alone, 1), at(5, 5, 5));
+    leader.trimmed(Offset(3));
+    assert_eq!(ask(&mut leader, &fetch(B, 5, 5), 1).1, []);
+    assert_eq!(done(|e| leader.tick(500, e)), []);
+    let trimmed = Fetch {
+        log_start: Offset(3),
+        ..fetch(B, 5, 5)
+    };
+    let request = proposed(&ask(&mut leader, &trimmed, 501).1);
+    assert_eq!(request.new_isr.len(), 2);
+    assert!(leader.is_trim_replicated(Offset(3)));
+    assert!(!leader.is_trim_replicated(Offset(4)));
+}
+
+#[test]
 fn i1_a_process_that_the_metadata_does_not_know_does_not_join() {
     let mut alone = record(&[A, B]);
     let _ = control::fence(&mut alone, B, 1, |node| node == A);

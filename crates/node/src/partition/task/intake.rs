@@ -130,7 +130,7 @@ impl Task {
             }
             Message::IsTrimReplicated(before, reply) => {
                 if let Role::Lead(lead) = &self.role {
-                    let _ = reply.send(lead.is_trim_replicated(before));
+                    let _ = reply.send(lead.core.is_trim_replicated(before));
                 }
             }
             Message::Shown => self.announce(),
