@@ -139,6 +139,8 @@ impl Browser {
             arguments.push("--no-sandbox");
         }
         let capabilities = json!({ "capabilities": { "alwaysMatch": {
+            // Below the timeout of `http`, so that the driver names the cause of a command that hangs.
+            "timeouts": { "pageLoad": 35_000 },
             "goog:loggingPrefs": { "browser": "ALL" },
             "goog:chromeOptions": { "args": arguments },
         }}});
