@@ -66,6 +66,29 @@ async fn a_record_costs_no_writes_in_the_subscriptions_that_neither_want_it_nor_
 }
 
 #[tokio::test]
+async fn more_subscriptions_than_may_scan_at_once_all_deliver_under_a_memory_limit() {
+    const WRITES: usize = 5;
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let (caller, receiver) = (Caller::anonymous(&node), Receiver::start(|_| status(200)));
+    let names = Vec::from_iter((0..40).map(|n| format!("s{n}")));
+    for name in &names {
+        subscribe(&caller, name, &receiver, name).await;
+    }
+    for n in 0..WRITES {
+        let one = |name: &String| record(name, &format!("{name}-{n}"), "0s");
+        caller.append("t", names.iter().map(one)).await;
+    }
+    for name in &names {
+        let received = receiver.wait(&format!("/{name}"), WRITES).await;
+        let mut keys = bodies(&received);
+        keys.sort();
+        let written = (0..WRITES).map(|n| format!("{name}-{n}"));
+        assert_eq!(keys, Vec::from_iter(written));
+    }
+}
+
+#[tokio::test]
 async fn a_cancellation_holds_across_changes_of_the_filter_a_crash_and_growth() {
     let (dir, receiver) = (
         tempfile::tempdir().unwrap(),

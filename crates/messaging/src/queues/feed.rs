@@ -102,9 +102,11 @@ impl Feed {
                 ends: std::mem::take(&mut ends),
                 runs: false,
             };
+            let mut turn = None;
             // A reservation is not stored, so there is no commit to wait for.
             let reserved = match &mut self.route {
                 Some(route) if self.queues.node.allows(Capability::FilteredQueues) => {
+                    turn = route.turn().await;
                     let reserved = route.reserve(&self.queues, self.topics, &reserve).await;
                     self.progress = vec![route.progress()];
                     (self.is_incomplete, is_refreshed) = (route.must_poll(self.topics), true);
@@ -121,6 +123,8 @@ impl Feed {
             match reserved {
                 Ok(reservation) => {
                     let mut fits = |bytes| {
+                        // The records are read, and the rest may wait for a flush.
+                        drop(turn.take());
                         let fits = fits(bytes);
                         self.misfits = if fits { 0 } else { self.misfits + 1 };
                         self.window = if fits {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
 use super::router::{Collect, Collected};
@@ -73,6 +73,15 @@ impl Route {
             demand: Demand::default(),
             has_new_demand: false,
             flushed_at: Instant::now(),
+        }
+    }
+
+    /// Waits for a turn to reserve and read. With `latest_per_key`, a subscriber scans all that is written between
+    /// those two steps. If all of them waited for the read budget there, each wait would lengthen the next.
+    pub(in crate::queues) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+        match self.subscriber.latest_per_key {
+            true => self.router.scan_turn().await,
+            false => None,
         }
     }
 

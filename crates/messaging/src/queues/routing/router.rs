@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::read::read;
 use super::table::{Chunk, Id, Table};
@@ -24,6 +24,8 @@ use pilgrimage_metadata::{Catalog, View};
 use pilgrimage_node::node::rpc::PartitionKey;
 
 const WAITING_REQUESTS: usize = 1_024;
+/// Under a memory limit, the most subscribers with `latest_per_key` that have a scan reserved and not read yet.
+const SCANNING_SUBSCRIBERS: usize = 16;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How often subscribers that have stopped are removed.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
@@ -57,11 +59,13 @@ enum Request {
 pub struct Router {
     requests: mpsc::Sender<Request>,
     next_id: Arc<AtomicU64>,
+    scan_turns: Option<Arc<Semaphore>>,
 }
 
 impl Router {
     pub fn spawn(queues: Arc<Queues>, tasks: &Tasks) -> Self {
         let (requests, receiver) = mpsc::channel(WAITING_REQUESTS);
+        let is_limited = queues.reader.budget.is_counted();
         let task = Task {
             queues,
             members: BTreeMap::new(),
@@ -76,6 +80,7 @@ impl Router {
         Self {
             requests,
             next_id: Arc::default(),
+            scan_turns: is_limited.then(|| Arc::new(Semaphore::new(SCANNING_SUBSCRIBERS))),
         }
     }
 
@@ -92,6 +97,10 @@ impl Router {
 
     pub(super) async fn collect(&self, collect: Collect) -> Collected {
         self.request(|reply| Request::Collect(collect, reply)).await
+    }
+
+    pub(super) async fn scan_turn(&self) -> Option<OwnedSemaphorePermit> {
+        self.scan_turns.clone()?.acquire_owned().await.ok()
     }
 
     /// The response is empty if the task has ended.
