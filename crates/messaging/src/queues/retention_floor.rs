@@ -8,6 +8,7 @@ use tokio::time::MissedTickBehavior;
 use super::{Needs, Queues};
 use crate::Listed;
 use pilgrimage_node::node::Topic;
+use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::Needed;
 
@@ -19,6 +20,7 @@ pub(crate) async fn run(queues: Weak<Queues>, every: Duration) {
     };
     let mut every = tokio::time::interval(every);
     every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last_needed: Option<Needed> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -30,41 +32,60 @@ pub(crate) async fn run(queues: Weak<Queues>, every: Duration) {
         let known = queues.replicas.retention_floor();
         if !queues.node.topics().values().any(|topic| may_delete(topic)) {
             // What was said before tells nothing of queues that are made from now on.
+            last_needed = None;
             known.send_replace(None);
             continue;
         }
+        // Read before the question, because a queue that is missing from the answer may need any later record.
+        let mut floor = queues.ends_of_bounded_logs();
         let Some((mut needed, is_whole)) =
             stop.run_until_cancelled(queues.needed_by_queues()).await
         else {
             return;
         };
-        let before = known.borrow().clone();
-        match (is_whole, before) {
+        match (is_whole, last_needed.take()) {
             (true, _) => {}
             (false, None) => continue,
             (false, Some(before)) => {
-                for (key, at) in before.iter() {
-                    let known = needed.entry(*key).or_insert(*at);
-                    *known = (*at).min(*known);
+                for (key, at) in before {
+                    let known = needed.entry(key).or_insert(at);
+                    *known = at.min(*known);
                 }
             }
         }
-        known.send_replace(Some(Arc::new(needed)));
+        for (key, end) in &mut floor {
+            *end = needed.get(key).map_or(*end, |at| *at.min(end));
+        }
+        last_needed = Some(needed);
+        known.send_replace(Some(Arc::new(floor)));
     }
+}
+
+fn is_bounded(topic: &Topic) -> bool {
+    let settings = &topic.entry.settings;
+    settings.retention_ms.is_some() || settings.retention_bytes.is_some()
 }
 
 /// Whether retention may find something there.
 fn may_delete(topic: &Topic) -> bool {
-    let settings = &topic.entry.settings;
-    let is_bounded = settings.retention_ms.is_some() || settings.retention_bytes.is_some();
     let has_old = |log: &PartitionHandle| {
         let has_cold = || log.start() < log.reader().log_start();
         log.role().leads && (1 < log.reader().stats().segments || has_cold())
     };
-    is_bounded && topic.hosted().any(has_old)
+    is_bounded(topic) && topic.hosted().any(has_old)
 }
 
 impl Queues {
+    fn ends_of_bounded_logs(&self) -> Needed {
+        let topics = self.node.topics();
+        let bounded = topics.values().filter(|topic| is_bounded(topic));
+        let ends = bounded.flat_map(|topic| topic.hosted()).map(|log| {
+            let PartitionKey { topic, partition } = PartitionKey::of(log);
+            ((topic, partition), log.reader().high_watermark())
+        });
+        ends.collect()
+    }
+
     /// From where on queues need the records of partitions, and whether all coordinators have said so.
     async fn needed_by_queues(&self) -> (Needed, bool) {
         let Listed { all, missing, .. } = self.coordinators.consult_all(Needs).await;

@@ -8,7 +8,7 @@ use super::Replicas;
 use crate::node::rpc::PartitionKey;
 use pilgrimage_core::types::{Capability, Offset, Partition, TopicId};
 
-/// From where on queues need the records of partitions.
+/// From where on retention keeps the records of partitions. It keeps all of one that is not listed.
 pub type Needed = BTreeMap<(TopicId, Partition), Offset>;
 
 /// None until all coordinators have said so once: so long everything stays.
@@ -17,13 +17,11 @@ pub(crate) type Known = Option<Arc<Needed>>;
 impl Replicas {
     /// The offset from which queues need a partition's records.
     pub(crate) fn needed_from(&self, key: PartitionKey) -> Offset {
-        self.retention_floor
-            .borrow()
+        let floor = self.retention_floor.borrow();
+        let found = floor
             .as_ref()
-            .map_or(Offset::ZERO, |needed| {
-                let found = needed.get(&(key.topic, key.partition));
-                found.copied().unwrap_or(Offset(u64::MAX))
-            })
+            .and_then(|it| it.get(&(key.topic, key.partition)));
+        found.copied().unwrap_or(Offset::ZERO)
     }
 }
 
@@ -31,10 +29,14 @@ impl Replicas {
 pub(super) async fn run(replicas: Arc<Replicas>) {
     let local = &replicas.node;
     let stop = local.tasks().stopping();
-    let mut every = tokio::time::interval(local.options().maintenance);
+    let interval = local.options().maintenance;
+    let mut every = tokio::time::interval(interval);
+    let mut floor = replicas.retention_floor.subscribe();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
+            // A pass follows each new floor at once, so the timer acts only while a floor is late.
+            Ok(()) = floor.changed() => every.reset_after(2 * interval),
             _ = every.tick() => {}
         }
         let (cutoff, catalog) = (local.clock().cutoff(), local.store().catalog());

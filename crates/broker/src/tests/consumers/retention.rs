@@ -78,3 +78,32 @@ async fn retention_waits_for_what_a_queue_has_not_finished_unless_it_is_told_not
     shrinks(&broker, "mails").await;
     broker.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_keeps_the_first_records_of_a_new_queue() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options::new("test".parse().unwrap(), dir.path());
+    // Long enough to create a queue and fill its topic between two passes.
+    options.maintenance = Duration::from_millis(500);
+    let broker = Broker::open(options).await.unwrap();
+    // From the second round on, the held records of the first keep retention at work.
+    for round in 0..3 {
+        let (held, free) = (format!("held-{round}"), format!("free-{round}"));
+        short_lived(&broker, [&held, &free]).await;
+        let settings = Settings {
+            topics: [held.parse().unwrap()].into(),
+            ..Settings::default()
+        };
+        let queue = held.parse().unwrap();
+        let created = broker.put_queue(&queue, settings, From::Earliest);
+        created.await.unwrap();
+        fill(&broker, [&held, &free]).await;
+        shrinks(&broker, &free).await;
+    }
+    for round in 0..3 {
+        let held = format!("held-{round}").parse().unwrap();
+        let (start, _) = broker.bounds(&held, Partition(0)).await.unwrap();
+        assert_eq!(start, Offset::ZERO, "{held}");
+    }
+    broker.close().await;
+}
