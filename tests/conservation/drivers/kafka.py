@@ -1,7 +1,7 @@
 """Kafka's protocol, through librdkafka."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Any, TypeVar
 
 from confluent_kafka import (
@@ -69,6 +69,12 @@ class Kafka:
         if name not in self.producers:
             self.producers[name] = retry(create)
         return self.producers[name]
+
+    def refresh_brokers(self) -> None:
+        """After a shutdown, a producer may know only the node that stopped last, which a later step may kill."""
+        for producer in self.producers.values():
+            with suppress(KafkaException):
+                producer.list_topics(timeout=10)
 
     @staticmethod
     def send(producer: Producer, records: list[Record]) -> dict[Record, Seen | KafkaError]:

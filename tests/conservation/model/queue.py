@@ -56,7 +56,9 @@ class Queue(Consumer):
         self.finished |= certain
 
     def apply_rules(self) -> None:
-        self.entered.update(it for it in self.records() if it.is_committed and it not in self.excused and not it.is_removed)
+        # A redrive discards the letter of a replaced message, which may have been one of an earlier queue of this name.
+        written = (it for it in self.records() if self.name not in it.redriven)
+        self.entered.update(it for it in written if it.is_committed and it not in self.excused and not it.is_removed)
         super().apply_rules()
         if not self.settings["dead_letter"]:
             limit = self.settings["max_deliveries"] - self.lost_acquires

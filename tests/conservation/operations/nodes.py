@@ -22,6 +22,7 @@ def restart_all(world: World, gracefully: bool) -> None:
     world.cluster.heal()
     world.cluster.stop(world.cluster.nodes, gracefully)
     world.cluster.heal()
+    world.kafka.refresh_brokers()
 
 
 @operation(3, needs={"nodes": 3}, node=NODES, gracefully=[False, False, True])
@@ -79,7 +80,9 @@ def move_replicas(world: World, topic: str, partition: int, first: int) -> None:
     world.log(topic)
     world.cluster.heal()
     chosen = pick(world.http.partitions(topic), partition)
-    names = [it.name for it in world.cluster.nodes * 2][first : first + len(chosen["replicas"])]
+    # After a change of the factor, the partition may still have its former number of replicas.
+    factor = world.http.get(f"/v1/topics/{topic}")["replication_factor"]
+    names = [it.name for it in world.cluster.nodes * 2][first : first + factor]
     world.http.call("PUT", f"/v1/topics/{topic}/partitions/{chosen['partition']}/replicas", {"nodes": names})
 
 
