@@ -221,9 +221,7 @@ impl Call<'_> {
             self.store(id, updated, None)?;
         }
         if let Some(owned) = &heartbeat.owned {
-            let has = |topic, at| owned.get(&topic).is_some_and(|it| it.contains(&at));
-            let slots = self.group.slots_of(id).map(|(topic, at, _)| (topic, at));
-            claims.partitions = slots.filter(|(topic, at)| has(*topic, *at)).collect();
+            claims.partitions = self.may_be_read(id, owned, &claims);
         }
         let is_overdue = claims.deadline.is_some_and(|it| it <= self.now);
         if is_overdue && self.first_unconfirmed(id, &claims).is_some() {
@@ -232,6 +230,29 @@ impl Call<'_> {
             return Err(Refusal::FencedEpoch(why));
         }
         Ok(self.reconcile(id, claims, heartbeat.owned.is_some()))
+    }
+
+    /// The partitions that a member may be reading, given its list. librdkafka lists none while it is still taking
+    /// an assignment, so a partition stays until the member has heard of its revocation.
+    fn may_be_read(
+        &self,
+        id: MemberId,
+        listed: &Partitions,
+        claims: &Claims,
+    ) -> BTreeSet<(TopicId, Partition)> {
+        let is_listed = |topic, at| listed.get(&topic).is_some_and(|it| it.contains(&at));
+        let slots = || self.group.slots_of(id);
+        // A member sends no further list if it has its new assignment already.
+        let is_last = slots().all(|(topic, at, slot)| is_listed(topic, at) == slot.next.is_none());
+        let is_on_its_way = |topic, at, slot: &Slot| {
+            slot.next.is_some_and(|it| claims.seen < it.from)
+                && claims.partitions.contains(&(topic, at))
+                && self.topics.values().any(|shape| shape.id == topic)
+        };
+        let read = slots().filter(|&(topic, at, slot)| {
+            is_listed(topic, at) || !is_last && is_on_its_way(topic, at, slot)
+        });
+        read.map(|(topic, at, _)| (topic, at)).collect()
     }
 
     /// Stores a member that is new or has changed, and assigns the partitions again.

@@ -146,6 +146,19 @@ fn a_partition_moves_only_when_its_owner_no_longer_lists_it() {
 }
 
 #[test]
+fn a_member_that_is_still_taking_its_first_assignment_gives_up_nothing() {
+    let mut it = Coordinator::new(2);
+    assert_eq!(it.assigned(&join("a")), (1, orders(0..2)));
+    assert_eq!(it.assigned(&join("b")), (2, orders([])));
+    let early = beat("a", 1, Some(orders([])));
+    assert_eq!(it.assigned(&early), (2, orders([0])));
+    it.send(&beat("a", 2, Some(orders(0..2)))).unwrap();
+    assert_eq!(it.send(&beat("b", 2, None)).unwrap().partitions, None);
+    it.send(&beat("a", 2, Some(orders([0])))).unwrap();
+    assert_eq!(it.assigned(&beat("b", 2, None)), (3, orders([1])));
+}
+
+#[test]
 fn a_partition_that_a_member_never_heard_of_needs_no_confirmation() {
     let mut it = Coordinator::revoking();
     it.send(&beat("a", LEAVE, None)).unwrap();
