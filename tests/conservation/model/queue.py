@@ -68,6 +68,9 @@ class Queue(Consumer):
         log, is_latest = self.logs[record.topic], self.settings.get("latest_per_key")
         if is_latest and record.key and (record.size is None or any(log.newer(record))):
             return Rule.REPLACED
+        # A redrive overwrites no newer record, which is in another partition if the topic has grown.
+        if self.name in record.redriven and log.was_compacted and any(log.newer(record)):
+            return Rule.REPLACED
         if self.name in record.redriven and record.removable and (is_latest or log.was_compacted):
             return Rule.ORPHANED
         return super().exception_for(record)
