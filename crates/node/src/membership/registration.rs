@@ -176,9 +176,12 @@ impl Membership {
             let view = self.node.view();
             let live = |id: &NodeId| view.node(*id).is_some_and(|node| node.status.is_live());
             let voters = self.node.store().status().voters;
+            // A slow node may not win in time, and neither may a later election that needs its vote (E10).
+            let held = view.catalog.holds().nodes();
             let heir = voters
                 .into_iter()
-                .find(|id| *id != self.node.id() && live(id));
+                .filter(|id| *id != self.node.id() && live(id))
+                .min_by_key(|id| held.contains(id));
             if let Some(heir) = heir
                 && self.node.store().transfer_leadership(heir).await.is_ok()
             {

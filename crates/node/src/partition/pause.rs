@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::handle::{Message, PartitionHandle, Shared};
 use pilgrimage_core::types::limits;
 
-/// How long appends that are under way may take to commit.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long appends that are under way may take to commit. A slow leader needs several of its flushes (E10).
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The partition takes no appends while this exists.
@@ -33,7 +33,9 @@ impl PartitionHandle {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            tracing::info!(partition = %self.name(), "appends are still in flight after the pause, and may fail");
+        }
         pause
     }
 
