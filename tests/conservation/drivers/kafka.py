@@ -135,14 +135,15 @@ class Kafka:
 
     def seek(self, topic: str, partition: int, timestamp: int, isolation: str) -> int:
         """Falls back to the end if no record is that new, as Flink and Kafka's tools do."""
-        admin, wanted = AdminClient(self.settings), TopicPartition(topic, partition)
+        wanted, level = TopicPartition(topic, partition), IsolationLevel[isolation.upper()]
 
         def offset(spec: OffsetSpec) -> int:
-            level = IsolationLevel[isolation.upper()]
-            return retry(lambda: admin.list_offsets({wanted: spec}, isolation_level=level, request_timeout=10)[wanted].result().offset)
+            # A new client for each attempt, because one may have cached a partition without a leader.
+            admin = AdminClient(self.settings)
+            return admin.list_offsets({wanted: spec}, isolation_level=level, request_timeout=10)[wanted].result().offset
 
-        found = offset(OffsetSpec.for_timestamp(timestamp))
-        return found if found >= 0 else offset(OffsetSpec.latest())
+        found = retry(lambda: offset(OffsetSpec.for_timestamp(timestamp)))
+        return found if found >= 0 else retry(lambda: offset(OffsetSpec.latest()))
 
     def broker_ids(self) -> list[int]:
         admin = AdminClient(self.settings)
