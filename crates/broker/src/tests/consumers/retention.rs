@@ -86,7 +86,7 @@ async fn retention_keeps_the_first_records_of_a_new_queue() {
     // Long enough to create a queue and fill its topic between two passes.
     options.maintenance = Duration::from_millis(500);
     let broker = Broker::open(options).await.unwrap();
-    // From the second round on, the held records of the first keep retention at work.
+    // The first queue has unfinished records, so retention is already running when the later ones are created.
     for round in 0..3 {
         let (held, free) = (format!("held-{round}"), format!("free-{round}"));
         short_lived(&broker, [&held, &free]).await;
