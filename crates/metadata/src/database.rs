@@ -252,6 +252,7 @@ pub(super) fn migrations() -> Migrator {
         (5, "level 3", include_str!("../migrations/0005_level_3.sql")),
         (6, "level 4", include_str!("../migrations/0006_level_4.sql")),
         (7, "level 5", include_str!("../migrations/0007_level_5.sql")),
+        (8, "level 6", include_str!("../migrations/0008_level_6.sql")),
     ];
     Migrator::with_migrations(
         files

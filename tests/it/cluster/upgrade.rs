@@ -12,7 +12,7 @@ use crate::support::trio::replicated;
 use crate::support::{BINARY, command, wait_until};
 
 /// The level of this version.
-const LEVEL: u32 = 5;
+const LEVEL: u32 = 6;
 
 /// Restarts a node with `binary`, while the others take writes.
 async fn restart(

@@ -104,20 +104,20 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
 
     let browser = Browser::start().await;
     browser.open(&format!("{url}/#/cluster")).await;
-    shows(&browser, "td[data-label=Levels]", &["2 to 5"; 3]).await;
+    shows(&browser, "td[data-label=Levels]", &["2 to 6"; 3]).await;
     browser.click("p button", Some("Finalize upgrade")).await;
     browser.click("dialog button[type=submit]", None).await;
     browser
-        .find("p span", Some("The cluster is at level 5."))
+        .find("p span", Some("The cluster is at level 6."))
         .await;
     assert_eq!(browser.troubles().await, [""; 0]);
     for node in &nodes {
         let level = node.client().cluster_level().await.unwrap();
-        assert_eq!((level.level, level.available), (5, None));
+        assert_eq!((level.level, level.available), (6, None));
     }
     untier(Method::PUT, "private").await.expect(201);
     assert_eq!(
         cluster("finalize"),
-        (true, "The cluster is at level 5.\n".into())
+        (true, "The cluster is at level 6.\n".into())
     );
 }
