@@ -18,4 +18,5 @@ pub mod telemetry;
 pub mod text_file;
 pub mod tier;
 pub mod transaction;
+pub mod tuning;
 pub mod types;

@@ -12,7 +12,7 @@ const LAYERS: &[(&str, Layers)] = &[
         "crates/core/src/",
         &[
             &["types", "copy"],
-            &["record", "tasks", "telemetry", "text_file"],
+            &["record", "tasks", "telemetry", "text_file", "tuning"],
             &["transaction"],
             &[
                 "auth",
