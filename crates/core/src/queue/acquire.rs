@@ -10,7 +10,8 @@ use super::hidden::IN_DOUBT;
 use super::latest::TOMBSTONE;
 use super::parked::{Parker, Waiting};
 use super::share::{Entry, Stage};
-use super::{Change, Queue, Ranges, Refusal, Slot, Step, Token};
+use super::{Change, Queue, Ranges, Refusal, Slot, Step, Token, bounds};
+use crate::tuning::threshold;
 use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
 
 /// How long a partition is left alone whose log could not be read, in milliseconds.
@@ -148,7 +149,7 @@ impl Queue {
         let mut leases = Vec::new();
         let mut moves = Vec::new();
         let (mut found, mut retained_from) = (found.iter(), retained_from.iter());
-        let pieces = self.per_partition(limits::QUEUE_ENDS);
+        let pieces = self.per_partition(bounds::ends());
         // Where a scan has not reached the end of the log, a newer record may have replaced any message.
         let mut scanned_to = BTreeMap::new();
         for mut look in reserved.looks {
@@ -383,8 +384,8 @@ impl Bench<'_> {
             .map_or(look.offsets.end, |free| free.end)
             .min(found.to.0);
         let room = room.min(self.window());
-        let memory = limits::QUEUE_MESSAGES.saturating_sub(self.agenda.messages);
-        let memory_for_later = memory.saturating_sub(limits::QUEUE_MESSAGES / 5);
+        let memory = bounds::messages().saturating_sub(self.agenda.messages);
+        let memory_for_later = memory.saturating_sub(bounds::messages() / 5);
         let may_pass = !self.settings.key_ordered && self.share.unseen.iter().count() < pieces;
         let mut passed: Option<(Timestamp, Range<u64>)> = None;
         let mut taken = Vec::new();
@@ -466,11 +467,13 @@ impl Bench<'_> {
             }
         }
         look.offsets = next..look.offsets.end.max(next);
+        let ahead = threshold("read_ahead", 1, AHEAD);
+        let ahead_parking = threshold("read_ahead_parking", 1, AHEAD_PARKING);
         self.share.live.ahead = match &passed {
             _ if room <= taken.len() => 0,
-            _ if 0 < parker.len() => AHEAD_PARKING.min(2 * (kept + parker.len()) as u32),
-            Some(_) => AHEAD,
-            None => AHEAD.min(2 * kept as u32),
+            _ if 0 < parker.len() => ahead_parking.min(2 * (kept + parker.len()) as u32),
+            Some(_) => ahead,
+            None => ahead.min(2 * kept as u32),
         };
         if let Some((due, range)) = passed {
             let passed = (due, self.slot, range.start, range.end);

@@ -5,8 +5,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::share::Stage;
-use super::{Change, Position, Queue, Ranges, Refusal, Step};
-use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
+use super::{Change, Position, Queue, Ranges, Refusal, Step, bounds};
+use crate::types::{Offset, Partition, Timestamp, TopicId};
 
 /// What became of a request to cancel a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl Queue {
             None if share.parked.offsets.contains(offset) => Cancellation::Cancelled,
             None if !share.unseen.contains(offset) => Cancellation::Finished,
             None if share.unseen.is_split_by(offset)
-                && self.per_partition(limits::QUEUE_ENDS) <= share.unseen.iter().count() =>
+                && self.per_partition(bounds::ends()) <= share.unseen.iter().count() =>
             {
                 Cancellation::TooScattered
             }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
 use super::share::Share;
-use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step};
-use crate::types::{InvalidSettings, limits};
+use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, bounds};
+use crate::types::InvalidSettings;
 
 /// The cancellations of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ impl Queue {
         let (outcome, mut changes) = match unread {
             // It stays unseen, and a scan takes it for a tombstone. While the consumer is paused, none comes.
             Some(share) if self.is_filtered => {
-                let most = self.per_partition(limits::QUEUE_ENDS);
+                let most = self.per_partition(bounds::ends());
                 (share.cancel_unread(offset, most), Vec::new())
             }
             Some(_) => {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::acknowledge::Draft;
 use super::share::{Share, Stage};
 use super::{Action, Change, Position, Queue, Ranges, Step, Token};
-use crate::types::{Offset, Partition, Timestamp, TopicId, limits};
+use crate::queue::bounds;
+use crate::types::{Offset, Partition, Timestamp, TopicId};
 
 /// Numbers of messages, by the way in which they left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -130,7 +131,7 @@ impl Queue {
     #[doc(hidden)]
     pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
         let mut draft = Draft::default();
-        let most = self.per_partition(limits::QUEUE_ENDS).max(1);
+        let most = self.per_partition(bounds::ends()).max(1);
         for at in log_starts {
             if let Some(slot) = self.slot(at.topic, at.partition)
                 && let Some(share) = self.share(slot)

@@ -9,6 +9,7 @@ use super::agenda::Bench;
 use super::filtered_keys::Replacements;
 use super::share::Share;
 use super::{Change, Position, Queue, Ranges, Slot, Standing, Step};
+use crate::tuning::threshold;
 use crate::types::{Offset, Partition, TopicId};
 
 /// A partition with more separate ranges of waiting matches gets no further ones.
@@ -106,7 +107,7 @@ impl Queue {
             .filter_map(|slot| Some((slot, self.topics.get(&slot.0)?.id)))
             .collect();
         let (mut demand, mut moves) = (Demand::default(), Vec::new());
-        let max_keys = self.per_partition(LISTED_KEYS);
+        let max_keys = self.per_partition(threshold("listed_keys", 1, LISTED_KEYS));
         for (slot, topic) in slots {
             let next = stretches.get(&slot).zip(self.share(slot));
             let next = next.filter(|(stretch, share)| share.expects(stretch));
@@ -145,7 +146,8 @@ impl Queue {
                 }
             }
             bench.settle();
-            if WAITING_RANGES < bench.share.live.free.iter().count() {
+            if threshold("waiting_ranges", 1, WAITING_RANGES) < bench.share.live.free.iter().count()
+            {
                 demand.crowded.push((topic, partition));
             }
             demand.awaits_transaction |= !bench.share.live.in_doubt.is_empty();
@@ -190,7 +192,8 @@ impl Share {
         if let Some(first) = waiting.next()
             && let Some(last) = waiting.last()
         {
-            live.ahead = (last.end - first.end).min(CROSSED) as u32;
+            live.ahead =
+                (last.end - first.end).min(threshold("crossed_records", 1, CROSSED)) as u32;
         }
     }
 }

@@ -7,10 +7,11 @@
 use std::ops::Range;
 
 use super::agenda::Bench;
-use super::latest::SCAN_MESSAGES;
+use super::latest::scan_messages;
 use super::salt::hint_of;
 use super::share::Share;
 use super::{Found, Queue, Ranges, Stretch};
+use crate::tuning::threshold;
 use crate::types::Offset;
 
 /// Hints of finished messages stay until the next restart, which comes after this many matches, plus one for each
@@ -39,7 +40,7 @@ impl Replacements {
         Self {
             excluded: Ranges::default(),
             clear_to: None,
-            credit: RESTART_MATCHES + share.messages() as u64,
+            credit: threshold("restart_matches", 1, RESTART_MATCHES) + share.messages() as u64,
         }
     }
 }
@@ -120,13 +121,13 @@ impl Share {
 
     /// The offsets of the next short scans.
     pub(super) fn short_scans(&self) -> Vec<Range<u64>> {
-        let (mut scans, mut left) = (Vec::<Range<u64>>::new(), u64::from(SCAN_MESSAGES));
+        let (mut scans, mut left) = (Vec::<Range<u64>>::new(), u64::from(scan_messages()));
         let to = self.replacements().map_or(0, |(to, _)| to);
         for range in self.unseen.within(0..to) {
-            let is_full = scans.len() == SHORT_SCANS;
+            let is_full = scans.len() == threshold("short_scans", 1, SHORT_SCANS);
             let near = scans
                 .last_mut()
-                .filter(|it| range.start <= it.end + CROSSED);
+                .filter(|it| range.start <= it.end + threshold("short_scan_gap", 1, CROSSED));
             let start = near.as_ref().map_or(range.start, |it| it.end);
             let end = range.end.min(start + left);
             match near {

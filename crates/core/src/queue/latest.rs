@@ -13,10 +13,11 @@ use super::parked::{INDEX_READ, Parker, Waiting};
 use super::reserve::{PARTITIONS, turns};
 use super::share::{End, Share, Stage};
 use super::{Candidate, Found, Position, Queue, Ranges, Read, Reservation, Slot, Step, Token};
+use crate::tuning::threshold;
 use crate::types::{Offset, Partition, Timestamp, limits};
 
 /// The most records in one scan.
-pub(super) const SCAN_MESSAGES: u32 = 5_000;
+const SCAN_MESSAGES: u32 = 5_000;
 
 // `Read` and `Candidate` are released and cannot gain fields, so scans use values that nothing else has.
 const TO_THE_END: u32 = u32::MAX;
@@ -43,10 +44,14 @@ impl Read {
     #[doc(hidden)]
     pub fn max_messages(&self) -> u32 {
         match self.is_scan() {
-            true => SCAN_MESSAGES.min(self.count - SHORT),
+            true => scan_messages().min(self.count - SHORT),
             false => self.count,
         }
     }
+}
+
+pub(super) fn scan_messages() -> u32 {
+    threshold("scan_messages", 2, SCAN_MESSAGES)
 }
 
 fn is_short(count: u64) -> bool {

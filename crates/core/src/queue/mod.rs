@@ -14,6 +14,7 @@
 mod acknowledge;
 mod acquire;
 mod agenda;
+mod bounds;
 mod cancel;
 mod cancelled;
 mod change;

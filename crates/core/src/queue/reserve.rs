@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::agenda::{Look, Reserved};
-use super::{Queue, Read, Reservation, Slot};
+use super::{Queue, Read, Reservation, Slot, bounds};
+use crate::tuning::threshold;
 use crate::types::{Offset, Partition, Timestamp, limits};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
@@ -113,7 +114,7 @@ impl Queue {
     /// Reserves messages that may be delivered again.
     fn look_again(&mut self, only_undelayed: bool, left: &mut usize, looks: &mut Vec<Look>) {
         let ready = match only_undelayed {
-            true => turns(&self.agenda.ready, self.agenda.turn, PARTITIONS),
+            true => turns(&self.agenda.ready, self.agenda.turn, max_partitions()),
             false => turns(&self.agenda.ready, self.agenda.turn_again, *left),
         };
         let window = self.settings.max_in_flight as usize;
@@ -168,14 +169,14 @@ impl Queue {
 
     /// How many more messages it can track.
     pub(super) fn room(&self) -> usize {
-        limits::QUEUE_MESSAGES.saturating_sub(self.agenda.messages)
+        bounds::messages().saturating_sub(self.agenda.messages)
     }
 
     /// Reserves messages that nobody has looked at.
     fn look_further(&mut self, left: &mut usize, looks: &mut Vec<Look>) {
         let room = self.room();
         let window = self.settings.max_in_flight as usize;
-        let fresh = turns(&self.agenda.fresh, self.agenda.turn, PARTITIONS);
+        let fresh = turns(&self.agenda.fresh, self.agenda.turn, max_partitions());
         for slot in fresh {
             if *left == 0 || room == 0 {
                 break;
@@ -208,6 +209,10 @@ impl Queue {
             self.agenda.turn = Slot(slot.0, slot.1 + 1);
         }
     }
+}
+
+fn max_partitions() -> usize {
+    threshold("reserved_partitions", 1, PARTITIONS)
 }
 
 /// Up to `most` partitions from `first` on, so that each has its turn.

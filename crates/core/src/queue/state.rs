@@ -10,6 +10,8 @@ use super::change::Moves;
 use super::prepared::DECIDED_MS;
 use super::share::{Share, Stage};
 use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
+use crate::queue::bounds;
+use crate::tuning::threshold;
 use crate::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName, limits};
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
@@ -281,7 +283,7 @@ impl Queue {
     /// Has messages take steps.
     pub(super) fn move_all(&mut self, moves: &Moves, now: u64) {
         let ends = self.ends_per_partition();
-        let cancellations = self.per_partition(limits::QUEUE_ENDS);
+        let cancellations = self.per_partition(bounds::ends());
         for (slot, steps) in moves {
             let Some(mut bench) = self.bench(*slot) else {
                 continue;
@@ -310,8 +312,11 @@ impl Queue {
 
     /// Of how many messages of one partition it is remembered how they ended.
     fn ends_per_partition(&self) -> usize {
-        self.per_partition(limits::QUEUE_ENDS)
-            .min(limits::QUEUE_ENDS_PER_PARTITION)
+        self.per_partition(bounds::ends()).min(threshold(
+            "partition_ends",
+            1,
+            limits::QUEUE_ENDS_PER_PARTITION,
+        ))
     }
 
     fn forget_ends(&mut self) {

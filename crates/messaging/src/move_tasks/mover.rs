@@ -19,6 +19,7 @@ use crate::{
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::queue::Action;
 use pilgrimage_core::record::Record;
+use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Code, GroupName, Partition, TopicName};
 
 /// The most messages in a batch, and the bytes after which no further one joins its transaction.
@@ -187,8 +188,9 @@ impl<'a> Mover<'a> {
             if let Some((destination, _)) = &self.task.destination {
                 self.destination(destination, &mut lookups).await?;
             }
+            let batch = threshold("move_batch", 1, BATCH);
             let acquire = Acquire {
-                max: left.min(BATCH).min(self.task.rate.map_or(BATCH, u64::from)) as usize,
+                max: left.min(batch).min(self.task.rate.map_or(BATCH, u64::from)) as usize,
                 lock: Some(LOCK),
                 wait: Duration::ZERO,
                 make: None,
@@ -196,6 +198,9 @@ impl<'a> Mover<'a> {
             // Without runs, each message of a group would need a transaction of its own.
             let runs = self.task.is_fifo;
             (self.held, self.memory) = queues.acquire_with(source, &acquire, runs).await?;
+            tuning::report(RarePath::FullMoveBatch, || {
+                batch < left && self.held.len() as u64 == batch
+            });
         }
         let is_drained = match self.held.is_empty() {
             true => left == 0 || self.is_drained().await?,
@@ -272,7 +277,7 @@ impl<'a> Mover<'a> {
             }
             actions.push((message.token, Action::Accept));
             bytes += message.record.record.size();
-            if BATCH_BYTES <= bytes {
+            if threshold("move_batch_bytes", 512, BATCH_BYTES) <= bytes {
                 break;
             }
         }

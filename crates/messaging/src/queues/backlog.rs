@@ -20,6 +20,7 @@ use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::queue::{Position, Ranges, Standing};
 use pilgrimage_core::record::{Batch, RedrivenCopy};
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
     Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -168,6 +169,7 @@ impl Queues {
             }
         }
         let max_bytes = (SCAN_BYTES / unseen.len().max(1)).max(SCAN_BYTES_MIN);
+        let max_bytes = threshold("backlog_scan_bytes", 512, max_bytes);
         let mut scans = Vec::new();
         for (queue, at, end) in unseen {
             scans.push(self.count_delayed(queue, at, end, max_bytes));

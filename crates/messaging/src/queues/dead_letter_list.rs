@@ -14,6 +14,7 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::queue::Standing;
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
@@ -122,9 +123,12 @@ impl Queues {
             };
             let mut at = first;
             while at < end && removed.remaining(partition, at, end) != 0 {
-                let read = self
-                    .reader
-                    .records_from(topic, partition, at.into(), READ_BYTES);
+                let read = self.reader.records_from(
+                    topic,
+                    partition,
+                    at.into(),
+                    threshold("letter_list_bytes", 512, READ_BYTES),
+                );
                 let (letters, next) = match read.await {
                     Ok((letters, next)) => (letters, next.offset),
                     Err(error) => (Vec::new(), error.goes_on().ok_or(error)?),
@@ -210,9 +214,12 @@ impl Queues {
     ) -> Result<(Vec<(Partition, StoredRecord)>, bool), FetchError> {
         let (mut letters, mut cut, mut at) = (Vec::new(), false, offsets.start);
         while at < offsets.end {
-            let read = self
-                .reader
-                .records_from(topic, partition, at.into(), READ_BYTES);
+            let read = self.reader.records_from(
+                topic,
+                partition,
+                at.into(),
+                threshold("letter_list_bytes", 512, READ_BYTES),
+            );
             match read.await {
                 Ok((_, next)) if next.offset <= at => break,
                 Ok((mut records, next)) => {

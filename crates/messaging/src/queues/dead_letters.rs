@@ -10,6 +10,7 @@ use super::{Queues, find, keep};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::queue::DeadLetter;
 use pilgrimage_core::record::{Batch, DEAD_LETTER_QUEUE, RedrivenCopy, StoredRecord, says_when};
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_node::coordinator::{Coordinator, Held};
 
@@ -89,7 +90,13 @@ impl Queues {
                     Held::Queue(queue) if queue.has_chores() => {
                         let to = queue.settings().dead_letter.clone()?;
                         let goes_on = !held_up.contains(name);
-                        goes_on.then(|| (name.clone(), to, queue.dying(BATCH, &except)))
+                        goes_on.then(|| {
+                            (
+                                name.clone(),
+                                to,
+                                queue.dying(threshold("letter_batch", 1, BATCH), &except),
+                            )
+                        })
                     }
                     _ => None,
                 });
@@ -111,7 +118,8 @@ impl Queues {
             if lanes.is_empty() {
                 return failed.map_or(Ok(()), Err);
             }
-            let mut copying = stream::iter(lanes).buffer_unordered(LANES);
+            let mut copying =
+                stream::iter(lanes).buffer_unordered(threshold("letter_lanes", 1, LANES));
             while let Some((queue, from, copied, error)) = copying.next().await {
                 match &error {
                     Some(GroupError::Fetch(_)) => unreadable.extend(from),

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::look::deliver_at;
 use pilgrimage_core::queue::Ranges;
 use pilgrimage_core::record::Batch;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
 use pilgrimage_node::node::rpc::PartitionKey;
@@ -65,7 +66,7 @@ impl Summary {
             records,
             made_at: now,
             delayed: due.len() as u64,
-            earliest: due[..due.len().min(DUE_TIMES)].to_vec(),
+            earliest: due[..due.len().min(threshold("summary_due_times", 1, DUE_TIMES))].to_vec(),
             last: due.last().copied().unwrap_or_default(),
         })
     }
@@ -149,7 +150,13 @@ impl DueSummaries {
         now: Timestamp,
     ) -> Option<Arc<Summary>> {
         let (start, cache) = (offsets.start, self.cache.clone());
-        let batches = handle.read(Offset(start), STRETCH_BYTES).await.ok()?;
+        let batches = handle
+            .read(
+                Offset(start),
+                threshold("summary_bytes", 512, STRETCH_BYTES),
+            )
+            .await
+            .ok()?;
         let summarised = tokio::task::spawn_blocking(move || {
             let begins = |offset| cache.contains_key(&(source, offset));
             let summary = Arc::new(Summary::of(batches, offsets, now, begins)?);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Queues;
+use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::GroupName;
 
 /// How long a report lasts. An idle subscription asks once a minute.
@@ -34,6 +35,7 @@ impl Queues {
     }
 
     pub(super) fn note_full(&self, queue: &GroupName, is_full: bool) {
+        tuning::report(RarePath::FullQueue, || is_full);
         if !is_full {
             self.full().remove(queue);
         } else if self.full().insert(queue.clone(), Instant::now()).is_none() {

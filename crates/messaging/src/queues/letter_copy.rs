@@ -7,12 +7,17 @@ use super::{Queues, dead_letter_topic};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::queue::{Cause, DeadLetter, Token};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
 
 /// Bytes after which no further message joins an append.
 const APPEND_BYTES: usize = 1024 * 1024;
 /// Bytes of one read from the source.
 const READ_BYTES: usize = 64 * 1024;
+
+fn append_bytes() -> usize {
+    threshold("letter_append_bytes", 512, APPEND_BYTES)
+}
 /// What a letter leaves out if its message is gone, or must not be uploaded.
 const EVERYTHING: &str = "key, headers, value";
 
@@ -103,7 +108,7 @@ fn pick<'a>(
 ) -> Option<usize> {
     let (mut held, mut picked) = (0, 0);
     while !batches.is_empty()
-        && held < APPEND_BYTES
+        && held < append_bytes()
         && let Some(next) = rest.first()
     {
         let batch = Batch::take(&mut batches).ok()?;
@@ -128,7 +133,7 @@ fn pick<'a>(
             picked += stored.as_ref().map_or(0, |it| it.record.size());
             found.push((dead, stored));
             *rest = later;
-            if APPEND_BYTES <= picked {
+            if append_bytes() <= picked {
                 return Some(picked);
             }
         }
@@ -194,7 +199,7 @@ impl Queues {
         mut rest: &'a [DeadLetter],
     ) -> (Vec<Original<'a>>, Result<(), FetchError>) {
         let (mut found, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
-        let max_bytes = self.reader.budget.bound(APPEND_BYTES);
+        let max_bytes = self.reader.budget.bound(append_bytes());
         while bytes < max_bytes
             && let Some((dead, later)) = rest.split_first()
         {

@@ -10,6 +10,7 @@ use super::{Queues, foreign_copies};
 use crate::FetchError;
 use pilgrimage_core::queue::{Candidate, Found, Read};
 use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
+use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
 };
@@ -32,11 +33,11 @@ impl Queues {
     ) -> (Vec<Option<Found>>, Vec<Offset>, Vec<Vec<u64>>, Records) {
         let names = self.node.names(reads.iter().map(|read| read.topic));
         let (budget, held) = (&self.reader.budget, &AtomicUsize::new(0));
-        let max_bytes = budget.bound(TAKE_BYTES);
+        let max_bytes = budget.bound(threshold("take_bytes", 65536, TAKE_BYTES));
         let runs = Vec::from_iter(
             reads
                 .chunk_by(is_near)
-                .flat_map(|run| run.chunks(RUN_READS)),
+                .flat_map(|run| run.chunks(threshold("run_reads", 1, RUN_READS))),
         );
         let each = (max_bytes / runs.len().max(1)).max(1);
         let looks = runs.iter().map(|run| {
@@ -159,8 +160,18 @@ impl Queues {
                 .while_led(topic, read.partition, confirmed)
                 .await?
         };
-        let (found, retained_from, records) =
-            self.look_at(queue, topic, &[read], READ_BYTES).await?;
+        let (found, retained_from, records) = self
+            .look_at(
+                queue,
+                topic,
+                &[read],
+                threshold("scan_bytes", 1024, READ_BYTES),
+            )
+            .await?;
+        tuning::report(RarePath::IndexRebuild, || read.is_for_index());
+        tuning::report(RarePath::PartialScan, || {
+            !read.is_for_index() && !read.is_short_scan() && found.to < found.end
+        });
         if !read.is_for_index() {
             // A copy may be written beside its original, wherever that is.
             let written = records
@@ -338,7 +349,7 @@ fn is_near(read: &Read, next: &Read) -> bool {
             .from
             .0
             .checked_sub(end_of(read).0)
-            .is_some_and(|gap| gap < RUN_GAP)
+            .is_some_and(|gap| gap < threshold("run_gap", 1, RUN_GAP))
 }
 
 /// The first offset from `at` on that a run wants. A single read goes on until it has enough messages.

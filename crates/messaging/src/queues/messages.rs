@@ -11,6 +11,7 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::queue::{Cancellation, Outlook, Position};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -124,7 +125,14 @@ question!(
     Option<Outlook>,
     |asked, desk| {
         let (now, wall) = (desk.now, desk.wall);
-        Ok(find(desk, &asked.0)?.outlook(asked.1, STRETCH, now, wall))
+        Ok(
+            find(desk, &asked.0)?.outlook(
+                asked.1,
+                threshold("page_stretch", 1, STRETCH),
+                now,
+                wall,
+            ),
+        )
     }
 );
 
@@ -261,8 +269,13 @@ impl QueueMessages {
             loop {
                 at = at.max(start);
                 if limit.max(1) <= page.messages.len()
-                    || PAGE_STEPS <= steps
-                    || self.queues.reader.budget.bound(PAGE_BYTES) <= bytes
+                    || threshold("page_steps", 2, PAGE_STEPS) <= steps
+                    || self
+                        .queues
+                        .reader
+                        .budget
+                        .bound(threshold("page_bytes", 512, PAGE_BYTES))
+                        <= bytes
                 {
                     page.next = Some((topic, partition, at));
                     return Ok(page);

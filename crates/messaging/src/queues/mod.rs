@@ -56,6 +56,7 @@ use crate::write::Writer;
 use pilgrimage_core::queue::{
     Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
 };
+use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
@@ -213,7 +214,9 @@ impl Reserve {
         for (topic, partition, end) in self.ends {
             queue.grown(topic, partition, end);
         }
+        tuning::report(RarePath::Parking, || queue.has_parked());
         let unparked = queue.unpark(now, wall);
+        tuning::report(RarePath::Unparking, || !unparked.is_empty());
         let reserved = match has_runs {
             true => queue.reserve_runs(self.max, now, wall),
             false => queue.reserve(self.max, now, wall),

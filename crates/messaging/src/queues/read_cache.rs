@@ -14,6 +14,7 @@ use super::Queues;
 use crate::FetchError;
 use pilgrimage_core::queue::Read;
 use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
 
@@ -73,7 +74,7 @@ impl ReadCache {
             return;
         }
         let mut entries = self.entries(now);
-        if entries.len() == MAX_ENTRIES {
+        if entries.len() == threshold("read_cache_entries", 1, MAX_ENTRIES) {
             entries.pop_front();
         }
         entries.push_back(Entry {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::FetchError;
 use crate::read::Reader;
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 const READ_BYTES: usize = 32 * 1024;
@@ -36,9 +37,12 @@ impl<'a> RecordCursor<'a> {
         offset: Offset,
     ) -> Result<(Option<StoredRecord>, Offset), FetchError> {
         if !self.offsets.contains(&offset) {
-            let read =
-                self.reader
-                    .records_from(self.topic, self.partition, offset.into(), READ_BYTES);
+            let read = self.reader.records_from(
+                self.topic,
+                self.partition,
+                offset.into(),
+                threshold("cursor_bytes", 512, READ_BYTES),
+            );
             (self.records, self.offsets) = match read.await {
                 Ok((records, next)) => (records, offset..next.offset),
                 Err(error) => (Vec::new(), offset..error.goes_on().ok_or(error)?),

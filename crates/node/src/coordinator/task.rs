@@ -23,6 +23,7 @@ use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle, Ro
 use pilgrimage_core::group::Topics;
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Acks, Clock, LeaderEpoch, Offset, Shape, Timestamp, limits};
 use pilgrimage_metadata::{TopicEntry, View};
 
@@ -177,7 +178,8 @@ impl Gathered {
     }
 
     fn is_full(&self) -> bool {
-        GATHERED <= self.releases.len() || GATHERED_BYTES <= self.bytes
+        threshold("coordinator_gathered", 1, GATHERED) <= self.releases.len()
+            || GATHERED_BYTES <= self.bytes
     }
 }
 
@@ -552,7 +554,8 @@ impl Owner {
         let reader = self.partition.reader().clone();
         let (start, end) = (reader.log_start(), reader.high_watermark());
         // What is written anew to make room must be the smaller part.
-        let mut most = LOG_RECORDS.max(4 * fold.kept.len() as u64);
+        let mut most =
+            threshold("coordinator_log_records", 16, LOG_RECORDS).max(4 * fold.kept.len() as u64);
         if end.0 - start.0 < most {
             if reader.stats().bytes < LOG_BYTES.max(2 * self.shortened_to) {
                 return;
@@ -563,11 +566,13 @@ impl Owner {
         if start.0 + most / 2 < needed.0 {
             // A trim that fails is tried again with the next look.
             let _ = self.partition.trim(needed).await;
+            tuning::report(RarePath::CoordinatorTrim, || start < reader.log_start());
             self.shortened_to = reader.stats().bytes;
             return;
         }
         let before = Offset(end.0 - most / 4);
-        for anew in fold.rewrite(before, REWRITTEN) {
+        for anew in fold.rewrite(before, threshold("coordinator_rewritten", 1, REWRITTEN)) {
+            tuning::report(RarePath::CoordinatorRewrite, || true);
             gathered.take_each(vec![anew]);
         }
     }

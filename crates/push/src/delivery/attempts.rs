@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use pilgrimage_core::queue::Token;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_messaging::Message;
 
 /// Most records that are remembered. Beyond them, the queue's count applies.
@@ -23,16 +24,20 @@ impl Attempts {
         }
     }
 
+    fn is_full(&self) -> bool {
+        threshold("push_attempts", 1, REMEMBERED) <= self.used.len()
+    }
+
     /// Whether this runner has seen the record fail. Otherwise its failure says something about the endpoint.
     pub(super) fn is_retry(&self, message: &Message) -> bool {
         self.used.contains_key(&message.token.without_attempt())
-            || (REMEMBERED <= self.used.len() && 1 < message.attempt)
+            || (self.is_full() && 1 < message.attempt)
     }
 
     /// Counts a failed attempt, and returns how many the record has used.
     pub(super) fn fail(&mut self, message: &Message) -> u32 {
         let token = message.token.without_attempt();
-        if REMEMBERED <= self.used.len() && !self.used.contains_key(&token) {
+        if self.is_full() && !self.used.contains_key(&token) {
             return message.attempt;
         }
         let used = self.used.entry(token).or_default();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::is_event;
 use pilgrimage_core::queue::Token;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_messaging::Message;
 
 /// The records of one request, unless a single one is larger.
@@ -35,7 +36,7 @@ impl Batching {
         let Some(first) = delivery.first().filter(|_| 1 < self.size) else {
             return;
         };
-        if REMEMBERED < self.failed.len() {
+        if threshold("push_failed_batches", 1, REMEMBERED) < self.failed.len() {
             self.failed.clear();
         }
         for message in delivery {
@@ -60,7 +61,8 @@ impl Batching {
             let (mut delivery, mut bytes) = (Delivery::new(), 0);
             for message in messages {
                 let size = message.record.record.size();
-                let is_full = delivery.len() == self.size || BATCH_BYTES < bytes + size;
+                let is_full = delivery.len() == self.size
+                    || threshold("push_batch_bytes", 512, BATCH_BYTES) < bytes + size;
                 if is_full && !delivery.is_empty() {
                     deliveries.push(std::mem::take(&mut delivery));
                     bytes = 0;

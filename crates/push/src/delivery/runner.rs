@@ -25,6 +25,7 @@ use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::record::seal::random;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Timestamp, limits};
 use pilgrimage_messaging::budget::{Budget, SMALL_BYTES, Share};
 use pilgrimage_messaging::gate::Metering;
@@ -232,6 +233,7 @@ impl Runner {
         // A few endpoints that are down must leave memory for the others.
         let memory = self.subscriptions.memory.as_ref();
         let most = memory.map_or(HELD_BYTES, |it| HELD_BYTES.min(it.size() / 16));
+        let most = threshold("push_held_bytes", 4096, most);
         if is_late || now < self.retry_at || most <= self.held_bytes {
             return 0;
         }
@@ -467,7 +469,7 @@ impl Runner {
         let delay = match verdict {
             Verdict::Accept => None,
             Verdict::Fail { is_blamed } => {
-                if BLAMED < self.blamed.len() {
+                if threshold("push_blamed", 1, BLAMED) < self.blamed.len() {
                     self.blamed.clear();
                 }
                 used.extend(delivery.iter().map(|it| self.attempts.fail(it)));

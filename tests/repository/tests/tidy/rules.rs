@@ -119,6 +119,7 @@ const IMPURE: &[&str] = &[
     "reqwest",
     "crate::tasks",
     "crate::telemetry",
+    "RarePath",
     "pilgrimage_core::tasks",
     "pilgrimage_core::telemetry",
 ];

@@ -1,5 +1,6 @@
 //! Bounds the parked messages of all queues that a node coordinates.
 
+use crate::tuning::threshold;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -21,8 +22,8 @@ impl ParkingBudget {
     pub fn new(bytes: usize) -> Self {
         Self {
             used: Arc::default(),
-            capacity: bytes / MESSAGE_BYTES,
-            threshold: THRESHOLD,
+            capacity: threshold("parked_messages", 32, bytes / MESSAGE_BYTES),
+            threshold: threshold("parking_threshold", 1, THRESHOLD),
         }
     }
 }

@@ -75,6 +75,11 @@ impl Queue {
         self.update_claim();
     }
 
+    /// Whether any of its messages is parked.
+    pub fn has_parked(&self) -> bool {
+        !self.agenda.parked.is_empty()
+    }
+
     pub(super) fn shares_with_parked(&self) -> impl Iterator<Item = (Slot, &Share)> {
         let slots = self.agenda.parked.iter();
         slots.filter_map(|slot| Some((*slot, self.share(*slot)?)))

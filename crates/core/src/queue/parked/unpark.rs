@@ -1,8 +1,9 @@
 //! Tracks parked messages again when they can be delivered.
 
 use crate::queue::acknowledge::Draft;
-use crate::queue::{Change, Queue, Step};
-use crate::types::{Timestamp, limits};
+use crate::queue::{Change, Queue, Step, bounds};
+use crate::tuning::threshold;
+use crate::types::Timestamp;
 
 /// The most messages that one call unparks.
 const BATCH: usize = 5_000;
@@ -20,7 +21,11 @@ impl Queue {
         }
         self.pass(now, wall);
         let slots = self.agenda.parked.clone();
-        let batch = (BATCH / slots.len().max(1)).max(RUN);
+        let (max_batch, max_run) = (
+            threshold("unpark_batch", 1, BATCH),
+            threshold("unpark_run", 1, RUN),
+        );
+        let batch = (max_batch / slots.len().max(1)).max(max_run);
         // Above what `Parker` lets new messages take, so that those cannot keep the parked ones out.
         let usual = self
             .agenda
@@ -34,10 +39,14 @@ impl Queue {
             };
             // Even a full queue delivers what falls due.
             let limit = match bench.share.live.ready.is_empty() {
-                true => limits::QUEUE_MESSAGES + BATCH,
+                true => bounds::messages() + max_batch,
                 false => usual,
             };
-            let run = if bench.settings.key_ordered { RUN } else { 1 };
+            let run = if bench.settings.key_ordered {
+                max_run
+            } else {
+                1
+            };
             let most = limit.saturating_sub(tracked).min(batch).div_ceil(run);
             let index = &mut bench.share.parked.index;
             for first in index.pick_due(wall, most) {

@@ -15,6 +15,7 @@ use crate::enforcement::Checked;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
 use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
+use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::TopicError;
 
@@ -157,7 +158,9 @@ impl<'a> Redrive<'a> {
                 }
             }
             at = next.min(end);
-            if COMMIT_INTERVAL.max(pending.len() as u64 + 1) <= at.0 - committed.0 {
+            let interval = threshold("redrive_checkpoint", 1, COMMIT_INTERVAL);
+            if interval.max(pending.len() as u64 + 1) <= at.0 - committed.0 {
+                tuning::report(RarePath::RedriveCheckpoint, || at < end);
                 self.commit(partition, at, std::mem::take(&mut pending))
                     .await?;
                 committed = at;

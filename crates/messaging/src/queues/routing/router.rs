@@ -19,6 +19,7 @@ use crate::queues::Queues;
 use pilgrimage_core::queue::{Demand, Position, Restart, Stretch};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Partition, TopicId};
 use pilgrimage_metadata::{Catalog, View};
 use pilgrimage_node::node::rpc::PartitionKey;
@@ -338,6 +339,7 @@ impl Task {
         source.may_have_grown &= head.is_none();
         source.is_reading_head |= head.is_some();
         source.is_sweeping |= sweep.is_some();
+        tuning::report(RarePath::RouterSweep, || sweep.is_some());
         for (from, is_sweep) in [(head, false), (sweep, true)] {
             let Some(from) = from else { continue };
             let (queues, serial) = (self.queues.clone(), source.serial);

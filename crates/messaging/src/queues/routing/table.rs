@@ -11,6 +11,7 @@ use super::Subscriber;
 use super::key_index::KeyIndex;
 use pilgrimage_core::queue::{ParkingBudget, Restart, Stretch, key_hint};
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
@@ -114,8 +115,8 @@ impl Lane {
         waiting: &mut Waiting,
     ) {
         let is_full = match waiting.ranges < waiting.max_ranges {
-            true => MATCHES <= self.ranges(),
-            false => FEW_MATCHES <= self.ranges(),
+            true => threshold("router_matches", 1, MATCHES) <= self.ranges(),
+            false => threshold("router_few_matches", 1, FEW_MATCHES) <= self.ranges(),
         };
         let list = match reason {
             Reason::Matches => &mut self.matches,
@@ -247,19 +248,25 @@ impl Table {
     /// Notes where a sweep's read has ended. After a failure, subscribers further ahead go first.
     pub(super) fn swept(&mut self, end: u64, has_failed: bool) {
         self.sweep = match self.sweep.1 + 1 {
-            reads if reads < SWEEP_READS && !has_failed => (end, reads),
+            reads if reads < threshold("sweep_reads", 1, SWEEP_READS) && !has_failed => {
+                (end, reads)
+            }
             _ => (end + 1, 0),
         };
     }
 
     /// How much to read at once, so that routing it takes little time.
     pub(super) fn read_bytes(&self) -> usize {
-        (COMPARED_BYTES / self.unanchored.max(1)).min(READ_BYTES)
+        (COMPARED_BYTES / self.unanchored.max(1)).min(threshold(
+            "router_read_bytes",
+            512,
+            READ_BYTES,
+        ))
     }
 
     /// Sets the memory for waiting matches. Beyond it, subscribers fall behind, and a sweep finds their matches later.
     pub(super) fn limit(&mut self, bytes: usize) {
-        self.waiting.max_ranges = bytes / RANGE_BYTES;
+        self.waiting.max_ranges = threshold("router_ranges", 2, bytes / RANGE_BYTES);
     }
 
     /// Advances the subscribers whose position is in the chunk, and returns those that have something to do.

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{Event, Runner};
 use pilgrimage_core::queue::Action;
 use pilgrimage_core::record::due;
+use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_messaging::queues::latest::State;
 use pilgrimage_messaging::{GroupError, Message};
@@ -82,7 +83,11 @@ impl Runner {
         let looks_ahead = self.definition.settings.give_up_after_ms.is_some()
             && self.pacing.turn(now - self.started, &self.lineup).is_none()
             && (self.pacing.is_probing() || self.lineup.untried() == 0);
-        if looks_ahead { LOOK_AHEAD } else { 0 }
+        if looks_ahead {
+            threshold("push_look_ahead", 1, LOOK_AHEAD)
+        } else {
+            0
+        }
     }
 
     /// Whether sending waits for a scan, which this starts. To the queue, a waiting record is already in flight.

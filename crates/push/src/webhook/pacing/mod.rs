@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::lineup::{Lineup, Turn};
 use crate::webhook::{Outcome, Settings};
+use pilgrimage_core::tuning::threshold;
 
 /// Unexpected failures in a row before the endpoint counts as down.
 const FAILURES_UNTIL_DOWN: u32 = 5;
@@ -232,7 +233,7 @@ impl Pacing {
                 let (since, current, before) = self.ended;
                 let is_recent = now < since + 2 * PREFETCH_WINDOW;
                 let ahead = if is_recent { current.max(before) } else { 0 };
-                let target = free + ahead.min(PREFETCH_MAX);
+                let target = free + ahead.min(threshold("push_prefetch", 1, PREFETCH_MAX));
                 // Few large requests to the queue, rather than many small ones.
                 if target < 2 * waiting {
                     0
